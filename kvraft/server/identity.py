@@ -17,6 +17,8 @@ from kvraft.storage.log import SegmentedLog
 
 logger = structlog.get_logger(__name__)
 
+DELETE_DATA = "delete that directory (in Kubernetes, the pod's volume claim) and start this node again"
+
 
 async def new_identity(config: ServerConfig, tls: NodeTls, peer_port: PeerPort) -> Identity:
     """Returns that of a node without data. It knows the members of a cluster that begins, for which it waits
@@ -56,10 +58,13 @@ def open_log(directory: DataDirectory, config: ServerConfig) -> SegmentedLog:
     is_other_cluster = config.join is not None and found.cluster_id != config.cluster_id
     if is_other_cluster or (found.cluster_name, found.node_id) != (config.cluster_name, config.node_id):
         log.close()
+        # A member that was stopped before its removal has not recorded it.
+        is_successor = config.join is not None and not is_other_cluster and found.node_id < config.node_id
+        remedy = f". If `kvctl member list` does not show node {found.node_id}, it was removed: {DELETE_DATA}"
         raise DataDirectoryError(
             f"{directory.path} belongs to node {found.node_id} of cluster {found.cluster_name!r} "
             f"({found.cluster_id:016x}), not to node {config.node_id} of cluster {config.cluster_name!r} "
-            f"({config.cluster_id:016x}); nothing was changed"
+            f"({config.cluster_id:016x}); nothing was changed{remedy if is_successor else ''}"
         )
     if (
         config.initial_members

@@ -50,7 +50,7 @@ from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.server import delays, initial_auth, sharding
-from kvraft.server.identity import create_log, new_identity, open_log
+from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
 from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
 from kvraft.server.tls import NodeTls
@@ -116,7 +116,11 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
                     return exit_codes.OK
             directory = stack.enter_context(contextlib.closing(DataDirectory.open(config.data_dir)))
             if directory.is_removed:
-                logger.error(REMOVED, node=config.node_id)
+                logger.error(
+                    "the data directory belongs to a member that was removed from the cluster: "
+                    f"{DELETE_DATA}, with an unused invitation from `kvctl member add`",
+                    data_dir=str(config.data_dir),
+                )
                 return exit_codes.REMOVED
             check_addresses(config)
             return await _serve(config, load, directory, stop_requested, ops, supervisor=supervisor)

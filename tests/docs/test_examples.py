@@ -73,6 +73,7 @@ NOT_RUN = {
     "kvctl import etcd://10.0.0.9:2379": "needs etcd: tests/cli/test_sources.py",
     "kvctl member add 10.0.0.4:7001 10.0.0.4:7002": ELSEWHERE,
     "kvctl member add 10.0.0.4:7001 10.0.0.4:7002 --label zone=b": ELSEWHERE,
+    "kvctl member add 10.0.0.4:7001 10.0.0.4:7002 -o json | jq -r .invitation": ELSEWHERE,
     "kvctl member update 4 --peer-address 10.0.1.4:7002": ELSEWHERE,
     "kvctl member promote 4": ELSEWHERE,
     "kvctl member reseed 2": ELSEWHERE,

@@ -6,17 +6,20 @@ import os
 import socket
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner, Result
 
+from kvraft.api.invitation import Invitation
 from kvraft.commands.main import main
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
+from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.log import SegmentedLog
 
@@ -130,6 +133,30 @@ def test_a_port_that_is_taken_leaves_no_data_directory(tmp_path: Path) -> None:
     assert ran.returncode == exit_codes.ADDRESS_IN_USE
     assert f"cannot listen on {taken}: Address already in use" in ran.stderr
     assert not (tmp_path / "data").exists()
+
+
+@pytest.mark.parametrize("knows", [True, False], ids=["told of its removal", "stopped before"])
+def test_a_new_member_on_the_directory_of_a_removed_one_names_the_remedy(tmp_path: Path, knows: bool) -> None:
+    identity = Identity(cluster_id=7, cluster_name="chat", node_id=4, incarnation=1, founders=Configuration())
+    with closing(DataDirectory.open(tmp_path / "data")) as directory:
+        SegmentedLog.initialize(directory.log_directory, identity, segment_bytes=65_536)
+        if knows:
+            directory.mark_removed()
+    client, peer = (f"127.0.0.1:{port}" for port in free_ports(2))
+    join = Invitation(cluster_id=7, cluster_name="chat", node_id=5, client_address=client, peer_address=peer)
+    command = [
+        sys.executable,
+        "-m",
+        "kvraft",
+        "serve",
+        f"--data-dir={tmp_path / 'data'}",
+        f"--join={join.encode()}",
+    ]
+    ran = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert ran.returncode == (exit_codes.REMOVED if knows else exit_codes.DATA_DIRECTORY_REFUSED)
+    assert "delete that directory (in Kubernetes, the pod's volume claim)" in ran.stderr
+    assert str(tmp_path / "data") in ran.stderr
+    assert any((tmp_path / "data" / "log").iterdir())
 
 
 def test_dev_refuses_the_data_of_another_number_of_nodes(tmp_path: Path) -> None:

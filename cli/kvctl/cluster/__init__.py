@@ -2,6 +2,7 @@
 
 connection       the client, with its errors as exit codes
 endpoints        the status of each node
+member_names    a member, by its ID, host or address
 log_comparison   compares the nodes' logs and states
 audit_log        reads and exports the audit log
 recommendations  the recommended settings that a deployment lacks

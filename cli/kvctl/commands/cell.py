@@ -13,7 +13,7 @@ from kvctl.cluster.audit_log import entries_from, write_export
 from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import Columns, show, show_each
+from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import cell_rejoin, shard_plan
 from kvctl.sharding.cells import CELL_ID, connect_cell, find_cell, sharded_map
@@ -222,7 +222,12 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
         if found is not None and is_drained and (audit_file is not None or not discard_audit_log):
             _keep_audit_log(settings, found, audit_file)
         client.cells.remove(cell_id)
-    show(settings, {"cell_id": cell_id}, f"cell {cell_id} removed; stop its nodes and delete their data")
+    text = f"cell {cell_id} removed; stop its nodes and delete their data"
+    if found is None:  # the cluster accepts a retry
+        text = f"nothing was changed: cell {cell_id} was removed earlier"
+        if audit_file is not None:
+            warn(f"{audit_file} was not written")
+    show(settings, {"cell_id": cell_id, "removed": found is not None}, text)
 
 
 def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> None:

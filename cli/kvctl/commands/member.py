@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
+from kvctl.cluster.member_names import MEMBER, describe, find_member
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
+from kvctl.sharding.unlisted import statuses_at, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Member, Status
+    from kvraft.client import Member, Status, SyncClient
 
 
 def _votes(member: Member) -> str:
@@ -47,6 +48,8 @@ def member() -> None:
     it and then add the new one. To replace a healthy node, add the new one first. Reseed a node that has lost
     only its data.
 
+    MEMBER is an ID, an address or a host. The first label of a DNS name suffices if it is unique.
+
     \b
     kvctl member list
     kvctl member add 10.0.0.4:7001 10.0.0.4:7002
@@ -64,6 +67,7 @@ def _labels(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> di
     return labels
 
 
+_member_argument = click.argument("given", metavar="MEMBER", type=MEMBER)
 _label_option = click.option(
     "--label",
     "labels",
@@ -87,15 +91,27 @@ def list_(settings: Settings) -> None:
     kvctl member list -o json | jq -r 'select(.learner | not) | .client_address'
     """
     with connect(settings) as client:
-        answers = client.cluster.status_of_all()
-        # Without a response, the further call raises the cause.
-        known = _most_current(list(answering(answers).values()) or [client.cluster.status()])
-    if known.header.leader_id not in (0, known.header.member_id):
-        leader = [each.client_address for each in known.members if each.id == known.header.leader_id]
-        further = statuses_at(settings, [each for each in unlisted(answers) if each in leader])
-        warn_of_missing(further)
-        known = _most_current([known, *answering(further).values()])
-    show_each(settings, known.members, _COLUMNS)
+        # Without a response, the second call raises the cause.
+        statuses = list(answering(client.cluster.status_of_all()).values()) or [client.cluster.status()]
+    show_each(settings, _members(settings, _most_current(statuses)), _COLUMNS)
+
+
+def _members(settings: Settings, known: Status) -> Sequence[Member]:
+    """Returns the leader's list if it responds, because a follower's may be outdated."""
+    leaders = {known.header.leader_id} - {known.header.member_id}
+    further = statuses_at(
+        settings,
+        [each.client_address for each in known.members if each.id in leaders and each.client_address],
+    )
+    warn_of_missing(further)
+    return _most_current([known, *answering(further).values()]).members
+
+
+def _id_of(settings: Settings, client: SyncClient, given: int | str) -> int:
+    """Raises Failure unless a host or address identifies one member."""
+    return (
+        given if isinstance(given, int) else find_member(_members(settings, client.cluster.status()), given)
+    )
 
 
 def _most_current(statuses: list[Status]) -> Status:
@@ -120,6 +136,7 @@ def add(
 
     \b
     kvctl member add 10.0.0.4:7001 10.0.0.4:7002 --label zone=b
+    kvctl member add 10.0.0.4:7001 10.0.0.4:7002 -o json | jq -r .invitation
     """
     with connect(settings) as client:
         added = client.cluster.add_member(client_address, peer_address, labels=labels, standby=standby)
@@ -131,7 +148,7 @@ def add(
 
 
 @member.command(cls=Command)
-@click.argument("member_id", metavar="ID", type=POSITIVE)
+@_member_argument
 @click.option(
     "--client-address", default="", metavar="HOST:PORT", help="New address at which clients reach the node."
 )
@@ -141,7 +158,7 @@ def add(
 @_label_option
 @pass_settings
 def update(
-    settings: Settings, *, member_id: int, client_address: str, peer_address: str, labels: dict[str, str]
+    settings: Settings, *, given: int | str, client_address: str, peer_address: str, labels: dict[str, str]
 ) -> None:
     """Change a member's addresses or labels.
 
@@ -153,29 +170,33 @@ def update(
     """
     with connect(settings) as client:
         updated = client.cluster.update_member(
-            member_id, client_address=client_address, peer_address=peer_address, labels=labels or None
+            _id_of(settings, client, given),
+            client_address=client_address,
+            peer_address=peer_address,
+            labels=labels or None,
         )
     show(settings, updated, Table(_COLUMNS, [updated.member]))
 
 
 @member.command(cls=Command)
-@click.argument("member_id", metavar="ID", type=POSITIVE)
+@_member_argument
 @pass_settings
-def promote(settings: Settings, *, member_id: int) -> None:
+def promote(settings: Settings, *, given: int | str) -> None:
     """Promote a standby that has caught up to a voter.
 
     \b
     kvctl member promote 4
     """
     with connect(settings) as client:
+        member_id = _id_of(settings, client, given)
         header = client.cluster.promote_member(member_id)
     show(settings, {"header": header}, f"node {member_id} is now a voter")
 
 
 @member.command(cls=Command)
-@click.argument("member_id", metavar="ID", type=POSITIVE)
+@_member_argument
 @pass_settings
-def reseed(settings: Settings, *, member_id: int) -> None:
+def reseed(settings: Settings, *, given: int | str) -> None:
     """Let a node with lost or corrupt data rejoin.
 
     Stop the node, move its data directory aside, run this command, and start the node as before. It receives
@@ -185,34 +206,43 @@ def reseed(settings: Settings, *, member_id: int) -> None:
     kvctl member reseed 2
     """
     with connect(settings) as client:
+        member_id = _id_of(settings, client, given)
         header = client.cluster.reseed_member(member_id)
     show(settings, {"header": header}, f"node {member_id} may start with an empty data directory")
 
 
 @member.command(cls=Command)
-@click.argument("member_id", metavar="ID", type=POSITIVE)
+@_member_argument
 @pass_settings
-def remove(settings: Settings, *, member_id: int) -> None:
+def remove(settings: Settings, *, given: int | str) -> None:
     """Remove a member permanently.
 
     A leader transfers leadership when it is removed. The member's ID and data directory cannot be reused. The
-    request is rejected if the remaining members could not form a quorum.
+    request is rejected if the remaining members could not form a quorum. The ID of a former member is not an
+    error, so that a retry succeeds, but an unknown host is.
 
     \b
     kvctl member remove 2
     """
     with connect(settings) as client:
+        # The cluster also accepts the ID of a former member, so that a retry succeeds.
+        members = _members(settings, client.cluster.status())
+        member_id = given if isinstance(given, int) else find_member(members, given)
         header = client.cluster.remove_member(member_id)
-    show(settings, {"header": header}, f"node {member_id} removed; stop its process")
+    is_removed = any(each.id == member_id for each in members)
+    text = f"node {member_id} removed; stop its process"
+    if not is_removed:
+        text = f"nothing was changed: node {member_id} is no longer a member; members: {describe(members)}"
+    show(settings, {"header": header, "removed": is_removed}, text)
 
 
 @member.command(cls=Command)
-@click.argument("member_id", metavar="[ID]", type=POSITIVE, required=False)
+@click.argument("given", metavar="[MEMBER]", type=MEMBER, required=False)
 @pass_settings
-def lead(settings: Settings, *, member_id: int | None) -> None:
+def lead(settings: Settings, *, given: int | str | None) -> None:
     """Transfer leadership to another member.
 
-    Without an ID, the most up-to-date voter becomes the leader.
+    By default, the most up-to-date voter becomes the leader.
 
     \b
     kvctl member lead 3
@@ -220,8 +250,9 @@ def lead(settings: Settings, *, member_id: int | None) -> None:
     with connect(settings) as client:
         from kvraft.client import OutcomeUnknown
 
+        member_id = _id_of(settings, client, given or 0)
         try:
-            header = client.cluster.transfer_leadership(member_id or 0)
+            header = client.cluster.transfer_leadership(member_id)
         except OutcomeUnknown as error:  # the call usually times out before the node gives up
             error.add_note("Check with 'kvctl status' that the new leader is running and has caught up.")
             raise
