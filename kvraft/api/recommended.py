@@ -54,7 +54,8 @@ SETTINGS = (
         value=None,
         release="0.4",
         reason="Replication does not protect against a mistaken deletion or the loss of all disks.",
-        remedy="Set `backup_directory` to separate storage that all nodes mount.",
+        remedy="Set `backup_directory` to separate storage that all nodes mount, or archive the log to "
+        "`backup_archive_store`.",
     ),
     Setting(
         component="node",

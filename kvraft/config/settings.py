@@ -337,7 +337,10 @@ class _Found:
                 self._refuse("node_id", f"is {node_id}, which is not a member; the members are {ids}")
             self._default("initial_members", members[node_id], "client_address", "peer_address")
         self._select_defaults()
-        config = ServerConfig(**values, recommendations=advice.states("node", values))
+        # The archive has full backups too, so its store replaces the directory.
+        store = values.get("backup_archive_store") if values.get("backup_archive_interval_ms") else None
+        recommendations = advice.states("node", {"backup_directory": store or None} | values)
+        config = ServerConfig(**values, recommendations=recommendations)
         self._check_timing(config)
         self._check_links(config)
         self._check_archive(config)

@@ -67,7 +67,7 @@ class Release:
     def find(self, prefix: str) -> Any:
         """Returns the one object whose KIND/NAME is this, with any digest."""
         (found,) = (
-            each for name, each in self.objects.items() if re.fullmatch(rf"{prefix}(-\w{{5}})?", name)
+            each for name, each in self.objects.items() if re.fullmatch(rf"{prefix}(-[0-9a-f]{{5}})?", name)
         )
         return found
 
@@ -131,7 +131,7 @@ class Release:
         host = f"{own}.{workload['spec'].get('serviceName')}.messages.svc"
 
         def local(text: str) -> str:
-            text = text.replace("$(POD)", str(ordinal))
+            text = text.replace("pod-$(POD)", f"pod-{ordinal}")
             text = re.sub(r"(0\.0\.0\.0|\[::\]):(\d+)", lambda each: self.address(f"{host}:{each[2]}"), text)
             text = re.sub(r"[\w.-]+\.svc:\d+", lambda each: self.address(each[0]), text)
             text = text.replace(

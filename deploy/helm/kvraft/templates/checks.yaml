@@ -75,18 +75,20 @@
 {{- /* After a restore or recovery, one pod must have the new data, and no other pod any. */}}
 {{- define "kvraft.checkVolumes" }}
 {{- $name := include "kvraft.name" . }}
-{{- $restore := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name) }}
-{{- $recover := lookup "batch/v1" "Job" .Release.Namespace (printf "%s-recover" $name) }}
-{{- $starts := include "kvraft.runsNodes" . }}
-{{- if and $starts $restore (not (dig "status" "succeeded" 0 $restore)) }}
+{{- /* An ordinary upgrade needs no permission to read Jobs or claims. */}}
+{{- $before := dig "spec" "replicas" 1 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
+{{- $starts := and (not $before) (include "kvraft.runsNodes" .) }}
+{{- $restore := and $starts (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name)) }}
+{{- $recover := and $starts (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-recover" $name)) }}
+{{- if and $restore (not (dig "status" "succeeded" 0 $restore)) }}
 {{- fail (printf "job/%s-restore has not succeeded, so the nodes would start without data. To try again, set stopped=true first" $name) }}
 {{- end }}
 {{- $source := 0 }}
 {{- if include "kvraft.restoring" . }}
 {{- $source = 1 }}
-{{- else if and $starts (dig "status" "succeeded" 0 $recover) }}
+{{- else if and $recover (dig "status" "succeeded" 0 $recover) }}
 {{- $source = get $recover.metadata.labels "kvraft/survivor" | int }}
-{{- else if and $starts (dig "status" "active" 0 $recover) }}
+{{- else if and $recover (dig "status" "active" 0 $recover) }}
 {{- fail (printf "job/%s-recover is still running" $name) }}
 {{- end }}
 {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}

@@ -1,0 +1,158 @@
+"""The chart's containers as processes on this machine. `tests/kube` runs them on Kubernetes."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.support.harness import PATIENCE_S, until
+from tests.deploy.containers import Container, Release
+from tests.deploy.rendering import rendered
+
+pytestmark = pytest.mark.needs("helm")
+
+VALUES = "defaults=0.8,config.segment_bytes=4MiB,auth.issuer.name=login,auth.issuer.generateKey=true"
+
+
+class Pods(ExitStack):
+    def __init__(self, directory: Path) -> None:
+        super().__init__()
+        self.release = Release({}, directory)
+        self._running: dict[tuple[str, int], subprocess.Popen[bytes]] = {}
+
+    def upgrade(self, values: str) -> None:
+        self.release.objects = rendered(f"--set={VALUES},{values}")
+
+    def start(self, name: str, *ordinals: int) -> None:
+        """Replaces the pods that are running."""
+        for ordinal in ordinals or (0,):
+            self.stop(name, ordinal)
+            container = self.release.container(name, ordinal)
+            process = subprocess.Popen(
+                [*container.words, "--stop-at-eof"], env=_environment(container), stdin=subprocess.PIPE
+            )
+            self._running[name, ordinal] = self.enter_context(process)
+
+    def stop(self, name: str, *ordinals: int) -> None:
+        for ordinal in ordinals:
+            if process := self._running.pop((name, ordinal), None):
+                process.communicate()
+
+    def run(self, name: str) -> str:
+        """Runs a Job or a test to its end, and returns its output."""
+        container = self.release.container(name)
+        done = _run(container.words, container)
+        assert done.returncode == 0, done.stdout + done.stderr
+        return done.stdout
+
+    def kvctl(self, ordinal: int, *words: str) -> str:
+        """Repeats `kubectl exec` until it succeeds."""
+        container, outputs = self.release.container("StatefulSet/chat", ordinal), []
+
+        def succeeds() -> bool:
+            done = _run([sys.executable, "-m", "kvctl", *words], container)
+            outputs.append(done.stdout)
+            return done.returncode == 0
+
+        until(succeeds, f"kvctl {' '.join(words)} succeeds")
+        return outputs[-1]
+
+
+def _environment(container: Container) -> dict[str, str]:
+    return (
+        os.environ | container.environment | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    )
+
+
+def _run(words: list[str], container: Container) -> subprocess.CompletedProcess[str]:
+    environment = _environment(container)
+    return subprocess.run(
+        words,
+        env=environment,
+        cwd=container.root,
+        capture_output=True,
+        text=True,
+        timeout=3 * PATIENCE_S,
+        check=False,
+    )
+
+
+@pytest.fixture
+def pods() -> Iterator[Pods]:
+    with tempfile.TemporaryDirectory() as directory, Pods(Path(directory)) as pods:  # short, for the sockets
+        yield pods
+
+
+def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> None:
+    pods.upgrade("cells=2,founders=1,replicas=1")
+    for name in ("chat", "chat-cell1"):
+        pods.start(f"StatefulSet/{name}", 1)
+    pods.start("Deployment/chat-gateway")
+    pods.run("Job/chat-configure")
+    assert pods.run("Pod/chat-test").splitlines() == [
+        "an anonymous write was refused",
+        "helm-test-bob received from helm-test-ann: hello",
+    ]
+
+    def shards() -> list[int]:
+        return [
+            json.loads(each)["shard_count"]
+            for each in pods.kvctl(1, "cell", "list", "-o", "json").splitlines()
+        ]
+
+    assert shards() == [512, 512]
+    pods.kvctl(1, "status", "--check")
+    pods.kvctl(1, "shard", "move", "0-15", "--to=1")
+    pods.kvctl(1, "shard", "move", "1000-1023", "--to=1")
+    moved = shards()
+    pods.run("Job/chat-configure")
+    assert shards() == moved != [512, 512], "an upgrade moves no user's data"
+
+
+def test_an_open_release_is_secured_recovered_and_restored(pods: Pods) -> None:
+    nodes, backups = "StatefulSet/chat", "backups.archive=saved,config.backup_archive_interval_ms=200ms"
+    pods.release.objects = rendered("--set=tls.enabled=true,config.segment_bytes=4MiB")
+    pods.start(nodes, 1, 2, 3)
+    pods.kvctl(1, "put", "key", "kept")
+    pods.kvctl(1, "member", "lead", "1")
+
+    pods.upgrade(backups)
+    pods.start(nodes, 3)  # a rollout continues only when this follower is ready, which needs auth
+    until(lambda: json.loads(pods.kvctl(3, "auth", "whoami", "-o", "json"))["enabled"], "auth is enabled")
+    pods.start(nodes, 2, 1)
+    pods.kvctl(2, "put", "other", "kept")
+
+    def lose(*ordinals: int) -> None:
+        pods.stop(nodes, 1, 2, 3)
+        for ordinal in ordinals:
+            shutil.rmtree(pods.release.directory / f"data-chat-{ordinal}")
+
+    def assert_serves() -> None:
+        pods.upgrade(backups)
+        pods.start(nodes, 1, 2, 3)
+        for ordinal in (1, 2, 3):
+            assert "kept" in pods.kvctl(ordinal, "get", "key")
+
+    lose(1, 3)
+    pods.upgrade(f"{backups},recover.pod=2")
+    assert "of term" in pods.run("Job/chat-inspect-2")
+    pods.upgrade(f"{backups},recover.pod=2,recover.acceptDataLoss=true")
+    pods.run("Job/chat-recover")
+    assert_serves()
+
+    pods.upgrade(f"{backups},restore.until=latest,restore.dryRun=true")
+    container = pods.release.container("Job/chat-dry-run")
+    until(lambda: "nothing was changed." in _run(container.words, container).stdout, "the archive is written")
+    lose(1, 2, 3)
+    pods.upgrade(f"{backups},restore.until=latest")
+    pods.run("Job/chat-restore")
+    assert_serves()

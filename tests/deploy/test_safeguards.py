@@ -1,0 +1,148 @@
+"""What keeps an upgrade from stopping the service, and a restore from losing data or a key."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import jwt
+import pytest
+
+from tests.deploy.api_server import api_server
+from tests.deploy.containers import Release
+from tests.deploy.rendering import CHART, rendered, template
+
+pytestmark = pytest.mark.needs("helm")
+
+READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+BACKUPS = "defaults=0.8,backups.archive=saved"
+CLAIMS = {f"PersistentVolumeClaim/data-chat-{pod}": {"spec": {}} for pod in (1, 2, 3)}
+SURVIVOR = {"PersistentVolumeClaim/data-chat-2": {"spec": {}}}
+
+
+def nodes(replicas: int, ready: int, *, tls: bool = False, name: str = "chat") -> dict[str, Any]:
+    pod = {"spec": {"volumes": [{"name": "config"}, *tls * [{"name": "peers"}]]}}
+    stateful_set = {"spec": {"replicas": replicas, "template": pod}, "status": {"readyReplicas": ready}}
+    return {f"StatefulSet/{name}": stateful_set} | {f"Pod/{name}-{pod + 1}": READY for pod in range(ready)}
+
+
+def job(name: str, state: str) -> dict[str, Any]:
+    return {f"Job/{name}": {"metadata": {"labels": {"kvraft/survivor": "2"}}, "status": {state: 1}}}
+
+
+@pytest.mark.parametrize(
+    ("installed", "values", "problem"),
+    [
+        (nodes(3, 3), "tls.enabled=true", "all must restart together"),
+        (nodes(3, 3), "defaults=0.8", "all must restart together"),
+        (nodes(3, 3, tls=True), "tls.enabled=false", "all must restart together"),
+        (nodes(3, 3), "defaults=0.8,stopped=true", None),
+        (nodes(0, 0), "defaults=0.8", None),
+        (nodes(1, 1), "tls.enabled=true,replicas=1", None),
+        (nodes(3, 3), "replicas=1", "chat-2 is still a member"),
+        (nodes(3, 1), "replicas=1", None),
+        (nodes(4, 4), "replicas=3", None),  # as in 0.7.0, because a quorum remains
+        (nodes(4, 4, tls=True), "defaults=0.8", "chat-4 is still a member"),
+        (nodes(4, 3, tls=True), "defaults=0.8", None),
+        (
+            nodes(3, 1) | nodes(3, 3, name="chat-cell1"),
+            "cells=2,replicas=1",
+            "chat-cell1-2 is still a member",
+        ),
+        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "cells=1", "chat-cell1 is still serving"),
+        (nodes(3, 2), "recover.pod=2", "has a quorum"),
+        (nodes(3, 0), "recover.pod=2", None),
+        (nodes(0, 0) | job("chat-recover", "active"), "recover.pod=0", "is still running"),
+        (
+            nodes(0, 0) | job("chat-recover", "succeeded") | CLAIMS,
+            "recover.pod=0",
+            "data-chat-1 must be deleted",
+        ),
+        (nodes(0, 0) | job("chat-recover", "succeeded") | SURVIVOR, "recover.pod=0", None),
+        (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest", "data-chat-2 must be deleted"),
+        (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest,restore.dryRun=true", None),
+        (nodes(0, 0) | job("chat-restore", "failed"), BACKUPS, "has not succeeded"),
+        (nodes(0, 0) | job("chat-restore", "failed"), f"{BACKUPS},stopped=true", None),
+        (nodes(0, 0) | job("chat-restore", "succeeded"), BACKUPS, None),
+    ],
+)
+def test_an_upgrade_is_compared_with_the_running_release(
+    installed: dict[str, Any], values: str, problem: str | None, tmp_path: Path
+) -> None:
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    for each in (chart / "templates").glob("*.yaml"):  # Helm would need the schemas of their objects
+        if each.name != "checks.yaml":
+            each.unlink()
+    with api_server(installed, tmp_path):
+        server = f"--kubeconfig={tmp_path}/kubeconfig"
+        result = template("--dry-run=server", server, f"--set={values}", chart=chart)
+    assert (result.returncode == 0, (problem or "") in result.stderr) == (problem is None, True), (
+        result.stderr
+    )
+
+
+def set_up(cluster: dict[str, Any], values: str, directory: Path) -> subprocess.CompletedProcess[str]:
+    """Runs the setup Job."""
+    container = Release(rendered(f"--set={values}"), directory).container("Job/chat-setup")
+    words = [
+        each.replace("/var/run/secrets/kubernetes.io/serviceaccount", str(directory))
+        for each in container.words
+    ]
+    with api_server(cluster, directory) as port:
+        address = {"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": str(port)}
+        return subprocess.run(
+            words, env=container.environment | address, capture_output=True, text=True, check=False
+        )
+
+
+def test_the_keys_are_generated_once_and_belong_to_no_tool(tmp_path: Path) -> None:
+    cluster, values = {}, f"{BACKUPS},auth.issuer.name=login,auth.issuer.generateKey=true"
+    assert set_up(cluster, values, tmp_path / "first").returncode == 0
+    first = json.dumps(cluster)
+    assert set_up(cluster, values, tmp_path / "second").returncode == 0
+    assert json.dumps(cluster) == first
+    assert len(cluster["Secret/chat-backup-key"]["stringData"]["key"]) >= 32
+    signing = cluster["Secret/chat-signing-key"]["stringData"]
+    token = jwt.encode({"sub": "ann"}, signing["key.pem"], "ES256")
+    assert jwt.decode(token, jwt.PyJWKSet.from_json(signing["jwks.json"])["1"]) == {"sub": "ann"}
+    assert [each["metadata"]["labels"] for each in cluster.values()] == [{}, {}]
+
+
+@pytest.mark.parametrize(
+    ("before", "problem"),
+    [
+        ({}, "create it from your copy of the key"),
+        ({"Secret/chat-backup-key": {}} | SURVIVOR, "the claim data-chat-2 still exists"),
+        ({"Secret/chat-backup-key": {}}, ""),
+    ],
+)
+def test_a_restore_gets_a_volume_only_with_its_key_and_without_old_data(
+    before: dict[str, Any], problem: str, tmp_path: Path
+) -> None:
+    cluster = dict(before)
+    result = set_up(cluster, f"{BACKUPS},restore.until=latest", tmp_path)
+    assert (result.returncode != 0, problem in result.stderr) == (bool(problem), True), result.stderr
+    assert cluster.keys() - before.keys() == (set() if problem else {"PersistentVolumeClaim/data-chat-1"})
+
+
+def test_after_a_failed_restore_no_empty_cluster_starts(tmp_path: Path) -> None:
+    release = Release(rendered(f"--set={BACKUPS},restore.until=latest"), tmp_path)
+
+    def run(name: str, ordinal: int = 0) -> subprocess.CompletedProcess[str]:
+        container = release.container(name, ordinal)
+        path = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+        environment = container.environment | path
+        return subprocess.run(
+            container.words, env=environment, capture_output=True, text=True, timeout=60, check=False
+        )
+
+    failed = run("Job/chat-restore")
+    assert (failed.returncode, "no log archive" in failed.stderr) == (6, True), failed.stderr
+    release.objects = rendered(f"--set={BACKUPS}")
+    refused = run("StatefulSet/chat", 1)
+    assert (refused.returncode, "unfinished-restore" in refused.stderr) == (4, True), refused.stderr
