@@ -51,6 +51,7 @@ NOT_RUN = {
     "grpc.md: tests/clients/test_one_channel.py does",
     "README.md: each has a test of its own",
     "benchmarks.md: a benchmark",
+    "recommended-settings.md: tests/unit/config/test_defaults.py does",
     "rest.md: needs a browser",
     "chat.md: tests/clients/chat/test_package.py does",
     "console.md: tests/cluster/operations/test_console.py does",
