@@ -160,7 +160,7 @@ SETTINGS = (
         value=None,
         release="0.4",
         reason="Without all four quotas, one account can make a user unreachable or fill the disk.",
-        remedy="Run `kvctl quota set --defaults`. This deletes the history that exceeds them.",
+        remedy="Set each, or run `kvctl quota set --defaults`. This deletes the history that exceeds them.",
     ),
     Setting(
         component="cluster",

@@ -26,7 +26,8 @@ defaults = "{LATEST}"
 
 It is also the flag `--defaults` and the variable `KVRAFT_DEFAULTS`. It selects each value below that was
 introduced in that release or earlier, and a release's values never change. An explicit setting always wins,
-even `false` or 0. [`kvraft init`](../operating/deploying.md) writes the key and sets all the rest.
+even `false` or 0. [`kvraft init`](../operating/deploying.md) writes the key, and sets the rest.
+With `require_auth`, a node serves no clients until you [enable auth](../operating/security.md#enable-rbac).
 
 These commands name what a deployment lacks, without changing their exit codes:
 
