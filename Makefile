@@ -289,6 +289,10 @@ year-drill: install ## Chat on an aged cluster through a slow backup, a restore 
 fault-drill: install ## Measure failover from partitions, stalled disks and hangs, beside etcd (needs root; FAULTS="hang vanish" OPTIONS=--help)
 	@$(BIN)/python -m tests.cluster.drills.faults $(FAULTS) $(OPTIONS)
 
+.PHONY: kube-drill
+kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root and cgroup v1)
+	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/kube
+
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill

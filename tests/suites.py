@@ -5,9 +5,10 @@
                  `acceptance` or `needs`
     release      `make test-release`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
+    kubernetes   `make kube-drill`: the directory `kube`
 
-The landing gate runs the first two, and the release gate the third. The last two only add cases to what the
-earlier suites check. A function without a case there names a test that has one:
+The landing gate runs the first two, and the release gate `release` and `kubernetes`. `release` and `nightly`
+only add cases to what the earlier suites check. A function without a case there names a test that has one:
 `release(covered_by="test_x")`, or `nightly(covered_by="folder/test_file.py::test_x")`.
 
 Each worker imports every file that it collects, so a suite skips the files that cannot have its tests.
@@ -25,7 +26,7 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent
-SUITES = ("main", "acceptance", "release", "nightly")
+SUITES = ("main", "acceptance", "release", "nightly", "kubernetes")
 
 REAL_PROCESSES = ("clients", "cluster", "compat", "crashpoints", "docs", "golden", "hostile", "powerloss")
 """The directories whose tests may start nodes. They are in the acceptance suite, apart from `MAIN`."""
@@ -86,6 +87,8 @@ _MARKS = {"acceptance": re.compile(r"mark\.(acceptance|needs)"), "release": re.c
 
 def suite_of(item: pytest.Item) -> str:
     """Returns the name of a test's suite."""
+    if _needs_kubernetes(item.path):
+        return "kubernetes"
     for suite in ("nightly", "release"):
         if item.get_closest_marker(suite):
             return suite
@@ -97,6 +100,10 @@ def _name(file: Path) -> str:
     return file.relative_to(TESTS).as_posix()
 
 
+def _needs_kubernetes(file: Path) -> bool:
+    return _name(file).startswith("kube/")
+
+
 @cache
 def _starts_in_acceptance(file: Path) -> bool:
     name = _name(file)
@@ -104,6 +111,8 @@ def _starts_in_acceptance(file: Path) -> bool:
 
 
 def _is_collected(suite: str | None, file: Path) -> bool:
+    if suite and (suite == "kubernetes" or _needs_kubernetes(file)):
+        return suite == "kubernetes" and _needs_kubernetes(file)
     if suite == "main":
         return not _starts_in_acceptance(file)
     if suite in _MARKS:

@@ -110,6 +110,7 @@ def test_no_test_searches_for_programs() -> None:
         "clients/languages.py",
         "cluster/drills/faults/__main__.py",
         "crashpoints/strace.py",
+        *(f"kube/{name}.py" for name in ("cache", "cluster", "images", "prepare")),
         "deploy/image.py",
         "docs/console_pictures.py",
         "powerloss/strace.py",

@@ -62,11 +62,13 @@ def pytest_in(
         ("acceptance", {"unit long", "unit with_git", "crashes long", "crashes with_git", "other plain"}),
         ("release", {"unit story", "crashes story"}),
         ("nightly", {"unit longer", "crashes longer"}),
+        ("kubernetes", {"chart plain"}),
     ],
 )
 def test_each_suite_selects_its_own_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
     files = dict.fromkeys(("unit/test_unit.py", "cluster/faults/test_crashes.py"), MARKED)
-    ran = pytest_in(tmp_path, files | {"cluster/test_other.py": "def test_plain(): pass"}, suite)
+    files |= dict.fromkeys(("cluster/test_other.py", "kube/test_chart.py"), "def test_plain(): pass")
+    ran = pytest_in(tmp_path, files, suite)
     assert set(map(" ".join, re.findall(r"test_(\w+)\.py::test_(\w+)", ran.stdout))) == expected
 
 

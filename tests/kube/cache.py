@@ -1,0 +1,47 @@
+"""The directories of the test cluster, and commands in the node's root file system."""
+
+from __future__ import annotations
+
+import fcntl
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+_USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+CACHE = Path(os.environ.get("KVRAFT_KUBE_CACHE") or _USER_CACHE / "kvraft" / "kube").resolve()
+
+PROGRAMS = CACHE / "env"
+"""Kubernetes, Helm and the add-ons, from conda-forge."""
+NODE = CACHE / "node"
+"""The node's root file system. Each user of it writes to an overlay."""
+BASE = CACHE / "base"
+"""The files of the image that stands in for python:3.14-slim."""
+MIRROR = CACHE / "mirror"
+"""The Debian packages and wheels that a build installs."""
+IMAGES = CACHE / "images"
+"""Buildah's storage."""
+CLUSTERS = CACHE / "clusters"
+"""A directory for each running cluster, which is /var/lab on its node."""
+
+SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+
+
+def on_node(overlay: Path, mounts: dict[Path, str], *command: str | Path) -> list[str | Path]:
+    """Returns the words that run a command in the node's root, as the first process of new namespaces. The
+    caller decides about the network namespace. `mounts` maps directories to `PATH` or `PATH:ro`."""
+    namespaces = ("--mount", "--pid", "--ipc", "--uts", "--cgroup", "--fork", "--kill-child")
+    pairs = [word for pair in mounts.items() for word in pair]
+    root = (HERE / "node" / "root.sh", NODE, overlay, *pairs, "--")
+    return ["env", "-i", f"PATH={SYSTEM_PATH}", "unshare", *namespaces, *root, *command]
+
+
+@contextmanager
+def locked(name: str) -> Iterator[None]:
+    """Waits for other processes that change the same part of the cache."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with (CACHE / f"{name}.lock").open("w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield

@@ -1,0 +1,220 @@
+"""Starts and stops a Kubernetes cluster of one node, and runs commands beside it.
+
+The node has its own network, mount, PID, IPC, UTS and cgroup namespaces, and no route out. Its cgroups are
+children of the caller's. /sys and /proc/sys are read-only there, except for its own network's settings.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from tests.kube.cache import CACHE, CLUSTERS, HERE, PROGRAMS, SYSTEM_PATH, on_node
+
+NAME = os.environ.get("KVRAFT_KUBE_NAME", "default")
+IS_INSIDE = "KVRAFT_KUBE_INSIDE" in os.environ
+"""Whether this process was started by `Cluster.enter`."""
+MEMORY_MAX = "8G"
+CPU_WEIGHT = 8 * 1024
+"""That of 8 processes. By default, the whole cluster would compete as one."""
+START_S = 300
+LOOP_CTL_REMOVE = 0x4C81
+
+DESCRIPTION = """\
+Real:      Kubernetes {kubernetes} (API server with RBAC, controllers, scheduler, kubelet, kube-proxy),
+           Helm {helm}, containerd, runc, CoreDNS with a 30 s cache, Traefik, an image registry,
+           SeaweedFS as S3, XFS and ext4 volumes, and the `restricted` Pod Security Standard in every
+           namespace but `default`.
+Imitated:  cert-manager, Let's Encrypt, the storage driver, Argo CD's sync, the docker command (by buildah),
+           the base image (Debian with conda-forge's Python) and the node's 16 CPUs. Add-ons are not pods.
+Missing:   a second machine, enforcement of NetworkPolicy, and the metrics server."""
+
+
+def obstacle() -> str | None:
+    """Returns why this machine cannot run the cluster, or None."""
+    if IS_INSIDE:
+        return None
+    if sys.platform != "linux" or os.geteuid() != 0:
+        return "the test cluster needs root on Linux"
+    if not Path("/sys/fs/cgroup/memory").is_dir():
+        return "the test cluster needs cgroup v1"
+    for program in ("apt-get", "micromamba", "git", "unshare", "nsenter", "setpriv"):
+        if shutil.which(program, path=f"{os.environ['PATH']}:{SYSTEM_PATH}") is None:
+            return f"the test cluster needs {program}"
+    return None
+
+
+class Cluster:
+    """A cluster by its name. Everything that it creates is in `state` and in its cgroups."""
+
+    def __init__(self, name: str = NAME) -> None:
+        self.name = name
+        self.state = CLUSTERS / name
+
+    def is_up(self) -> bool:
+        """Returns whether its first process runs."""
+        return self._first_process() is not None
+
+    def up(self, *, is_attached: bool = False) -> None:
+        """Starts an empty cluster. An attached one also ends if this process is killed."""
+        if self.is_up():
+            raise SystemExit(f"the cluster {self.name!r} is already up")
+        self.down()
+        try:
+            shutil.copytree(HERE / "node", self.state / "node")
+            (self.state / "loop-devices").write_text(" ".join(_loop_devices()))
+            self._create_cgroups()
+            self._boot(is_attached)
+        except BaseException:
+            self.down()
+            raise
+        kubernetes = _output(PROGRAMS / "bin" / "kubelet", "--version").split()[-1]
+        helm = _output(PROGRAMS / "bin" / "helm", "version", "--template={{.Version}}")
+        print(DESCRIPTION.format(kubernetes=kubernetes, helm=helm), flush=True)
+
+    def down(self) -> None:
+        """Ends the cluster, or what is left of it, and deletes its volumes and its registry."""
+        with _uninterrupted():
+            for cgroup in self._cgroups():
+                _remove_cgroup(cgroup)
+            if (listed := self.state / "loop-devices").exists():
+                _remove_loop_devices(_loop_devices() - set(listed.read_text().split()))
+            if self.state.exists():
+                shutil.rmtree(self.state)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Runs the cluster until the block ends, fails or is interrupted."""
+        for number in (signal.SIGTERM, signal.SIGHUP):
+            signal.signal(number, signal.default_int_handler)
+        self.up(is_attached=True)
+        try:
+            yield
+        finally:
+            self.down()
+
+    def enter(self, *command: str | Path) -> list[str | Path]:
+        """Returns the words that run a command in the cluster's namespaces: see workstation.sh."""
+        if (first := self._first_process()) is None or not (self.state / "ready").exists():
+            raise SystemExit(f"the cluster {self.name!r} is not up")
+        variables = {
+            "PATH": f"{HERE / 'bin'}:{Path(sys.executable).parent}:{PROGRAMS / 'bin'}:{SYSTEM_PATH}",
+            "HOME": self.state / "home",
+            "LANG": "C.UTF-8",
+            "PYTHONPYCACHEPREFIX": CACHE / "bytecode",
+            "PYTEST_ADDOPTS": "-p no:cacheprovider",
+            "HYPOTHESIS_STORAGE_DIRECTORY": self.state / "home" / ".hypothesis",
+            "AWS_EC2_METADATA_DISABLED": "true",
+            "KVRAFT_KUBE_CACHE": CACHE,
+            "KVRAFT_KUBE_NAME": self.name,
+            "KVRAFT_KUBE_INSIDE": "1",
+            **dict.fromkeys(("SSL_CERT_FILE", "CURL_CA_BUNDLE"), self.state / "public-ca.crt"),
+        }
+        kept = {name: value for name, value in os.environ.items() if name.startswith(("KVRAFT_", "TERM"))}
+        environment = ["env", "-i", *(f"{name}={value}" for name, value in (kept | variables).items())]
+        namespaces = ["nsenter", f"--target={first}", "--net", "--pid", "--ipc", "--uts", "--cgroup"]
+        mounts = ["unshare", "--mount", HERE / "workstation.sh", CACHE, self.state]
+        return [*environment, *self._joining(), *namespaces, *mounts, *command]
+
+    def _boot(self, is_attached: bool) -> None:
+        mounts = {PROGRAMS: "/opt/env:ro", self.state: "/var/lab"}
+        for name in ("kubelet", "containers"):  # these cannot be on an overlay
+            (self.state / name).mkdir()
+            mounts[self.state / name] = f"/var/lib/{name}"
+        command = ["unshare", "--net", *on_node(self.state / "overlay", mounts, "/var/lab/node/boot.sh")]
+        attachment = ["setpriv", "--pdeathsig=KILL"] if is_attached else []
+        with (self.state / "boot.log").open("w") as log:
+            streams = [(os.POSIX_SPAWN_DUP2, log.fileno(), number) for number in (1, 2)]
+            streams.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
+            words = [*self._joining(), *attachment, *command]
+            pid = os.posix_spawn("/bin/sh", words, {"PATH": SYSTEM_PATH}, file_actions=streams, setsid=True)
+        (self.state / "pid").write_text(str(pid))
+        deadline = time.monotonic() + START_S
+        while not (self.state / "ready").exists():
+            if os.waitpid(pid, os.WNOHANG)[0] or time.monotonic() > deadline:
+                logs = (*sorted(self.state.glob("logs/*")), self.state / "boot.log")
+                raise SystemExit(f"{_output('tail', '--lines=8', *logs)}\nthe cluster did not start")
+            time.sleep(0.2)
+
+    def _first_process(self) -> int | None:
+        with suppress(OSError):
+            parent = (self.state / "pid").read_text()
+            if f"/kvraft-kube-{self.name}-" in Path(f"/proc/{parent}/cgroup").read_text():
+                children = _output("pgrep", "--parent", parent)
+                return int(children) if children else None
+        return None
+
+    def _cgroups(self) -> list[Path]:
+        listed = self.state / "cgroups"
+        return [Path(line) for line in listed.read_text().splitlines()] if listed.exists() else []
+
+    def _create_cgroups(self) -> None:
+        for line in Path("/proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            parent = Path("/sys/fs/cgroup", controllers.removeprefix("name=") or "unified", path.lstrip("/"))
+            if not parent.is_dir():
+                continue
+            own = parent / f"kvraft-kube-{self.name}-{os.getpid()}"
+            with (self.state / "cgroups").open("a") as listed:
+                print(own, file=listed)
+            own.mkdir()
+            if controllers == "cpuset":
+                for name in ("cpuset.cpus", "cpuset.mems"):
+                    (own / name).write_text((parent / name).read_text())
+            elif controllers == "memory":
+                (own / "memory.limit_in_bytes").write_text(MEMORY_MAX)
+            elif "cpu" in controllers.split(","):
+                (own / "cpu.shares").write_text(str(CPU_WEIGHT))
+
+    def _joining(self) -> list[str | Path]:
+        """Returns the words that run a command in the cluster's cgroups."""
+        script = 'while read -r each; do echo $$ > "$each/cgroup.procs"; done < "$0"; exec "$@"'
+        return ["sh", "-ec", script, self.state / "cgroups"]
+
+
+def _output(*command: str | Path) -> str:
+    return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout.strip()
+
+
+@contextmanager
+def _uninterrupted() -> Iterator[None]:
+    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM, signal.SIGHUP})
+    try:
+        yield
+    finally:
+        signal.pthread_sigmask(signal.SIG_SETMASK, before)
+
+
+def _remove_cgroup(cgroup: Path) -> None:
+    """Kills its processes. The end of the first one ends the PID namespace, and with it every mount."""
+    deadline = time.monotonic() + 120
+    while cgroup.exists():
+        if time.monotonic() > deadline:
+            raise SystemExit(f"{cgroup} still has processes")
+        with suppress(OSError):
+            for pid in (cgroup / "cgroup.procs").read_text().split():
+                os.kill(int(pid), signal.SIGKILL)
+        try:
+            for directory, _, _ in os.walk(cgroup, topdown=False):
+                os.rmdir(directory)
+        except OSError:
+            time.sleep(0.1)
+
+
+def _loop_devices() -> set[str]:
+    return {device.name for device in Path("/sys/block").glob("loop*")}
+
+
+def _remove_loop_devices(names: set[str]) -> None:
+    """Removes devices that the kernel added for the volumes. It refuses those that others now use."""
+    for name in names:
+        with suppress(OSError), open("/dev/loop-control", "rb") as control:
+            fcntl.ioctl(control, LOOP_CTL_REMOVE, int(name.removeprefix("loop")))

@@ -1,0 +1,76 @@
+"""Runs this directory's tests in the namespaces of a test cluster.
+
+`pytest tests/kube` starts a cluster, runs pytest again beside it, and ends the cluster. To keep one between
+runs, use `python -m tests.kube up`, and then `python -m tests.kube run python -m pytest tests/kube/FILE`.
+"""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from collections.abc import Generator, Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.kube import cluster, sources
+from tests.kube.cache import HERE, ROOT
+from tests.kube.kubectl import SYSTEM_NAMESPACES, diagnosis, get, kubectl, run
+from tests.kube.prepare import prepare
+from tests.kube.reader import Reader, copy_checkout
+
+BUCKETS = ("vault", "media")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_cmdline_main(config: pytest.Config) -> int | None:
+    """Pytest calls this only if an argument is in this directory."""
+    is_only_here = all(Path(each.partition("::")[0]).resolve().is_relative_to(HERE) for each in config.args)
+    runs_tests = not (config.option.collectonly or config.option.help)
+    if cluster.IS_INSIDE or not is_only_here or not runs_tests or cluster.obstacle():
+        return None
+    prepare(ROOT, sources.release(sources.LAST_RELEASE))
+    own = cluster.Cluster(f"{cluster.NAME}-pytest")
+    try:
+        with own.running():
+            command = own.enter(sys.executable, "-m", "pytest", *config.invocation_params.args)
+            return subprocess.run(command, check=False).returncode
+    except KeyboardInterrupt:
+        return pytest.ExitCode.INTERRUPTED
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if cluster.IS_INSIDE:
+        item.add_marker(pytest.mark.needs("curl", "git", "helm", "jq", "seaweedfs"))
+    else:
+        item.add_marker(pytest.mark.skip(reason=cluster.obstacle() or "run tests/kube alone"))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    report = yield
+    if report.failed and cluster.IS_INSIDE:
+        report.sections.append(("cluster", diagnosis()))
+    return report
+
+
+@pytest.fixture(autouse=True)
+def empty_cluster() -> None:
+    """Deletes what earlier tests have left, which can be inspected until then. Pushed images stay."""
+    kubectl("config", "set-context", "--current", "--namespace=default")
+    for name in {each["metadata"]["name"] for each in get("namespaces")} - set(SYSTEM_NAMESPACES):
+        kubectl("delete", "statefulsets,deployments,jobs", "--all", "--namespace", name, "--wait=false")
+        kubectl("delete", "pods", "--all", "--namespace", name, "--grace-period=1", "--wait=false")
+        kubectl("delete", "namespace", name)
+    commands = (f"s3.bucket.{verb} -name {name}\n" for name in BUCKETS for verb in ("delete", "create"))
+    run("weed", "shell", "-master=127.0.0.1:9333", stdin="".join(commands))
+
+
+@pytest.fixture
+def reader(tmp_path: Path) -> Iterator[Reader]:
+    """A terminal in a copy of the checkout."""
+    copy_checkout(tmp_path / "kvraft")
+    reader = Reader(tmp_path / "kvraft", tmp_path)
+    yield reader
+    reader.close()

@@ -1,0 +1,140 @@
+"""Builds images with buildah, without a network, and pushes them to the cluster's registry."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import shlex
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.kube.cache import BASE, CACHE, IMAGES, MIRROR, locked, on_node
+from tests.kube.prepare import PYTHON
+
+DOCKERFILE = Path("deploy", "container", "Dockerfile")
+REPOSITORY = "registry.example.org/kvraft"
+KEPT = 6
+"""The number of built images in the cache."""
+
+_BUILT = CACHE / "built"
+"""A file for each image, named by the hash of its inputs. Its time is that of the last use."""
+_EXTENSIONS = CACHE / "extensions"
+"""The cache of tools/packaging/extensions.py, which is keyed by content too."""
+_BUILD = "buildah build --format docker --pull=never --isolation chroot"
+_LIMITS = "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096"
+"""Raising them, as buildah does by default, needs CAP_SYS_RESOURCE."""
+
+
+def build(context: Path, dockerfile: Path) -> str:
+    """Returns the name of the Dockerfile's image. Builds it unless the cache has one of the same inputs."""
+    with _snapshot(context, dockerfile) as scratch:
+        digest = hashlib.sha256(_base().encode())
+        for file in sorted(each for each in scratch.rglob("*") if each.is_file()):
+            digest.update(
+                f"{file.relative_to(scratch)}\0{file.stat().st_size}\0".encode() + file.read_bytes()
+            )
+        name = f"built:{digest.hexdigest()[:20]}"
+        with locked("build"):
+            if not (_BUILT / name).exists():
+                print(f"building {dockerfile} ...", flush=True)
+                volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
+                script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/Dockerfile -t {name} /scratch/context"
+                _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", _EXTENSIONS: "/extensions"})
+            _keep(name)
+    return name
+
+
+def patch(context: Path) -> str:
+    """Returns the most recently used image with the tree's Python files laid over it. This takes seconds, but
+    installs no dependency, and the node runs interpreted if a compiled module has changed."""
+    built = _by_last_use()
+    if not built:
+        raise SystemExit("no image has been built yet")
+    with _snapshot(context, context / DOCKERFILE) as scratch:
+        name = f"patched:{hashlib.sha256(bytes(context)).hexdigest()[:20]}"
+        script = f"""
+            container=$(buildah from --pull=never {built[-1].name})
+            trap 'buildah rm $container' EXIT
+            root=$(buildah mount $container)
+            packages=usr/local/lib/python{PYTHON}/site-packages
+            cd /scratch/context
+            mv cli/kvctl .
+            find kvraft kvctl -type f | while read -r file; do
+                cmp -s "$file" "$root/$packages/$file" || install -D -m 644 "$file" "$root/$packages/$file"
+            done
+            chroot "$root" /usr/local/bin/python -m compileall -q /$packages/kvraft /$packages/kvctl
+            buildah commit --quiet --format docker $container {name}
+        """
+        _buildah(script, {scratch: "/scratch"})
+    return name
+
+
+def push(name: str, destination: str, state: Path) -> None:
+    """Pushes an image. Call it in the namespaces of the cluster that has the directory `state`."""
+    script = f"""
+        cp /lab/resolv.conf /etc
+        cp /lab/public-ca.crt /etc/ssl/certs/ca-certificates.crt
+        buildah push --quiet --compression-format zstd --compression-level 1 --format oci \
+            {name} {shlex.quote(f"docker://{destination}")}
+    """
+    _buildah(script, {state: "/lab:ro"}, has_network=True)
+
+
+def _buildah(script: str, mounts: dict[Path, str], *, has_network: bool = False) -> None:
+    for directory in (IMAGES, _BUILT, _EXTENSIONS):
+        directory.mkdir(exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=CACHE, prefix="overlay-") as overlay:
+        command = on_node(Path(overlay), mounts | {IMAGES: "/var/lib/containers"}, "bash", "-euc", script)
+        words = ["setpriv", "--pdeathsig=KILL", *([] if has_network else ["unshare", "--net"]), *command]
+        done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise SystemExit(f"{done.stdout[-3000:]}{done.stderr[-3000:]}buildah failed")
+
+
+@contextmanager
+def _snapshot(context: Path, dockerfile: Path) -> Iterator[Path]:
+    """Yields a directory with `Dockerfile`, and in `context` the files that the ignore file admits."""
+    candidates = (Path(f"{dockerfile}.dockerignore"), context / ".dockerignore")
+    rules = next((file.read_text() for file in candidates if file.exists()), "")
+    with tempfile.TemporaryDirectory(dir=CACHE, prefix="context-") as directory:
+        scratch = Path(directory)
+        (scratch / "Dockerfile").write_bytes(dockerfile.read_bytes())
+        (scratch / "ignored").write_text(rules)
+        script = """
+            container=$(buildah from scratch)
+            trap 'buildah rm $container' EXIT
+            buildah copy --quiet --contextdir /context --ignorefile /scratch/ignored $container /context /
+            cp -a "$(buildah mount $container)" /scratch/context
+        """
+        _buildah(script, {context.resolve(): "/context:ro", scratch: "/scratch"})
+        yield scratch
+
+
+def _base() -> str:
+    """Creates the base image once for each version of its files, and returns that version."""
+    version = str((BASE / "etc" / "pip.conf").stat().st_mtime_ns)
+    with locked("base"):
+        if not (done := CACHE / "done" / f"base-{version}").exists():
+            script = f"""
+                container=$(buildah from scratch)
+                cp -a /base/. "$(buildah mount $container)"
+                buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin $container
+                buildah commit --quiet --rm $container localhost/python:{PYTHON}-slim
+            """
+            _buildah(script, {BASE: "/base:ro"})
+            done.touch()
+    return version
+
+
+def _by_last_use() -> list[Path]:
+    return sorted(_BUILT.glob("*"), key=os.path.getmtime)
+
+
+def _keep(name: str) -> None:
+    (_BUILT / name).touch()
+    for old in _by_last_use()[:-KEPT]:
+        old.unlink()
+        _buildah(f"buildah rmi --force {old.name}; buildah rmi --prune", {})
