@@ -22,6 +22,7 @@ from tests.kube.cache import CACHE, CLUSTERS, HERE, PROGRAMS, SYSTEM_PATH, on_no
 NAME = os.environ.get("KVRAFT_KUBE_NAME", "default")
 IS_INSIDE = "KVRAFT_KUBE_INSIDE" in os.environ
 """Whether this process was started by `Cluster.enter`."""
+PATH = f"{HERE / 'bin'}:{Path(sys.executable).parent}:{PROGRAMS / 'bin'}:{SYSTEM_PATH}"
 MEMORY_MAX = "8G"
 CPU_WEIGHT = 8 * 1024
 """That of 8 processes. By default, the whole cluster would compete as one."""
@@ -106,7 +107,7 @@ class Cluster:
         if (first := self._first_process()) is None or not (self.state / "ready").exists():
             raise SystemExit(f"the cluster {self.name!r} is not up")
         variables = {
-            "PATH": f"{HERE / 'bin'}:{Path(sys.executable).parent}:{PROGRAMS / 'bin'}:{SYSTEM_PATH}",
+            "PATH": PATH,
             "HOME": self.state / "home",
             "LANG": "C.UTF-8",
             "PYTHONPYCACHEPREFIX": CACHE / "bytecode",

@@ -41,9 +41,7 @@ def pytest_cmdline_main(config: pytest.Config) -> int | None:
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_itemcollected(item: pytest.Item) -> None:
-    if cluster.IS_INSIDE:
-        item.add_marker(pytest.mark.needs("curl", "git", "helm", "jq", "seaweedfs"))
-    else:
+    if not cluster.IS_INSIDE:
         item.add_marker(pytest.mark.skip(reason=cluster.obstacle() or "run tests/kube alone"))
 
 
@@ -56,8 +54,9 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
 
 
 @pytest.fixture(autouse=True)
-def empty_cluster() -> None:
+def empty_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     """Deletes what earlier tests have left, which can be inspected until then. Pushed images stay."""
+    monkeypatch.setenv("PATH", cluster.PATH)  # tests/requirements.py has narrowed it
     kubectl("config", "set-context", "--current", "--namespace=default")
     for name in {each["metadata"]["name"] for each in get("namespaces")} - set(SYSTEM_NAMESPACES):
         kubectl("delete", "statefulsets,deployments,jobs", "--all", "--namespace", name, "--wait=false")

@@ -72,5 +72,5 @@ def diagnosis() -> str:
         if any(each["restartCount"] for each in pod["status"].get("containerStatuses", ())):
             parts.append(f"--- {name}, before its restart\n{run(*logs, '--previous', check=False)}")
         parts.append(f"--- {name}\n{run(*logs, check=False)}")
-    files = (Cluster().state / "logs" / f"{name}.log" for name in ("certificates", "volumes", "traefik"))
+    files = (Cluster().state / "logs" / f"{name}.log" for name in ("certificates", "volumes"))
     return "\n".join([*parts, run("tail", "--lines=10", *files)])
