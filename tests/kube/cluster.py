@@ -113,6 +113,7 @@ class Cluster:
             "PYTHONPYCACHEPREFIX": CACHE / "bytecode",
             "PYTEST_ADDOPTS": "-p no:cacheprovider",
             "HYPOTHESIS_STORAGE_DIRECTORY": self.state / "home" / ".hypothesis",
+            "GRPC_VERBOSITY": "NONE",  # it would log each of the prober's failed handshakes
             "AWS_EC2_METADATA_DISABLED": "true",
             "KVRAFT_KUBE_CACHE": CACHE,
             "KVRAFT_KUBE_NAME": self.name,

@@ -60,17 +60,22 @@ def eventually(function: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
         time.sleep(1)
 
 
+def _end(log: str) -> str:
+    """Returns the last lines, without those about the prober."""
+    return "\n".join([line for line in log.splitlines() if '"CREDENTIALS_MISSING"' not in line][-40:])
+
+
 def diagnosis() -> str:
     """Returns the pods, the latest events and the ends of all logs."""
     kinds = "pods,jobs,persistentvolumeclaims,certificates,ingresses"
     parts = [run("kubectl", "get", kinds, "--all-namespaces", "--output=wide", check=False)]
     events = run("kubectl", "get", "events", "--all-namespaces", "--sort-by=.lastTimestamp", check=False)
-    parts.append("\n".join(events.splitlines()[-40:]))
+    parts.append(_end(events))
     for pod in get("pods", "--all-namespaces"):
         name, namespace = pod["metadata"]["name"], pod["metadata"]["namespace"]
-        logs = ("kubectl", "logs", name, "--namespace", namespace, "--all-containers", "--tail=30")
+        logs = ("kubectl", "logs", name, "--namespace", namespace, "--all-containers")
         if any(each["restartCount"] for each in pod["status"].get("containerStatuses", ())):
-            parts.append(f"--- {name}, before its restart\n{run(*logs, '--previous', check=False)}")
-        parts.append(f"--- {name}\n{run(*logs, check=False)}")
+            parts.append(f"--- {name}, before its restart\n{_end(run(*logs, '--previous', check=False))}")
+        parts.append(f"--- {name}\n{_end(run(*logs, check=False))}")
     files = (Cluster().state / "logs" / f"{name}.log" for name in ("certificates", "volumes"))
     return "\n".join([*parts, run("tail", "--lines=10", *files)])

@@ -12,10 +12,11 @@ from jwt.algorithms import ECAlgorithm
 from kvraft.machine.features import LATEST
 from tests.kube import sources
 from tests.kube.cache import ROOT
+from tests.kube.faults import kill
 from tests.kube.images import REPOSITORY
 from tests.kube.kubectl import apply, eventually, get, helm, kubectl
 from tests.kube.load import Issuer, Load
-from tests.kube.prober import Prober
+from tests.kube.prober import ACCEPTED, Prober
 
 RELEASE = "0.7.0"
 NAMESPACE = "messages"
@@ -59,6 +60,7 @@ def create_issuer(directory: Path) -> Issuer:
 def await_rollout() -> None:
     kubectl("rollout", "status", "statefulset/chat")
     kubectl("rollout", "status", "deployment/chat-gateway")
+    eventually(lambda: kubectl("wait", "--for=condition=Ready", "pod/chat-1", "pod/chat-2", "pod/chat-3"))
     eventually(lambda: get("statefulset/chat")["status"].get("availableReplicas") == 3)
     eventually(lambda: len(get("pods", GATEWAYS)) == 2)
 
@@ -67,11 +69,37 @@ def leader() -> str:
     return f"chat-{json.loads(kvctl('status', '--output=json'))[0]['header']['leader_id']}"
 
 
-def replace(pod: str, *options: str) -> None:
-    before = get("pod", pod)["metadata"]["uid"]
-    kubectl("delete", "pod", pod, "--wait=false", *options)
-    eventually(lambda: before not in {each["metadata"]["uid"] for each in get("pods")})
-    await_rollout()
+def delete(pod: str) -> None:
+    kubectl("delete", "pod", pod)
+
+
+def a_gateway() -> str:
+    return get("pods", GATEWAYS)[0]["metadata"]["name"]
+
+
+FAULTS = {
+    "deletion of the leader's pod": lambda: delete(leader()),
+    "crash of the leader's pod": lambda: kill(leader()),
+    "silent loss of the leader's pod": lambda: kill(leader(), is_silent=True),
+    "deletion of a gateway's pod": lambda: delete(a_gateway()),
+    "crash of a gateway's pod": lambda: kill(a_gateway()),
+}
+
+
+def install(chart: Path, values: Path) -> None:
+    """Follows the manual of 0.7.0."""
+    kubectl("create", "namespace", NAMESPACE)
+    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
+    create_authorities()
+    helm("install", "chat", chart, "--values", values, "--wait")
+    rule = "--rule=chat.example.org/*=chat-gateway:80,tls=chat-public-tls"
+    kubectl("create", "ingress", "chat", rule, "--annotation=cert-manager.io/cluster-issuer=letsencrypt")
+    with Prober(NAMESPACE) as prober:  # that release is open until `auth enable`
+        routes = ("ingress", "gateway", "gateway's certificate")
+        eventually(lambda: all(prober.outcomes[route, ACCEPTED] for route in routes), 60)
+    kvctl("principal", "set", "root", "admin")
+    kvctl("token", "add", "root")
+    kvctl("auth", "enable")
 
 
 def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path) -> None:
@@ -80,30 +108,20 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path)
     new_image = sources.publish(ROOT)
     values = tmp_path / "values.json"
     values.write_text(json.dumps(VALUES))
-    kubectl("create", "namespace", NAMESPACE)
-    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
-    create_authorities()
-    helm("install", "chat", old / sources.CHART, "--values", values, "--wait")
-    kvctl("principal", "set", "root", "admin")
-    kvctl("token", "add", "root")
-    kvctl("auth", "enable")
-    issuer = create_issuer(tmp_path)
-    rule = "--rule=chat.example.org/*=chat-gateway:80,tls=chat-public-tls"
-    kubectl("create", "ingress", "chat", rule, "--annotation=cert-manager.io/cluster-issuer=letsencrypt")
+    install(old / sources.CHART, values)
 
-    with Prober(NAMESPACE) as prober, Load(issuer) as load:
+    with Load(create_issuer(tmp_path)) as load, Prober(NAMESPACE) as prober:
         with load.phase("upgrade", PAUSE_MAX_S):
             helm("upgrade", "chat", ROOT / sources.CHART, "--values", values)
             await_rollout()
-        assert {each["spec"]["containers"][0]["image"] for each in get("pods")} == {new_image}
+        running = get("pods", "--field-selector=status.phase=Running")
+        assert {each["spec"]["containers"][0]["image"] for each in running} == {new_image}
         with load.phase("finalization", PAUSE_MAX_S):
-            assert f"level {LATEST}" in kvctl("upgrade", "finalize")
-        with load.phase("deletion of the leader's pod", PAUSE_MAX_S):
-            replace(leader())
-        with load.phase("loss of the leader's pod", PAUSE_MAX_S):
-            replace(leader(), "--force", "--grace-period=0")
-        with load.phase("deletion of a gateway's pod", PAUSE_MAX_S):
-            replace(get("pods", GATEWAYS)[0]["metadata"]["name"])
+            assert kvctl("upgrade", "finalize").startswith(f"raised the feature level from 6 to {LATEST}")
+        for name, fault in FAULTS.items():
+            with load.phase(name, PAUSE_MAX_S):
+                fault()
+                await_rollout()
         load.stop()
         load.verify_stored()
         prober.verify()
