@@ -18,7 +18,13 @@ from kvraft.backup.archive.histories import History
 from kvraft.backup.archive.names import File, time_of
 from kvraft.backup.archive.reader import Downloads
 from kvraft.backup.archive.store import SUFFIX, Store, cluster_names, open_store
-from kvraft.backup.archive.verification import missing_cells, missing_keys, unrelated, verify_history
+from kvraft.backup.archive.verification import (
+    missing_cells,
+    missing_keys,
+    supersedes,
+    unrelated,
+    verify_history,
+)
 from kvraft.media.settings import S3_SCHEME
 
 _BACKUP = re.compile(r"(.+)-([0-9]{8}T[0-9]{6}Z)\.(kvraft|cells|partial)")
@@ -84,8 +90,18 @@ def verify(
         downloads = Downloads(store, Path(scratch))
         results = {each: verify_history(each, downloads, keys, add) for each in every if each.has_data}
     strays = unrelated(every, results)
-    warnings = [f"skipped {each.folder} of another cluster, which has another key" for each in strays]
     results = {history: verified for history, verified in results.items() if history not in strays}
+    newer = [each for each in strays if supersedes(each, results)]
+    unread = [
+        f"{each.folder} is the newest history, and was not read: its cluster has another key. Add that key "
+        "as --old-key, or delete the folder if its cluster was started by mistake"
+        for each in newer
+    ]
+    warnings = [
+        f"skipped {each.folder} of another cluster, which has another key"
+        for each in strays
+        if each not in newer
+    ]
     found = [period for history, each in results.items() for period in periods(cluster, history, each.intact)]
     problems = [problem for each in results.values() for problem in each.problems]
     unreadable = list(missing_keys(results))
@@ -94,7 +110,7 @@ def verify(
             f"files from before a key change: {earlier:,}. Only their checksums were verified. To verify and "
             "list their periods, add --old-key"
         )
-    return found, [*missing_cells(list(results)), *unreadable, *problems], warnings
+    return found, [*unread, *missing_cells(list(results)), *unreadable, *problems], warnings
 
 
 def _backups(directory: Path) -> Iterator[RestorePoint]:

@@ -215,8 +215,9 @@ def verify(
 
     FILE may also be a directory or s3://BUCKET[/PREFIX] that holds a log archive. The command then reads all
     files of the archive, lists the periods that are intact, and exits with code 1 if a file is unusable or
-    missing. 'kvraft restore --dry-run' also replays them. Without --old-key, files from before a key change
-    cause a warning: only their checksums are verified, and their periods are not listed.
+    missing, or if no key opens the newest history. 'kvraft restore --dry-run' also replays them. Without
+    --old-key, files from before a key change cause a warning: only their checksums are verified, and their
+    periods are not listed.
 
     \b
     kvctl backup verify monday.kvraft

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from itertools import product
@@ -15,6 +15,9 @@ from kvraft.backup.archive.reader import Downloads, concurrently
 from kvraft.backup.errors import BackupError, WrongKeyError
 from kvraft.backup.frames import FrameReader, with_any_key
 from kvraft.backup.parts import Backup, verify
+
+CONCURRENT_MS = 120_000
+"""The last files of two running clusters are closer than this; a longer pause raises ARCHIVE_STALLED."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,12 @@ def unrelated(every: Sequence[History], results: Mapping[History, Verified]) -> 
     related = (a for a, b in product(every, opened) if a.cell_id == b.cell_id and are_related(a, b, every))
     ids = {0, *(each.origin.deployment_id for each in related)}
     return [h for h in results if opened and results[h].undecrypted and h.origin.deployment_id not in ids]
+
+
+def supersedes(history: History, others: Iterable[History]) -> bool:
+    """Returns whether a history is the newest: it began after the others had ended, or has outlasted them."""
+    end_ms = max(each.end_ms for each in others)
+    return history.start.calendar_ms >= end_ms or history.end_ms > end_ms + CONCURRENT_MS
 
 
 def missing_keys(results: Mapping[History, Verified]) -> Iterator[str]:

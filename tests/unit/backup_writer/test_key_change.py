@@ -10,7 +10,7 @@ from click.testing import Result
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import Kind
 from tests.cli.served import run_at
-from tests.unit.restore.sites import World, erase, register
+from tests.unit.restore.sites import Site, World, erase, register
 
 
 @pytest.mark.parametrize("is_restored", [False, True])
@@ -48,23 +48,38 @@ def test_a_sound_archive_passes_and_damage_under_any_key_fails(world: World, is_
     )
 
 
-@pytest.mark.parametrize("is_successor", [False, True], ids=["an unrelated cluster", "a successor"])
-def test_a_cluster_with_another_key_fails_verification_only_if_related(
-    world: World, is_successor: bool
+@pytest.mark.parametrize(
+    ("story", "exit_code"),
+    [("successor", 1), ("created again", 1), ("outlasts", 1), ("runs beside", 0), ("has ended", 0)],
+)
+def test_a_cluster_with_another_key_fails_verification_if_it_is_related_or_the_newest(
+    world: World, story: str, exit_code: int
 ) -> None:
-    def verify(key: str) -> Result:
+    def verify(key: str, *flags: str) -> Result:
         return run_at(
-            "127.0.0.1:1", "backup", "verify", world.location, f"--encryption-key={world.root / key}"
+            "127.0.0.1:1", "backup", "verify", world.location, f"--encryption-key={world.root / key}", *flags
         )
 
-    world.found().stop()
+    def write(site: Site, after_ms: int) -> None:
+        world.tick(after_ms)
+        register(site, f"user{world.now_ms}")
+        site.archive()
+
+    first = world.found()
+    if story in ("successor", "created again"):
+        first.stop()
     for name in ("other", "wrong"):
         (world.root / name).write_text(name * 8)
     world.flags["backup_key_file"] = str(world.root / "other")
-    other = world.restore(port=8001)[0] if is_successor else world.found(8001)
+    other = world.restore(port=8001)[0] if story == "successor" else world.found(8001)
     other.archive()
+    if story not in ("successor", "created again"):
+        write(first, 600_000)
+    if story != "has ended":
+        write(other, 600_000 if story == "outlasts" else 5_000)
     result = verify("key")
-    assert result.exit_code == int(is_successor), result.output
+    assert result.exit_code == exit_code, result.output
     assert f"{other.origin.history_id:016x}" in result.stderr
-    assert "--old-key" not in result.stderr
+    assert "Only their checksums" not in result.stderr
+    assert verify("key", f"--old-key={world.root / 'other'}").exit_code == 0
     assert verify("wrong").exit_code == 1
