@@ -47,6 +47,7 @@ _BACKDATE = timedelta(minutes=5)
 """Certificates are backdated to tolerate clock skew."""
 _REPLACED = "replaced"
 _CALLERS, _PEERS = "client-ca", "peer-ca"
+_CERTIFICATE = re.compile(rb"(?s)-----BEGIN (?:X509 )?CERTIFICATE-----.*?-----END (?:X509 )?CERTIFICATE-----")
 _LEAF_FILES = ("server.pem", "peer.pem", "client.pem")
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 
@@ -163,7 +164,7 @@ class Authorities:
         results = {}
         for path, old in files.items():
             if (new := list(map(renewed, old))) != old:
-                replace_file(path, b"".join(cert.public_bytes(serialization.Encoding.PEM) for cert in new))
+                replace_file(path, _with_certificates(path, new))
             if new != old or path.name in _LEAF_FILES:
                 results[path] = new != old
         self._callers, self._peers = authorities
@@ -229,6 +230,20 @@ def read_bundle(file: Path) -> list[x509.Certificate]:
         return x509.load_pem_x509_certificates(text_files.read_pem(file))
     except (OSError, ValueError) as error:
         raise TlsError(f"{file} holds no certificate: {error}") from None
+
+
+def _with_certificates(file: Path, certificates: Sequence[x509.Certificate]) -> bytes:
+    """Returns a PEM file with each certificate replaced. Other blocks, such as a private key, and comments
+    stay. Raises TlsError."""
+    blocks = (each.public_bytes(serialization.Encoding.PEM).rstrip() for each in certificates)
+    try:
+        # The second form is for a file in another encoding.
+        for data in (file.read_bytes(), text_files.read_pem(file)):
+            if len(_CERTIFICATE.findall(data)) == len(certificates):
+                return _CERTIFICATE.sub(lambda _: next(blocks), data)
+    except OSError as error:
+        raise TlsError(f"{file} cannot be read: {error.strerror}") from None
+    raise TlsError(f"{file} has a malformed certificate")
 
 
 def _extended(old: x509.Certificate, signer: ec.EllipticCurvePrivateKey, end: datetime) -> x509.Certificate:

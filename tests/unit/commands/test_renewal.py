@@ -52,6 +52,22 @@ def test_every_certificate_lasts_another_year(
         assert not list(validation.trust_defects(validation.chain_of(data, authorities), authorities, ""))
 
 
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_renewal_keeps_other_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str) -> None:
+    deploy(directory := tmp_path / "chat", monkeypatch, 360)
+    file = directory / "service/client.pem"
+    old, key, ca = (
+        (directory / "service" / name).read_text() for name in ("client.pem", "client-key.pem", "ca.pem")
+    )
+    before, after = f"# For HAProxy\n{key}", f"{key}{ca}"
+    file.write_text(before + old + after, encoding)
+    assert renew(directory).exit_code == 0
+    new = file.read_text()
+    assert (new.startswith(before), new.endswith(after)) == (True, True)
+    (leaf,) = validation.certificates_in(new[len(before) : -len(after)].encode())
+    assert leaf.not_valid_after_utc > datetime.now(UTC) + timedelta(days=364)
+
+
 def test_renewal_with_a_damaged_file_changes_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     deploy(directory := tmp_path / "chat", monkeypatch, 360)
     (directory / "service/client.pem").write_text("")
