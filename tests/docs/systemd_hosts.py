@@ -57,8 +57,8 @@ class Hosts:
 def _command_of(machine: Path, unit: str) -> list[str]:
     """Prepares a unit's directories and credentials."""
     variables: dict[str, str] = {}
-    command = ""
-    for line in (machine / "etc/systemd/system" / unit).read_text().splitlines():
+    command, text = "", (machine / "etc/systemd/system" / unit).read_text()
+    for line in text.splitlines():
         match line.partition("="):
             case "ExecStart", _, value:
                 command = value
@@ -70,7 +70,8 @@ def _command_of(machine: Path, unit: str) -> list[str]:
             case "LoadCredential", _, value:
                 name, _, path = value.partition(":")
                 (machine / "run/credentials" / unit).mkdir(parents=True, exist_ok=True)
-                shutil.copy(path, machine / "run/credentials" / unit / name)
+                if Path(path).exists() or f"SetCredential={name}:" not in text:
+                    shutil.copy(path, machine / "run/credentials" / unit / name)
     words = shlex.split(command.replace("$FLAGS", variables.get("FLAGS", "")))
     settings = (f"{name}={value}" for name, value in variables.items())
     return ["sh", "-c", 'echo $$ > "$0" && exec "$@"', str(machine / "pid"), "env", *settings, *words]

@@ -7,6 +7,7 @@ Modules:
     secrets       tokens, the backup and signing keys, and the contents of `initial_auth_file`
     files         writes the directories
     additions     reads an existing deployment, and adds a cell, node, gateway or push worker
+    env_files     updates the endpoints in the env files
     new_site      a new deployment from the log archive of another
     restoring     restores the nodes of a deployment, with the script restore.sh
     instructions  the printed summary and commands

@@ -23,10 +23,11 @@ from kvraft.api.addresses import parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.client import Client, Grant, KvraftError
-from kvraft.commands.init import files
+from kvraft.commands.init import env_files, files
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
+    HOOK_SECRET,
     POLICY,
     Address,
     Gateway,
@@ -40,6 +41,8 @@ from kvraft.tls.authority import Authorities, hosts_of, node_directory, replace_
 from kvraft.tls.files import TlsFiles
 
 _TIMEOUT_S = 30.0
+_NODE_ADDRESSES = "node-addresses"
+"""The file that distinguishes a former node from a load balancer, after its subdirectory is deleted."""
 PUSH_PRINCIPAL = "push-worker"
 """Also the name of its role."""
 
@@ -95,19 +98,17 @@ class Existing:
         (address,) = self._ports.for_nodes([host])
         return asyncio.run(self._invite(self._node(0, address, cell), members))
 
-    def update_endpoints(self, added: Node) -> Iterator[tuple[Path, bool]]:
-        """Lists cell 0's nodes in the env files, and drops the nodes that have no subdirectory. Yields each
-        file and whether it changed. A file without a known node may name a load balancer, and is kept."""
-        for file in (self._directory / role / "env" for role in ("admin", "service")):
-            text = text_files.read_text(file) if file.exists() else ""
-            found = re.search(r"(?m)^export KVRAFT_ENDPOINTS=(\S+)", text)
-            listed = found[1].strip("'\"").split(",") if found else []
-            known = [node for node in self.nodes if str(node.address) in listed]
-            if found and known:
-                nodes = [node for node in (*self.nodes, added) if node in known or not node.cell]
-                endpoints = shlex.quote(endpoints_of(nodes))
-                replace_file(file, (text[: found.start(1)] + endpoints + text[found.end(1) :]).encode())
-            yield file, bool(known)
+    def update_endpoints(self, added: Node) -> Iterator[str]:
+        """Lists cell 0's nodes in the env files, and drops the nodes that have no subdirectory any more.
+        Yields a report for each file."""
+        record, current = self._directory / _NODE_ADDRESSES, [str(each.address) for each in self.nodes]
+        founders = (each for node in self.nodes for each in settings_of(node).get("initial_members", ()))
+        ever = {*current, str(added.address), *(each["client_address"] for each in founders)}
+        ever.update(text_files.read_text(record).split() if record.exists() else ())
+        replace_file(record, "".join(f"{each}\n" for each in sorted(ever)).encode())
+        wanted = [str(each.address) for each in (*self.nodes, added) if not each.cell]
+        for role in ("admin", "service"):
+            yield env_files.update(self._directory / role / "env", current, wanted, ever)
 
     def add_gateway(self, host: Address) -> Gateway:
         """Writes a gateway."""
@@ -122,6 +123,7 @@ class Existing:
             uses_systemd=self._uses_systemd,
         )
         settings, copies = _inherited(model)
+        copies |= _hook_secret(model, settings)
         settings["endpoints"], hosts = self._endpoints(), hosts_of(model.directory / "server.pem")
         with _creating(gateway.directory):
             files.write_gateway(self._authorities, gateway, settings, copies, hosts)
@@ -243,6 +245,13 @@ def _inherited(model: Node | Gateway) -> tuple[dict[str, Any], dict[str, bytes]]
     settings, file = settings_of(model), model.directory / name
     is_own = settings.get(key) == str(ETC / name if model.uses_systemd else file) and file.exists()
     return settings, {name: file.read_bytes()} if is_own else {}
+
+
+def _hook_secret(model: Gateway, settings: dict[str, Any]) -> dict[str, bytes]:
+    """Returns the secret if it is in the gateway's directory. With systemd, the setting names its copy."""
+    named = Path(str(settings.get("hook_secret_file", "")))
+    file = model.directory / (named.name if model.uses_systemd else named)
+    return {HOOK_SECRET: file.read_bytes()} if file.is_file() and file.parent == model.directory else {}
 
 
 @contextmanager

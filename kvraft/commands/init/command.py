@@ -260,8 +260,8 @@ def _add(kind: str, shown: Path, hosts: list[Address], flags: dict[str, Any]) ->
     if kind == "node":
         node = existing.add_node(hosts[0], flags["cell"] or 0)
         try:
-            for file, is_updated in existing.update_endpoints(node) if flags["update_env"] else ():
-                click.echo(f"Updated {file}." if is_updated else f"Skipped {file}: it lists no known node.")
+            for report in existing.update_endpoints(node) if flags["update_env"] else ():
+                click.echo(report)
         except (ValueError, OSError) as error:
             click.echo(instructions.for_node(node))
             raise click.ClickException(f"the node was added, but --update-env failed: {error}") from None

@@ -11,6 +11,7 @@ from kvraft.api.addresses import is_loopback, parse_address
 from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 
 BACKUP_KEY = "backup.key"
+HOOK_SECRET = "hook.secret"  # noqa: S105 - a file name
 POLICY = "policy.toml"
 ETC = Path("/etc/kvraft")
 CLIENT_PORT = 7001

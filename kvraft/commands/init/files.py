@@ -16,6 +16,7 @@ from kvraft.api import recommended, text_files
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
+    HOOK_SECRET,
     POLICY,
     Deployment,
     Gateway,
@@ -182,6 +183,7 @@ def write_gateway(
         "listen": gateway.address.listen_http,
         "metrics_address": gateway.metrics if gateway.metrics_port else None,
         **({"policy_file": (ETC if installed else directory) / POLICY} if POLICY in copies else {}),
+        **({"hook_secret_file": tls / HOOK_SECRET} if HOOK_SECRET in copies else {}),
         "tls_cert_file": tls / "server.pem" if gateway.uses_https else None,
         "tls_key_file": tls / "server-key.pem" if gateway.uses_https else None,
         "ca_file": tls / "ca.pem",

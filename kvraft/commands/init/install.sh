@@ -28,6 +28,14 @@ elif [ -e push.toml ]; then
   unit=kvraft-push.service tls=/etc/kvraft/push owner=kvraft-push files="" optional=""
 else
   unit=kvraft-gateway.service tls=/etc/kvraft/gateway-tls owner=root files="gateway.toml gateway.env" optional=policy.toml
+  credential=/run/credentials/$unit/hook.secret
+  secret=$(sed -n "s/^ *hook_secret_file *= *[\"']\([^\"']*\).*/\1/p" gateway.toml)
+  case $secret in
+    "$credential") [ -e hook.secret ] ;;
+    "" | /run/credentials/*) ;;
+    /*) runuser -u nobody -- test -r "$secret" || echo "install.sh: warning: the unit cannot read $secret; use $credential" >&2 ;;
+    *) false ;;
+  esac || fail "the gateway could not read $secret: put hook.secret beside gateway.toml, and set hook_secret_file = \"$credential\""
 fi
 for file in $optional; do
   [ ! -e "$file" ] || files="$files $file"
@@ -61,6 +69,7 @@ if [ -e push.toml ]; then
   chmod -R go= $tls
 else
   install -m 600 -o $owner ./*.pem $tls
+  [ ! -e hook.secret ] || install -m 600 -o $owner hook.secret $tls
 fi
 for file in $files; do
   # The gateway runs as a dynamic user, and its configuration contains no secret.

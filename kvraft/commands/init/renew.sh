@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs this directory's renewed certificates, and a push worker's token. It restarts only a gateway.
+# Installs this directory's renewed certificates, a push worker's token and a hook's secret. It restarts only a gateway.
 # Usage: renew.sh [[SSH_OPTION...] DESTINATION]    Without a destination, it installs on this machine.
 set -eu
 here=$(dirname -- "$0")
@@ -51,10 +51,12 @@ for leaf in $leaves; do
     fail "$tls/$leaf-key.pem is another key: check the destination, or copy the PEM files yourself"
   files="$files $leaf.pem"
 done
-if [ -e token ] && ! cmp -s token $tls/token; then
-  [ -z "$(find $tls/token -newer token)" ] || fail "$tls/token is newer than the token here: copy it to this directory"
-  files="$files token"
-fi
+for secret in token hook.secret; do
+  if [ -e $secret ] && ! cmp -s $secret $tls/$secret; then
+    [ -z "$(find $tls -name $secret -newer $secret)" ] || fail "$tls/$secret is newer than the one here: copy it to this directory"
+    files="$files $secret"
+  fi
+done
 
 for file in $files; do
   install -p -m 600 -o $owner "$file" "$tls/$file.new"

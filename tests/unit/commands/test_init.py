@@ -91,6 +91,46 @@ def test_update_env_replaces_the_generated_endpoints(after_loss: Path, service: 
     assert f"{'Updated' if service in ('generated', 'incomplete') else 'Skipped'} {file}" in result.output
 
 
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ('export KVRAFT_ENDPOINTS="{1}, {2},\n  {3}"', "{2},{3},{4}"),
+        ("KVRAFT_ENDPOINTS='https://{2}/, {1}' # comment", "https://{2}/,{3},{4}"),
+        (
+            "# export KVRAFT_ENDPOINTS={1}\n  export KVRAFT_ENDPOINTS=lb.test:7001,{1},{2};",
+            "lb.test:7001,{2},{3},{4}",
+        ),
+        ('export KVRAFT_ENDPOINTS="$BALANCER,{2}"', None),
+        ("export KVRAFT_ENDPOINTS={2}, {3}", None),
+        ("export KVRAFT_ENDPOINTS='{2}',{3}", None),
+        ("export KVRAFT_ENDPOINTS={2}\nexport KVRAFT_ENDPOINTS={3}", None),
+    ],
+)
+def test_update_env_writes_a_right_file_or_refuses(after_loss: Path, line: str, expected: str | None) -> None:
+    nodes = ["", *(f"localhost:{port}" for port in (7001, 7003, 7005, 7101))]
+    (file := after_loss / "service/env").write_text(text := f"{line.format(*nodes)}\nOTHER=kept\n")
+    result = init(after_loss, "--add=node", nodes[4], "--update-env")
+    if expected is None:
+        assert (result.exit_code, f"{file} does not set" in result.stderr, file.read_text()) == (
+            1,
+            True,
+            text,
+        )
+        return
+    script = '. "$0" && echo "$KVRAFT_ENDPOINTS $OTHER"'
+    assert (
+        subprocess.check_output(["sh", "-c", script, file], text=True) == f"{expected.format(*nodes)} kept\n"
+    )
+    assert ("still lists lb.test:7001" in result.stdout) == ("lb.test" in line)
+
+
+def test_update_env_drops_a_node_that_it_has_added(after_loss: Path) -> None:
+    for address in ("localhost:7101", "localhost:7201"):
+        shutil.rmtree(after_loss / "node4", ignore_errors=True)
+        assert init(after_loss, "--add=node", address, "--update-env").exit_code == 0
+    assert "=localhost:7003,localhost:7005,localhost:7201\n" in (after_loss / "admin/env").read_text()
+
+
 def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path) -> None:
     directory = tmp_path / 'my "chät"'
     assert init(directory, *LOCAL, "--cluster-name=chat").exit_code == 0
@@ -563,3 +603,45 @@ def test_no_default_port_of_a_new_site_takes_that_of_a_later_cell(
     used = [port for each in (*site.nodes, *site.gateways) for port in (each.address.port, each.metrics_port)]
     used += [each.address.peer.port for each in site.nodes]
     assert len(set(used)) == len(used)
+
+
+@pytest.mark.needs("tar")
+def test_the_hooks_secret_becomes_a_credential_of_every_gateway(tmp_path: Path) -> None:
+    def run(script: str, host: str) -> subprocess.CompletedProcess[str]:
+        command = [directory / script, f"root@{host}"]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
+    environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
+    init(directory, "a")
+    config, credential = (
+        directory / "gateway/gateway.toml",
+        "run/credentials/kvraft-gateway.service/hook.secret",
+    )
+    original = config.read_text()
+    for setting in ("hook.secret", f"/{credential}"):  # a relative path, and a missing file
+        config.write_text(f'{original}hook_secret_file = "{setting}"\n')
+        assert "put hook.secret beside gateway.toml" in run("gateway/install.sh", "a").stderr
+    (directory / "gateway/hook.secret").write_text("first")
+    assert init(directory, "--add=gateway", "b").exit_code == 0
+    assert f'hook_secret_file = "/{credential}"' in (directory / "gateway2/gateway.toml").read_text()
+    assert [
+        run(*each).returncode for each in (("gateway/install.sh", "a"), ("gateway2/install.sh", "b"))
+    ] == [0, 0]
+    hosts.started()
+    assert [(tmp_path / "hosts" / each / credential).read_text() for each in "ab"] == ["first"] * 2
+    installed = tmp_path / "hosts/b/etc/kvraft/gateway-tls/hook.secret"
+    assert stat.S_IMODE(installed.stat().st_mode) == 0o600
+    os.utime(installed, (0, 0))
+    (directory / "gateway2/hook.secret").write_text("second")
+    assert (run("gateway2/renew.sh", "b").returncode, installed.read_text()) == (0, "second")
+
+
+def test_a_gateway_on_this_machine_gets_a_copy_of_the_hooks_secret(tmp_path: Path) -> None:
+    init(directory := tmp_path / "chat", *LOCAL)
+    (secret := directory / "gateway/own.secret").write_text("first")
+    config = directory / "gateway/gateway.toml"
+    config.write_text(f'{config.read_text()}hook_secret_file = "{secret}"\n')
+    assert init(directory, "--add=gateway", "localhost").exit_code == 0
+    copy = Path(tomllib.loads((directory / "gateway2/gateway.toml").read_text())["hook_secret_file"])
+    assert (copy.parent, copy.read_text()) == (directory / "gateway2", "first")
