@@ -44,7 +44,10 @@ class CommandGroup(click.Group):
             if (instead := hint(path, word, following)) is not None:
                 typed = " ".join((*path, word))
                 raise click.UsageError(f"There is no 'kvctl {typed}'. Use: {instead}", ctx)
-        return super().resolve_command(ctx, args)
+        try:
+            return super().resolve_command(ctx, args)
+        except click.NoSuchCommand:  # click suggests only the commands that are already imported
+            raise click.NoSuchCommand(word, possibilities=known, ctx=ctx) from None
 
 
 def _path(ctx: click.Context) -> tuple[str, ...]:
