@@ -9,16 +9,19 @@ LEVEL = 3
 """The feature level from which all nodes relay and accept these calls."""
 STATUS = "/kvraft.v1.ClusterService/Status"
 OF_NODE = frozenset({STATUS, "/kvraft.v1.ClusterService/HashLog"})
-"""Reveal nothing that a peer does not know, so a node accepts them in any state, also if it is unsharded."""
+"""A node accepts these in any state."""
+UNSHARDED = OF_NODE | {"/kvraft.v1.AdminService/GetErasure"}
+"""All that an unsharded cluster accepts. They change nothing, and reveal no more than the log does."""
+UNSHARDED_LEVEL = 7
+"""An unsharded node whose version does not support this feature level accepts only STATUS."""
 METHODS = frozenset(
     {
-        *OF_NODE,
+        *UNSHARDED,
         "/kvraft.v1.ClusterService/Backup",
         "/kvraft.v1.ClusterService/ListLargestOwners",
         "/kvraft.v1.CellService/GetShardMap",
         "/kvraft.v1.AdminService/CheckState",
         "/kvraft.v1.AdminService/ListAuditEntries",
-        "/kvraft.v1.AdminService/GetErasure",
         "/kvraft.v1.AdminService/ForceRewrite",
         "/kvraft.v1.AdminService/PreviewLifetimePolicy",
     }

@@ -184,10 +184,10 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
 
     async def _accept(self, opening: cell_peer_pb2.TunnelRequest.Opening) -> Any:
         """A node reports its status and log hashes in any state. An unsharded one has no secret to verify, so
-        it accepts nothing else, and relies on the peer port's mTLS, as Raft does."""
+        it accepts only `relay.UNSHARDED`, and relies on the peer port's mTLS, as Raft does."""
         envelope, cells, is_status = opening.envelope, self._node.cells, opening.method in relay.OF_NODE
         is_own = (envelope.cluster_name, envelope.cell_id) == (self._cluster_name, cells.cell_id)
-        if is_status and is_own and not cells.is_sharded:
+        if opening.method in relay.UNSHARDED and is_own and not cells.is_sharded:
             return cell_peer_pb2.TunnelResponse()
 
         async def accept() -> cell_peer_pb2.TunnelResponse:

@@ -445,8 +445,10 @@ class _Server:
             job.clean_revision = 0
             for path in self._directory.replaced_copies():
                 logger.warning("erasures are not complete until you delete the replaced data", path=str(path))
-            while self._directory.replaced_copies():  # noqa: ASYNC110
+            while paths := self._directory.replaced_copies():
+                self._node.jobs.replaced_directories = list(map(str, paths))
                 await asyncio.sleep(WATCH_INTERVAL_S)
+            self._node.jobs.replaced_directories = []
 
     async def _back_up(self) -> None:
         """Runs scheduled backups, if they are configured."""

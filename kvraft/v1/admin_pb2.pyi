@@ -335,7 +335,7 @@ class GetErasureRequest(_message.Message):
     def __init__(self, erasure_id: _Optional[int] = ..., remote_erase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class GetErasureResponse(_message.Message):
-    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until", "media_pending", "erase_time", "rewrite_id", "rewrite_time")
+    __slots__ = ("header", "applied", "log_clean", "state_clean", "clean_time", "backups_until", "media_pending", "erase_time", "rewrite_id", "rewrite_time", "replaced_directories")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LOG_CLEAN_FIELD_NUMBER: _ClassVar[int]
@@ -346,6 +346,7 @@ class GetErasureResponse(_message.Message):
     ERASE_TIME_FIELD_NUMBER: _ClassVar[int]
     REWRITE_ID_FIELD_NUMBER: _ClassVar[int]
     REWRITE_TIME_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_DIRECTORIES_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     applied: bool
     log_clean: bool
@@ -356,7 +357,8 @@ class GetErasureResponse(_message.Message):
     erase_time: _timestamp_pb2.Timestamp
     rewrite_id: int
     rewrite_time: _timestamp_pb2.Timestamp
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., media_pending: _Optional[bool] = ..., erase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., rewrite_id: _Optional[int] = ..., rewrite_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    replaced_directories: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., applied: _Optional[bool] = ..., log_clean: _Optional[bool] = ..., state_clean: _Optional[bool] = ..., clean_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., backups_until: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., media_pending: _Optional[bool] = ..., erase_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., rewrite_id: _Optional[int] = ..., rewrite_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., replaced_directories: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ForceRewriteRequest(_message.Message):
     __slots__ = ()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from datetime import datetime
-from functools import partial
 from pathlib import Path
 from typing import IO, TYPE_CHECKING
 
@@ -15,15 +14,15 @@ from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.parameters import FILE, POSITIVE
 from kvctl.arguments.units import end_options, time_text
 from kvctl.cluster.connection import connect
-from kvctl.cluster.endpoints import answered, objects_of, unreachable
+from kvctl.cluster.endpoints import answered, answering, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
-from kvctl.printing.output import Columns, Table, print_note, show, to_document
+from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sharding.cell_erasure import CellErasure
+from kvctl.sharding.cell_erasure import CellErasure, unsharded_erasure
 from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
 from kvraft.api.units import size_text
@@ -159,7 +158,7 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.option(
-    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every endpoint."
+    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every node."
 )
 @_NOW
 @click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
@@ -170,7 +169,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
 
     The data becomes unreadable immediately. By default, each node rewrites its files after 30 minutes, or
     within 7 days if its state is large; a node that is down does so after it restarts. With --wait or --now,
-    list all nodes in --endpoints. You must delete your own backups separately.
+    kvctl warns of any member that it cannot query. You must delete your own backups separately.
 
     On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
 
@@ -241,7 +240,8 @@ def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
 def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bool) -> None:
     """Show the progress of an erasure on each node.
 
-    Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
+    Exits with code 1 if an endpoint is unreachable, or a node still has the data in its files or the media
+    store.
 
     \b
     kvctl user erasure 42
@@ -256,7 +256,8 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
             if now:
                 _wait_unsharded(settings, client, erasure_id, now=True)
                 return
-            answers = client.admin.erasure(erasure_id)
+            with unsharded_erasure(settings, client, erasure_id) as progress:
+                answers = progress()
         else:
             with CellErasure(settings, shard_map, cell.cell_id, erasure_id) as cells:
                 if now:
@@ -265,6 +266,7 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
                 answers = cells.progress()
     show(settings, objects_of(answers), Table(_PROGRESS, answers.items()), without=("header",))
     if not all(map(_is_clean, answers.values())):
+        _warn_of_replaced_data(answers, set())
         refuse("the erasure is not complete on every node", "NOT_CLEAN")
 
 
@@ -283,7 +285,8 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
 
 def _wait_unsharded(settings: Settings, client: SyncClient, erasure_id: int, *, now: bool) -> None:
     force = (lambda _: client.admin.force_rewrite()) if now else None
-    _wait(partial(client.admin.erasure, erasure_id), force, settings)
+    with unsharded_erasure(settings, client, erasure_id) as progress:
+        _wait(progress, force, settings)
 
 
 def _wait(
@@ -293,7 +296,7 @@ def _wait(
     whose rewrite must be forced: a cell can learn of the erasure late, or need a second rewrite."""
     from kvraft.client import Erasure, PermissionDenied
 
-    said, seen, forced = "", set[tuple[str, int]](), set[tuple[str, int]]()
+    said, seen, forced, named = "", set[tuple[str, int]](), set[tuple[str, int]](), set[str]()
     while True:
         answers = progress()
         if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
@@ -317,10 +320,22 @@ def _wait(
         if text != said and not settings.as_json:
             print_note(text)
         said = text
+        _warn_of_replaced_data(answers, named)
         if not waiting:
             show(settings, objects_of(answers), without=("header",))
             return
         time.sleep(POLL_S)
+
+
+def _warn_of_replaced_data(answers: _Answers, named: set[str]) -> None:
+    """Names the directories that keep a node from becoming clean, once for each endpoint."""
+    for endpoint, each in answering(answers).items():
+        if each.replaced_directories and not each.is_clean and endpoint not in named:
+            named.add(endpoint)
+            paths = ", ".join(each.replaced_directories)
+            warn(
+                f"{endpoint} keeps data from before a restore or recovery; to continue, delete {paths} there"
+            )
 
 
 def _force(force: Callable[[list[str]], object], endpoints: list[str]) -> None:

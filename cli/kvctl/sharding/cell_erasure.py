@@ -1,21 +1,46 @@
-"""The progress of an erasure on every node of a sharded cluster."""
+"""The progress of an erasure on every node."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from kvctl.cluster.connection import connect
+from kvctl.cluster.endpoints import answering
+from kvctl.printing.output import warn
 from kvctl.settings import Settings
 from kvctl.sharding.cells import connect_cell, find_cell
+from kvctl.sharding.unlisted import statuses_at, unlisted
+from kvraft.api import relay
 
 if TYPE_CHECKING:
-    from kvraft.client import Erasure, KvraftError, ShardMap
+    from kvraft.client import Erasure, KvraftError, ShardMap, SyncClient
 
 _LONG_AGO = datetime.fromtimestamp(0, UTC)
 """Stands for the time of an erasure that has left the audit log."""
+
+
+@contextmanager
+def unsharded_erasure(
+    settings: Settings, client: SyncClient, erasure_id: int
+) -> Iterator[Callable[[], dict[str, Erasure | KvraftError]]]:
+    """Yields a function that returns the progress of the endpoints, and of the other members that can be
+    queried from here. It warns of the rest, for which a caller could wait forever."""
+    further = statuses_at(settings, unlisted(client.cluster.status_of_all()))
+    reached = answering(further)
+    if settings.via:  # the socket's node reaches every member that is up
+        old = [address for address, each in reached.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]
+        others = [each for each in further if each not in old]
+    else:
+        others = list(reached)
+    if omitted := ", ".join(each for each in further if each not in others):
+        warn(f"the erasure cannot be confirmed from here on {omitted}; run 'kvctl user erasure' there")
+    with connect(settings, endpoints=",".join(others)) if others else nullcontext() as other:
+        clients = [client] if other is None else [client, other]
+        yield lambda: {at: each for own in clients for at, each in own.admin.erasure(erasure_id).items()}
 
 
 class CellErasure(ExitStack):

@@ -96,6 +96,9 @@ class Erasure:
     rewrite_time: datetime | None = None
     """When the node expects to begin the rewrite that removes the user, or began it; None if it has no such
     rewrite ahead."""
+    replaced_directories: tuple[str, ...] = ()
+    """Directories on the node with data that a restore or recovery replaced. Delete them to complete the
+    erasure."""
 
     @property
     def is_clean(self) -> bool:

@@ -87,6 +87,8 @@ class Jobs:
         self.room: Room | None = None
         """The last measurement of disk space, or None if there is none."""
         self.running: set[Job] = set()
+        self.replaced_directories: list[str] = []
+        """Earlier copies of this node that keep erasures incomplete until the operator deletes them."""
         self._generations: list[_Generation] = []
         """The replaced states that read snapshots keep open, and last the current one."""
         self._failures: dict[str, _Failure] = {}

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.backup import parts
+from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
 
@@ -89,8 +90,33 @@ def test_erasure_is_incomplete_while_data_replaced_by_a_restore_remains(tmp_path
             await client.kv.get(b"waits for the node")
             assert not await is_clean()
             assert str(replaced) in cluster.log(1)
-            replaced.rmdir()
-            await eventually(is_clean, "the node is clean again")
+            shown = await asyncio.to_thread(
+                run_at, cluster.endpoints, "user", "erasure", str(erased.erasure_id)
+            )
+            assert (shown.exit_code, f"delete {replaced} there" in shown.stderr) == (1, True)
+            await client.sessions.register_device("bob", "phone")
+            words = [
+                "-m",
+                "kvctl",
+                f"--endpoints={cluster.endpoints}",
+                "user",
+                "erase",
+                "bob",
+                "--yes",
+                "--now",
+            ]
+            waiting = await asyncio.create_subprocess_exec(
+                sys.executable, *words, "-ojson", stderr=subprocess.PIPE
+            )
+            try:
+                assert (
+                    f"delete {replaced} there"
+                    in (await asyncio.wait_for(waiting.stderr.readline(), PATIENCE_S)).decode()
+                )
+            finally:
+                replaced.rmdir()
+                assert await asyncio.wait_for(waiting.wait(), PATIENCE_S) == 0
+            assert await is_clean()
 
     asyncio.run(story())
 

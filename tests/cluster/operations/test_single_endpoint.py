@@ -38,7 +38,11 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
                 "members 1, 2, 3: entries"
             )
             assert len((await in_pod("top --once --interval=0.1")).stdout.splitlines()) == 1 + 3
+            await in_pod("device add eve phone")
+            erased = await in_pod("user erase eve --yes --now")
+            assert "3 of 3 nodes are clean" in erased.stderr, erased.output
             await cluster.kill(3)
+            assert (await in_pod(f"user erasure {erased.stdout.split()[-1]}")).exit_code == 1
             down = cluster.members[3].client_address
             checked, listed = await in_pod("status --check"), await in_pod("alarm list")
             assert (checked.exit_code, f"{down}: unreachable" in checked.stderr) == (3, True)

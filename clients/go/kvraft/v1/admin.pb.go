@@ -2066,9 +2066,12 @@ type GetErasureResponse struct {
 	RewriteId uint64 `protobuf:"varint,9,opt,name=rewrite_id,json=rewriteId,proto3" json:"rewrite_id,omitempty"`
 	// When this node expects to begin the rewrite that removes the user, or began it. Unset if it has
 	// no such rewrite ahead.
-	RewriteTime   *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=rewrite_time,json=rewriteTime,proto3" json:"rewrite_time,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RewriteTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=rewrite_time,json=rewriteTime,proto3" json:"rewrite_time,omitempty"`
+	// Directories with the data that a restore or recovery replaced on this node. The erasure stays
+	// incomplete until the operator deletes them.
+	ReplacedDirectories []string `protobuf:"bytes,11,rep,name=replaced_directories,json=replacedDirectories,proto3" json:"replaced_directories,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *GetErasureResponse) Reset() {
@@ -2167,6 +2170,13 @@ func (x *GetErasureResponse) GetRewriteId() uint64 {
 func (x *GetErasureResponse) GetRewriteTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.RewriteTime
+	}
+	return nil
+}
+
+func (x *GetErasureResponse) GetReplacedDirectories() []string {
+	if x != nil {
+		return x.ReplacedDirectories
 	}
 	return nil
 }
@@ -2838,7 +2848,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x01 \x01(\x04R\terasureId\x12F\n" +
-	"\x11remote_erase_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0fremoteEraseTime\"\xd9\x03\n" +
+	"\x11remote_erase_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x0fremoteEraseTime\"\x8c\x04\n" +
 	"\x12GetErasureResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aapplied\x18\x02 \x01(\bR\aapplied\x12\x1b\n" +
@@ -2854,7 +2864,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"rewrite_id\x18\t \x01(\x04R\trewriteId\x12=\n" +
 	"\frewrite_time\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\vrewriteTime\"\x15\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\vrewriteTime\x121\n" +
+	"\x14replaced_directories\x18\v \x03(\tR\x13replacedDirectories\"\x15\n" +
 	"\x13ForceRewriteRequest\"I\n" +
 	"\x14ForceRewriteResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"a\n" +

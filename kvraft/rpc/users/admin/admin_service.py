@@ -120,6 +120,7 @@ class AdminServicer(UserService):
             log_clean=progress.log_clean,
             state_clean=progress.state_clean,
             media_pending=media_rows.has_garbage(self._node.state, request.erasure_id, user),
+            replaced_directories=self._node.jobs.replaced_directories,
         )
         if progress.clean_ms is not None and not response.media_pending:
             response.clean_time.FromMilliseconds(progress.clean_ms)
@@ -148,6 +149,7 @@ class AdminServicer(UserService):
             log_clean=is_settled and progress.log_clean,
             state_clean=is_settled and progress.state_clean,
             rewrite_id=rewrite_id,
+            replaced_directories=node.jobs.replaced_directories,
         )
         if is_settled and progress.clean_ms is not None:
             response.clean_time.FromMilliseconds(max(progress.clean_ms, erase_ms))
