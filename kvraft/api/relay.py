@@ -13,7 +13,7 @@ OF_NODE = frozenset({STATUS, "/kvraft.v1.ClusterService/HashLog"})
 UNSHARDED = OF_NODE | {"/kvraft.v1.AdminService/GetErasure"}
 """All that an unsharded cluster accepts. They change nothing, and reveal no more than the log does."""
 UNSHARDED_LEVEL = 7
-"""An unsharded node whose version does not support this feature level accepts only STATUS."""
+"""A version without this feature level does not relay HashLog, and if unsharded accepts only STATUS."""
 METHODS = frozenset(
     {
         *UNSHARDED,

@@ -19,7 +19,7 @@ from kvctl.printing.progress import bar
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import endpoints_of
-from kvraft.api import text_files
+from kvraft.api import relay, text_files
 
 if TYPE_CHECKING:
     from kvraft.client import KvraftError, Status
@@ -80,6 +80,8 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
             if last >= first or time.monotonic() > deadline:
                 break  # a node that has just started has nothing in common with the others yet
             await asyncio.sleep(_PAUSE_S)
+        if settings.via:
+            _check_relayed(found)
         members = {endpoint: each.header.member_id for endpoint, each in found.items()}
         with bar("comparing", lambda: last - first + 1) as tell:
             compared = await compare(
@@ -96,6 +98,15 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
     show(settings, same, _text(compared, sorted(members.values())))
     if silent:
         raise unavailable_error(f"unreachable nodes were not compared: {', '.join(silent)}")
+
+
+def _check_relayed(found: dict[str, Status]) -> None:
+    """Raises Failure if a node would refuse a relayed HashLog, whose exit code could pass for a mismatch."""
+    if old := [address for address, each in found.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]:
+        raise unavailable_error(
+            f"the admin socket cannot compare the log of {old[0]} before it is upgraded; list all nodes in "
+            "--endpoints"
+        )
 
 
 def _sorted(answers: dict[str, Status | KvraftError]) -> tuple[dict[str, Status], list[str]]:
