@@ -94,6 +94,10 @@ def install(chart: Path, values: Path) -> None:
     helm("install", "chat", chart, "--values", values, "--wait")
     rule = "--rule=chat.example.org/*=chat-gateway:80,tls=chat-public-tls"
     kubectl("create", "ingress", "chat", rule, "--annotation=cert-manager.io/cluster-issuer=letsencrypt")
+    # As load-balancers.md asks. By default, Traefik waits for a vanished gateway longer than the SDK does.
+    traefik = "traefik.ingress.kubernetes.io"
+    kubectl("annotate", "service/chat-gateway", f"{traefik}/service.serverstransport=connect-timeout@file")
+    kubectl("annotate", "ingress/chat", f"{traefik}/router.middlewares=retry@file")
     with Prober(NAMESPACE) as prober:  # that release is open until `auth enable`
         routes = ("ingress", "gateway", "gateway's certificate")
         eventually(lambda: all(prober.outcomes[route, ACCEPTED] for route in routes), 60)

@@ -5,3 +5,4 @@ entryPoints:
   websecure: {address: "10.244.1.1:443", http: {tls: {}}}
 providers:
   kubernetesIngress: {ingressEndpoint: {ip: 10.244.1.1}}
+  file: {filename: /var/lab/node/traefik-options.yaml}
