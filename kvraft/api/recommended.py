@@ -115,6 +115,14 @@ SETTINGS = (
         remedy="Set `streams_max = 100` in the policy file.",
     ),
     Setting(
+        component="gateway",
+        key="require_leader",
+        value=True,
+        release="0.8",
+        reason="Without it, a rollout can replace working gateways with ones that cannot reach a leader.",
+        remedy="Set `require_leader = true`.",
+    ),
+    Setting(
         component="push",
         key="per_conversation",
         value=True,

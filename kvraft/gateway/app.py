@@ -54,7 +54,9 @@ class Gateway:
         backend.awaits_auth = settings.require_auth
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
-        self._shared = Shared(backend, self._streams, hook=self._hook)
+        self._shared = Shared(
+            backend, self._streams, hook=self._hook, requires_leader=settings.require_leader
+        )
         self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
         rest = Tickets(self._shared, settings.origins, routes)

@@ -59,12 +59,14 @@ class Shared:
     budget: Budget = field(default_factory=Budget)
     slots: Slots = field(default_factory=Slots)
     hook: Authorizer | None = None
+    requires_leader: bool = False
     cells: Multiplexer = field(init=False)
     readiness: Readiness = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
-        object.__setattr__(self, "readiness", Readiness(self.backend, self.streams))
+        readiness = Readiness(self.backend, self.streams, requires_leader=self.requires_leader)
+        object.__setattr__(self, "readiness", readiness)
 
     def hook_for(self, token: str) -> Authorizer | None:
         """Returns the authorization hook, unless there is none or the caller is a service."""

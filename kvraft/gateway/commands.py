@@ -84,6 +84,12 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "every second. Default: $KVRAFT_REQUIRE_AUTH, or false.",
 )
 @click.option(
+    "--require-leader/--no-require-leader",
+    envvar="KVRAFT_REQUIRE_LEADER",
+    help="Report not ready until a node with a leader has been reached once, so that a rollout with wrong "
+    "settings keeps the working gateways. Default: $KVRAFT_REQUIRE_LEADER, or false.",
+)
+@click.option(
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "

@@ -24,6 +24,8 @@ class GatewaySettings(WebSettings):
     """Where Prometheus asks; None: nowhere."""
     require_auth: bool = False
     """Whether requests are refused while the cluster's auth is disabled."""
+    require_leader: bool = False
+    """Whether a new gateway is ready only after it has reached a node that has a leader."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

@@ -274,6 +274,8 @@ spec:
         env:
         - name: KVRAFT_ENDPOINTS
           value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
+        - name: KVRAFT_REQUIRE_LEADER
+          value: "true"
         image: registry.example.org/kvraft:0.8.0
         lifecycle:
           preStop:

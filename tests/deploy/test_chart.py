@@ -552,7 +552,7 @@ def test_an_open_release_warns_also_without_helm_install(values: str, is_open: b
         ("stopped={0}", [0, 3], set()),
         ("recover.pod=2,recover.cell=1", [3, 0], {"chat-cell1-inspect-2"}),
         ("recover.pod=2,recover.acceptDataLoss=true", [0, 3], {"chat-recover"}),
-        ("restore.cell=,restore.until=,recover.pod=0,invitations.4=", [3, 3], {"chat-configure"}),
+        ("restore=null,recover=null,invitations.4=", [3, 3], {"chat-configure"}),
     ],
 )
 def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
@@ -577,3 +577,5 @@ def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
 def test_a_gateway_that_is_not_ready_replaces_none() -> None:
     gateways = rendered_with("gateway.replicas=8")["Deployment/chat-gateway"]["spec"]
     assert gateways["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
+    (container,) = gateways["template"]["spec"]["containers"]
+    assert {"name": "KVRAFT_REQUIRE_LEADER", "value": "true"} in container["env"]

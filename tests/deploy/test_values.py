@@ -253,7 +253,7 @@ def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
     ids=["plain", "full", "restore"],
 )
 def test_released_values_keep_their_results(words: tuple[str, ...], tmp_path: Path) -> None:
-    """Objects may gain fields, but no container gains a flag, a variable or a setting."""
+    """Objects may gain fields, but no container gains a flag, a setting or another variable."""
     unpack("0.7.0", tmp_path, "deploy")
     old = tmp_path / "deploy/helm/kvraft"
     (old / "kvraft.rules.yml").write_text((tmp_path / "deploy/prometheus/kvraft.rules.yml").read_text())
@@ -272,5 +272,10 @@ def test_released_values_keep_their_results(words: tuple[str, ...], tmp_path: Pa
     before, after = rendered(*words, chart=old), rendered(*words)
     assert before.keys() == after.keys()
     before.pop("PrometheusRule/chat", None)
+    if gateway := after.get("Deployment/chat-gateway"):
+        assert (
+            gateway["spec"]["template"]["spec"]["containers"][0]["env"].pop()["name"]
+            == "KVRAFT_REQUIRE_LEADER"
+        )
     versioned = (".image", "app.kubernetes.io/version", "kvraft/config")
     assert [each for each in differences(before, after, "") if not each.endswith(versioned)] == []

@@ -45,8 +45,8 @@ async def gateway_of(nodes: list[Node], *flags: str):
             await node.server.start()
             stack.push_async_callback(node.server.stop, None)
         endpoints = ",".join(node.address for node in nodes)
-        params = command.make_context("", [f"--endpoints={endpoints}", *flags]).params
-        del params["stop_at_eof"], params["workers"]
+        params = command.make_context("", [f"--endpoints={endpoints}", "--require-leader", *flags]).params
+        del params["stop_at_eof"], params["workers"], params["check"]
         gateway, events = application(GatewaySettings(**params)), asyncio.Queue()
         events.put_nowait({"type": "lifespan.startup"})
         living = asyncio.create_task(gateway({"type": "lifespan"}, events.get, asyncio.Queue().put))
@@ -120,4 +120,14 @@ def test_a_gateway_starts_if_only_its_second_cell_has_a_leader() -> None:
         async with gateway_of(cells) as probe:
             assert await probe() == 200
 
+    asyncio.run(story())
+
+
+def test_by_default_a_new_gateway_is_ready_without_a_leader() -> None:
+    async def story() -> None:
+        await (node := Node()).set_leader(is_known=False)
+        async with gateway_of([node], "--no-require-leader") as probe:
+            assert await probe() == 200
+
+    assert not command.make_context("", ["--endpoints=127.0.0.1:1"]).params["require_leader"]
     asyncio.run(story())

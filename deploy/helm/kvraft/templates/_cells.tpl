@@ -46,7 +46,7 @@ cell's values as `.Values`.
 
 {{/* The ID of the cell that is restored alone, or empty. */}}
 {{- define "kvraft.restoredCell" -}}
-{{ if and (include "kvraft.restoreSource" .) (not (has .Values.restore.cell (list nil ""))) }}{{ .Values.restore.cell }}{{ end }}
+{{ if and (include "kvraft.restoreSource" .) (not (kindIs "invalid" .Values.restore.cell)) }}{{ .Values.restore.cell }}{{ end }}
 {{- end }}
 
 {{/* Prefix of the values that apply to this cell only. */}}

@@ -84,7 +84,10 @@ spec:
   containers:
     - name: gateway
       args: {{ toJson $args }}
-      env: [{name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.endpoints" . | quote }}}]
+      env:
+        - {name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.endpoints" . | quote }}}
+        # Not a flag, which the images of earlier releases would refuse.
+        - {name: KVRAFT_REQUIRE_LEADER, value: {{ dig "require_leader" true (.Values.gateway.config | default dict) | quote }}}
       ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
       # The metrics port stays reachable while clients hold every connection. A busy gateway can need over a second.
       startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}
