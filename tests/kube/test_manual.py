@@ -1,0 +1,169 @@
+"""kubernetes.md and the Kubernetes part of recovery.md, as written, under a checked load."""
+
+from __future__ import annotations
+
+import re
+import time
+
+import pytest
+
+from kvraft.machine.features import LATEST
+from tests.docs.blocks import ROOT
+from tests.kube import sources
+from tests.kube.kubectl import eventually, get, helm, kubectl, run
+from tests.kube.load import Issuer, Load
+from tests.kube.messenger import ARCHIVE_LAG_S, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, members
+from tests.kube.prober import Prober
+from tests.kube.reader import Reader, blocks_under
+
+KUBERNETES, RECOVERY = (ROOT / "docs" / "operating" / name for name in ("kubernetes.md", "recovery.md"))
+CHART = ROOT / sources.CHART
+OF_AN_EARLIER_RELEASE = ("Upgrade", "Securing an existing release")
+PROCEDURES = (
+    "Kubernetes",
+    "Quorum loss on Kubernetes",
+    "Restore on Kubernetes",
+    "Restoring one cell on Kubernetes",
+)
+
+
+def refusal(values: str) -> str:
+    return run("helm", "upgrade", "chat", CHART, "--reuse-values", "--set", values, check=False)
+
+
+def lose_volumes(*pods: str) -> None:
+    kubectl("delete", "pvc", *(f"data-{each}" for each in pods), "--wait=false")
+    kubectl("delete", "pods", *pods, "--grace-period=1")
+
+
+def verify(load: Load) -> None:
+    """Everything that a stopped load had sent is there, and it can continue."""
+    await_pods()
+    load.verify_stored()
+    assert "no violations" in kvctl("check")
+    eventually(lambda: kvctl("status", "--check"))
+    load.start()
+
+
+def stop_until_archived(load: Load) -> None:
+    load.stop()
+    time.sleep(ARCHIVE_LAG_S)
+
+
+def maintain(reader: Reader, load: Load) -> None:
+    for member_id in (4, 5):
+        with load.phase(f"adding and removing member {member_id}", PAUSE_MAX_S):
+            reader.follow(KUBERNETES, "Scaling", 0)
+            assert members() == [1, 2, 3, member_id]
+            assert "chat-4 is still a member" in refusal("replicas=3,invitations.4=")
+            reader.follow(KUBERNETES, "Scaling", 1)
+        assert members() == [1, 2, 3]
+    assert "kvctl member remove" in refusal("replicas=1")
+    assert "needs no recovery" in refusal("recover.pod=1")
+    assert "must be deleted first" in refusal("restore.until=latest")
+    with load.phase("a lost volume, and larger ones", PAUSE_MAX_S):
+        reader.follow(KUBERNETES, "Volumes")
+        await_pods()
+    eventually(lambda: kvctl("status", "--check"))
+
+
+def recover(reader: Reader, load: Load) -> None:
+    load.stop()
+    lose_volumes("chat-1", "chat-3")
+    eventually(lambda: not get("statefulset/chat")["status"].get("readyReplicas"))
+    eventually(lambda: "quorum loss" in kubectl("logs", "chat-1"))
+    reader.follow(RECOVERY, "Quorum loss on Kubernetes")
+    verify(load)
+
+
+def recover_and_restore_one_cell(reader: Reader, load: Load) -> None:
+    load.stop()
+    lose_volumes("chat-cell1-1", "chat-cell1-3")
+    eventually(lambda: not get("statefulset/chat-cell1")["status"].get("readyReplicas"))
+    in_cell = {"recover.pod=2": "recover.pod=2,recover.cell=1", "chat-": "chat-cell1-"}
+    reader.follow(RECOVERY, "Quorum loss on Kubernetes", 0, 1, replacing=in_cell)
+    eventually(lambda: kvctl("cell", "rejoin", "1", "--timeout=300"))
+    kubectl("exec", "chat-cell1-2", "--", "rm", "-r", "/data/replaced")
+    verify(load)
+    stop_until_archived(load)
+    reader.follow(RECOVERY, "Restoring one cell on Kubernetes")
+    verify(load)
+
+
+def restore_after_losing_all_volumes(reader: Reader, load: Load, issuer: Issuer) -> None:
+    with load.phase("a dry run", PAUSE_MAX_S):
+        plans = reader.follow(RECOVERY, "Restore on Kubernetes", 0)
+    histories = re.findall(r"^History (\w+) up to", plans, re.MULTILINE)
+    assert len(histories) == 2
+    stop_until_archived(load)
+    lose_volumes(*(f"{name}-{pod}" for name in ("chat", "chat-cell1") for pod in (1, 2, 3)))
+    me = "https://chat.example.org/v1/me"
+    eventually(lambda: "CREDENTIALS_INVALID" in run("curl", "-s", me, "--oauth2-bearer", issuer.token("ann")))
+    time.sleep(ARCHIVE_LAG_S)  # the empty cluster writes a history too
+    with pytest.raises(AssertionError, match="Name the history that you are replacing"):
+        reader.follow(RECOVERY, "Restore on Kubernetes", 0)
+    chosen = {"dryRun=true": f"dryRun=true --set 'restore.histories={{{','.join(histories)}}}'"}
+    reader.follow(RECOVERY, "Restore on Kubernetes", replacing=chosen)
+    verify(load)
+
+
+def restore_after_losing_the_namespace(reader: Reader, load: Load) -> None:
+    kubectl("delete", "namespace", NAMESPACE)
+    kubectl("create", "namespace", NAMESPACE)
+    (installation,) = blocks_under(KUBERNETES, "Installation")[-1:]
+    reader.type(re.findall(r"kubectl create secret .*", installation.code)[0])
+    reader.type(re.findall(r"`(kubectl create secret .*?)`", RECOVERY.read_text())[0])
+    reader.type("helm install chat deploy/helm/kvraft -f values.yaml --set cells=2,stopped=true")
+    reader.follow(RECOVERY, "Restore on Kubernetes")
+    kubectl("wait", "job", "--selector=kvraft/configure=chat", "--for=condition=complete", "--timeout=5m")
+    reader.follow(KUBERNETES, "Keys and credentials")
+    verify(load)
+    load.stop()
+
+
+def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
+    reader.type("export AWS_ACCESS_KEY_ID=kvraft AWS_SECRET_ACCESS_KEY=kvraft-secret")
+    with Prober(NAMESPACE) as prober:
+        reader.follow(KUBERNETES, "Installation")
+        reader.follow(KUBERNETES, "Keys and credentials")
+        assert "lacks" not in kvctl("upgrade", "status")
+        issuer = Issuer("chat-login", reader.directory / "signing-key.pem", "1")
+        with Load(issuer) as load:
+            maintain(reader, load)
+            recover(reader, load)
+            with load.phase("a second cell", PAUSE_MAX_S):
+                reader.follow(KUBERNETES, "Cells")
+            assert "chat-cell1 is still serving" in refusal("cells=1")
+            recover_and_restore_one_cell(reader, load)
+            restore_after_losing_all_volumes(reader, load, issuer)
+            with load.phase("enabling the autoscaler", PAUSE_MAX_S):
+                reader.follow(KUBERNETES, "Gateway autoscaling")
+            stop_until_archived(load)
+            reader.follow(KUBERNETES, "Uninstalling")
+            assert get("secrets", "chat-backup-key", "chat-signing-key")
+            restore_after_losing_the_namespace(reader, load)
+        prober.verify()
+    reader.follow(KUBERNETES, "Further values")  # test_argo.py uses these files
+    elsewhere = [str(block) for each in OF_AN_EARLIER_RELEASE for block in blocks_under(KUBERNETES, each)]
+    assert reader.skipped(KUBERNETES) == elsewhere
+    assert [block for each in PROCEDURES for block in reader.skipped(RECOVERY, each)] == []
+    print(f"{load.ledger.acknowledged} messages were acknowledged; the longest pauses: {load.pauses}")
+
+
+def test_an_open_release_of_the_last_version_is_upgraded_and_secured(reader: Reader) -> None:
+    old = sources.release(sources.LAST_RELEASE)
+    for tree in (old, ROOT):
+        sources.publish(tree)
+    kubectl("create", "namespace", NAMESPACE)
+    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
+    values = "--set=image.repository=registry.example.org/kvraft,gateway.replicas=2"
+    helm("install", "chat", old / sources.CHART, values, "--wait")
+    kvctl("put", "greeting", "hello")
+    kvctl("device", "add", "ann", "phone")
+    assert "gives anonymous callers full access" in reader.follow(KUBERNETES, "Upgrade")
+    assert f"level {LATEST}" in kvctl("upgrade", "finalize")
+    assert "all must restart together" in refusal("tls.enabled=true")
+    lacking = reader.follow(KUBERNETES, "Securing an existing release")
+    assert "--absent-after" in lacking, "a policy that deletes data is only named"
+    assert "hello" in kvctl("get", "greeting")
+    assert "an anonymous write was refused" in helm("test", "chat", "--logs")
