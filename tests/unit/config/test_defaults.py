@@ -58,7 +58,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
     ("component", "selected", "manual"),
     [
         ("node", NODE_KEYS, BACKUP_KEYS),
-        ("gateway", ("require_auth", "streams_max"), ()),
+        ("gateway", ("require_auth", "require_leader", "streams_max"), ()),
         ("push", PUSH_KEYS, ()),
     ],
 )

@@ -37,7 +37,7 @@ def back_end(tmp_path: Path) -> Iterator[BackEnd]:
 
 def settings(*flags: str) -> GatewaySettings:
     values = command.make_context("", ["--endpoints=127.0.0.1:1", *flags]).params
-    del values["stop_at_eof"], values["workers"]
+    del values["stop_at_eof"], values["workers"], values["check"]
     return GatewaySettings(**values)
 
 

@@ -31,7 +31,7 @@ async def serving() -> AsyncIterator[Gateway]:
         node.node.lead()
         node.node.told.feature_level = features.LATEST
         flags = command.make_context("", [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}"]).params
-        del flags["stop_at_eof"], flags["workers"]
+        del flags["stop_at_eof"], flags["workers"], flags["check"]
         gateway = application(GatewaySettings(**flags))
         try:
             yield gateway
