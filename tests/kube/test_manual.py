@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import time
 
@@ -126,7 +127,7 @@ def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
     with Prober(NAMESPACE) as prober:
         reader.follow(KUBERNETES, "Installation")
         reader.follow(KUBERNETES, "Keys and credentials")
-        assert "lacks" not in kvctl("upgrade", "status")
+        assert json.loads(kvctl("upgrade", "status", "--output=json"))["recommended"]["lacking"] == []
         issuer = Issuer("chat-login", reader.directory / "signing-key.pem", "1")
         with Load(issuer) as load:
             maintain(reader, load)
