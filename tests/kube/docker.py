@@ -24,8 +24,7 @@ def main() -> None:
     commands.add_parser("push").add_argument("tag")
     given = parser.parse_args()
 
-    state = Cluster().state
-    tag = state / "tags" / quote(given.tag, safe="")
+    tag = Cluster().state / "tags" / quote(given.tag, safe="")
     if given.command == "build":
         tag.parent.mkdir(exist_ok=True)
         if os.environ.get("KVRAFT_KUBE_QUICK") == "1":
@@ -33,7 +32,7 @@ def main() -> None:
         else:
             tag.write_text(images.build(given.context, given.file or given.context / "Dockerfile"))
     elif tag.exists():
-        images.push(tag.read_text(), given.tag, state)
+        images.push(tag.read_text(), given.tag)
     else:
         raise SystemExit(f"An image does not exist locally with the tag: {given.tag}")
 

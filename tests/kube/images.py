@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.kube.cache import BASE, CACHE, IMAGES, MIRROR, locked, on_node
+from tests.kube.cluster import IS_INSIDE, Cluster
 from tests.kube.prepare import PYTHON
 
 DOCKERFILE = Path("deploy", "container", "Dockerfile")
@@ -37,13 +38,12 @@ def build(context: Path, dockerfile: Path) -> str:
                 f"{file.relative_to(scratch)}\0{file.stat().st_size}\0".encode() + file.read_bytes()
             )
         name = f"built:{digest.hexdigest()[:20]}"
-        with locked("build"):
-            if not (_BUILT / name).exists():
-                print(f"building {dockerfile} ...", flush=True)
-                volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
-                script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/Dockerfile -t {name} /scratch/context"
-                _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", _EXTENSIONS: "/extensions"})
-            _keep(name)
+        if not (_BUILT / name).exists():
+            print(f"building {dockerfile} ...", flush=True)
+            volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
+            script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/Dockerfile -t {name} /scratch/context"
+            _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", _EXTENSIONS: "/extensions"})
+        _keep(name)
     return name
 
 
@@ -72,21 +72,21 @@ def patch(context: Path) -> str:
     return name
 
 
-def push(name: str, destination: str, state: Path) -> None:
-    """Pushes an image. Call it in the namespaces of the cluster that has the directory `state`."""
+def push(name: str, destination: str) -> None:
+    """Pushes an image. Call it in the cluster's namespaces."""
     script = f"""
         cp /lab/resolv.conf /etc
         cp /lab/public-ca.crt /etc/ssl/certs/ca-certificates.crt
         buildah push --quiet --compression-format zstd --compression-level 1 --format oci \
             {name} {shlex.quote(f"docker://{destination}")}
     """
-    _buildah(script, {state: "/lab:ro"}, has_network=True)
+    _buildah(script, {Cluster().state: "/lab:ro"}, has_network=True)
 
 
 def _buildah(script: str, mounts: dict[Path, str], *, has_network: bool = False) -> None:
     for directory in (IMAGES, _BUILT, _EXTENSIONS):
         directory.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=CACHE, prefix="overlay-") as overlay:
+    with tempfile.TemporaryDirectory(dir=_scratch()) as overlay:
         command = on_node(Path(overlay), mounts | {IMAGES: "/var/lib/containers"}, "bash", "-euc", script)
         words = ["setpriv", "--pdeathsig=KILL", *([] if has_network else ["unshare", "--net"]), *command]
         done = subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
@@ -96,14 +96,16 @@ def _buildah(script: str, mounts: dict[Path, str], *, has_network: bool = False)
 
 @contextmanager
 def _snapshot(context: Path, dockerfile: Path) -> Iterator[Path]:
-    """Yields a directory with `Dockerfile`, and in `context` the files that the ignore file admits."""
+    """Yields a directory with `Dockerfile`, and in `context` the files that the ignore file admits.
+    Holds the lock of builds, and removes the containers of an interrupted one."""
     candidates = (Path(f"{dockerfile}.dockerignore"), context / ".dockerignore")
     rules = next((file.read_text() for file in candidates if file.exists()), "")
-    with tempfile.TemporaryDirectory(dir=CACHE, prefix="context-") as directory:
+    with locked("build"), tempfile.TemporaryDirectory(dir=_scratch()) as directory:
         scratch = Path(directory)
         (scratch / "Dockerfile").write_bytes(dockerfile.read_bytes())
         (scratch / "ignored").write_text(rules)
         script = """
+            buildah rm --all
             container=$(buildah from scratch)
             trap 'buildah rm $container' EXIT
             buildah copy --quiet --contextdir /context --ignorefile /scratch/ignored $container /context /
@@ -113,19 +115,23 @@ def _snapshot(context: Path, dockerfile: Path) -> Iterator[Path]:
         yield scratch
 
 
+def _scratch() -> Path:
+    """In a cluster, `down` removes what a killed command has left here."""
+    return Cluster().state if IS_INSIDE else CACHE
+
+
 def _base() -> str:
     """Creates the base image once for each version of its files, and returns that version."""
     version = str((BASE / "etc" / "pip.conf").stat().st_mtime_ns)
-    with locked("base"):
-        if not (done := CACHE / "done" / f"base-{version}").exists():
-            script = f"""
-                container=$(buildah from scratch)
-                cp -a /base/. "$(buildah mount $container)"
-                buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin $container
-                buildah commit --quiet --rm $container localhost/python:{PYTHON}-slim
-            """
-            _buildah(script, {BASE: "/base:ro"})
-            done.touch()
+    if not (done := CACHE / "done" / f"base-{version}").exists():
+        script = f"""
+            container=$(buildah from scratch)
+            cp -a /base/. "$(buildah mount $container)"
+            buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin $container
+            buildah commit --quiet --rm $container localhost/python:{PYTHON}-slim
+        """
+        _buildah(script, {BASE: "/base:ro"})
+        done.touch()
     return version
 
 

@@ -18,7 +18,6 @@ from tests.kube.kubectl import apply, eventually, get, helm, kubectl
 from tests.kube.load import Issuer, Load
 from tests.kube.prober import ACCEPTED, Prober
 
-RELEASE = "0.7.0"
 NAMESPACE = "messages"
 PAUSE_MAX_S = 5
 VALUES = {
@@ -107,7 +106,7 @@ def install(chart: Path, values: Path) -> None:
 
 
 def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path) -> None:
-    old = sources.release(RELEASE)
+    old = sources.release(sources.LAST_RELEASE)
     sources.publish(old)
     new_image = sources.publish(ROOT)
     values = tmp_path / "values.json"
@@ -121,7 +120,7 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path)
         running = get("pods", "--field-selector=status.phase=Running")
         assert {each["spec"]["containers"][0]["image"] for each in running} == {new_image}
         with load.phase("finalization", PAUSE_MAX_S):
-            assert kvctl("upgrade", "finalize").startswith(f"raised the feature level from 6 to {LATEST}")
+            assert kvctl("upgrade", "finalize").endswith(f" to {LATEST}\n")
         for name, fault in FAULTS.items():
             with load.phase(name, PAUSE_MAX_S):
                 fault()
