@@ -159,9 +159,11 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None, file: 
     check_python()
     if not unsafe_new_cluster:
         refuse("--unsafe-new-cluster is required: recovery after quorum loss can lose acknowledged writes")
-    config = file and read_flags_or_refuse({"file": file, "initial_members": (), "insecure": False})[0]
-    if config and not config.initial_members:
-        refuse("--config requires initial_members")
+    config = None
+    if file is not None:
+        config, _ = read_flags_or_refuse({"file": file, "initial_members": (), "insecure": False})
+        if not config.initial_members:
+            refuse("--config requires initial_members")
     from kvraft.restore import terminal
 
     sys.exit(terminal.recover(directory, words, config))

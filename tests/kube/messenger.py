@@ -16,6 +16,11 @@ def kvctl(*words: str, stdin: str = "") -> str:
     return kubectl("exec", "--stdin", "chat-1", "--", "kvctl", *words, stdin=stdin)
 
 
+def leader() -> str:
+    """Returns the pod of cell 0's leader, which must be an initial member."""
+    return f"chat-{json.loads(kvctl('status', '--output=json'))[0]['header']['leader_id']}"
+
+
 def members() -> list[int]:
     return [json.loads(each)["id"] for each in kvctl("member", "list", "--output=json").splitlines()]
 
@@ -26,10 +31,22 @@ def await_pods() -> None:
     def is_settled() -> bool:
         workloads = get("statefulsets,deployments")
         counts = ("updatedReplicas", "availableReplicas", "replicas")
-        return not any("deletionTimestamp" in each["metadata"] for each in get("pods")) and all(
-            each["status"].get("observedGeneration") == each["metadata"]["generation"]
-            and {each["status"].get(count, 0) for count in counts} == {each["spec"]["replicas"]}
-            for each in workloads
+        pods = [each for each in get("pods") if each["status"]["phase"] not in ("Succeeded", "Failed")]
+        served = [each for each in pods if each["spec"]["restartPolicy"] == "Always"]
+        # A workload's status lags behind a pod that has just been lost.
+        return (
+            sum(each["spec"]["replicas"] for each in workloads) == len(served)
+            and all(map(_is_ready, served))
+            and all(
+                each["status"].get("observedGeneration") == each["metadata"]["generation"]
+                and {each["status"].get(count, 0) for count in counts} == {each["spec"]["replicas"]}
+                for each in workloads
+            )
         )
 
     eventually(is_settled)
+
+
+def _is_ready(pod: dict) -> bool:
+    conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]

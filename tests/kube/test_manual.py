@@ -11,9 +11,10 @@ import pytest
 from kvraft.machine.features import LATEST
 from tests.docs.blocks import ROOT
 from tests.kube import sources
+from tests.kube.faults import kill
 from tests.kube.kubectl import eventually, get, helm, kubectl, run
 from tests.kube.load import Issuer, Load
-from tests.kube.messenger import ARCHIVE_LAG_S, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, members
+from tests.kube.messenger import ARCHIVE_LAG_S, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, leader, members
 from tests.kube.prober import Prober
 from tests.kube.reader import Reader, blocks_under
 
@@ -52,6 +53,9 @@ def stop_until_archived(load: Load) -> None:
 
 
 def maintain(reader: Reader, load: Load) -> None:
+    with load.phase("silent loss of the leader's pod", PAUSE_MAX_S):
+        kill(leader(), is_silent=True)
+        await_pods()
     for member_id in (4, 5):
         with load.phase(f"adding and removing member {member_id}", PAUSE_MAX_S):
             reader.follow(KUBERNETES, "Scaling", 0)

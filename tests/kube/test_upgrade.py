@@ -16,10 +16,9 @@ from tests.kube.faults import kill
 from tests.kube.images import REPOSITORY
 from tests.kube.kubectl import apply, eventually, get, helm, kubectl
 from tests.kube.load import Issuer, Load
+from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, leader
 from tests.kube.prober import ACCEPTED, Prober
 
-NAMESPACE = "messages"
-PAUSE_MAX_S = 5
 VALUES = {
     "image": {"repository": REPOSITORY},
     "config": {"pace_writes": True, "avoid_slow_nodes": True},
@@ -27,10 +26,6 @@ VALUES = {
     "gateway": {"replicas": 2},
 }
 GATEWAYS = "--selector=kvraft/gateway=chat"
-
-
-def kvctl(*words: str, stdin: str = "") -> str:
-    return kubectl("exec", "--stdin", "chat-1", "--", "kvctl", *words, stdin=stdin)
 
 
 def create_authorities() -> None:
@@ -54,18 +49,6 @@ def create_issuer(directory: Path) -> Issuer:
     keys = {"keys": [ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": issuer.key_id}]}
     kvctl("issuer", "set", issuer.name, "/dev/stdin", "--audience", issuer.audience, stdin=json.dumps(keys))
     return issuer
-
-
-def await_rollout() -> None:
-    kubectl("rollout", "status", "statefulset/chat")
-    kubectl("rollout", "status", "deployment/chat-gateway")
-    eventually(lambda: kubectl("wait", "--for=condition=Ready", "pod/chat-1", "pod/chat-2", "pod/chat-3"))
-    eventually(lambda: get("statefulset/chat")["status"].get("availableReplicas") == 3)
-    eventually(lambda: len(get("pods", GATEWAYS)) == 2)
-
-
-def leader() -> str:
-    return f"chat-{json.loads(kvctl('status', '--output=json'))[0]['header']['leader_id']}"
 
 
 def delete(pod: str) -> None:
@@ -116,7 +99,7 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path)
     with Load(create_issuer(tmp_path)) as load, Prober(NAMESPACE) as prober:
         with load.phase("upgrade", PAUSE_MAX_S):
             helm("upgrade", "chat", ROOT / sources.CHART, "--values", values)
-            await_rollout()
+            await_pods()
         running = get("pods", "--field-selector=status.phase=Running")
         assert {each["spec"]["containers"][0]["image"] for each in running} == {new_image}
         with load.phase("finalization", PAUSE_MAX_S):
@@ -124,7 +107,7 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path)
         for name, fault in FAULTS.items():
             with load.phase(name, PAUSE_MAX_S):
                 fault()
-                await_rollout()
+                await_pods()
         load.stop()
         load.verify_stored()
         prober.verify()
