@@ -26,6 +26,8 @@ from kvraft.v1 import auth_pb2, operation_pb2
 
 _WHO_AM_I = Method("/kvraft.v1.AuthService/WhoAmI", auth_pb2.WhoAmIResponse.FromString)
 _GET = Method("/kvraft.v1.AuthService/GetAuth", auth_pb2.GetAuthResponse.FromString)
+_AUDIENCES_LEVEL = 3
+"""Nodes of releases below this feature level would silently keep only the first audience."""
 _USER_OPTIONS_LEVEL = 4
 """Nodes of releases below this feature level would ignore a prefix, and mix the users of two issuers."""
 _REQUIRED_CLAIMS_LEVEL = 5
@@ -368,6 +370,8 @@ class Auth:
             await require_level(self._failover, _REQUIRED_CLAIMS_LEVEL, "required claims need")
         elif subject_claim or user_id_prefix or shared_users or login_time_claim:
             await require_level(self._failover, _USER_OPTIONS_LEVEL, "these options need")
+        elif request.issuer.additional_audiences:
+            await require_level(self._failover, _AUDIENCES_LEVEL, "several audiences need")
         return await self._write("update_issuer", request)
 
     async def delete_issuer(self, name: str) -> Header:

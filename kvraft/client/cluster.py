@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from enum import StrEnum
@@ -12,17 +12,18 @@ from typing import TYPE_CHECKING
 
 from kvraft.client.arguments import checked
 from kvraft.client.conversion import convert, members_by_number
-from kvraft.client.errors import FailedPrecondition, KvraftError
+from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDenied
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.server_stream import responses_of
-from kvraft.v1 import cluster_pb2
+from kvraft.v1 import admin_pb2, cluster_pb2
 
 if TYPE_CHECKING:
     from kvraft.client.backup_stream import BackupStream
 
 _STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
+QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
 _HASH_LOG = Method("/kvraft.v1.ClusterService/HashLog", cluster_pb2.HashLogResponse.FromString)
 _LARGEST = Method(
     "/kvraft.v1.ClusterService/ListLargestOwners", cluster_pb2.ListLargestOwnersResponse.FromString
@@ -483,8 +484,15 @@ class Cluster:
 
 
 async def require_level(failover: Failover, level: int, subject: str) -> None:
-    """Guards request fields that a node of an earlier release would ignore. Raises FailedPrecondition."""
-    if (await Cluster(failover).status()).feature_level < level:
+    """Guards request fields that a node of an earlier release would ignore. Raises KvraftError."""
+    cluster = Cluster(failover)
+    status = await cluster.status()
+    if status.feature_level < level <= status.feature_level_max:
+        # A node that is starting or lagging reports too low a level. This read waits until it has caught up.
+        with suppress(FailedPrecondition, PermissionDenied):
+            await failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
+        status = await cluster.status()
+    if status.feature_level < level:
         raise FailedPrecondition(
             f"{subject} feature level {level}; see 'kvctl upgrade status' [FEATURE_LEVEL].",
             reason="FEATURE_LEVEL",

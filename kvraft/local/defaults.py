@@ -2,23 +2,19 @@
 
 from __future__ import annotations
 
-import time
 import tomllib
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from kvraft.api import recommended, text_files
-from kvraft.api.reasons import Reason
 from kvraft.api.units import parse_duration_ms
-from kvraft.client import KvraftError, SyncClient, Unavailable
+from kvraft.client import SyncClient
 from kvraft.local.auth import LocalAuth
 from kvraft.local.cells import Members, endpoints_of
 from kvraft.local.child_nodes import TemporaryDirectory
 from kvraft.tls.files import TlsFiles
 
 _TIMEOUT_S = 2.0
-_POLL_S = 0.1
 
 
 class LocalDefaults:
@@ -59,25 +55,13 @@ class LocalDefaults:
         period_s = float(parse_duration_ms(period, default_unit="s") / 1_000)
         sockets = self._socket_endpoints(members)
         endpoints, tls = (sockets, None) if sockets else (endpoints_of(members), tls)
-        with self._awaiting_level(), SyncClient(endpoints, tls=tls, timeout_s=_TIMEOUT_S) as client:
+        with SyncClient(endpoints, tls=tls, timeout_s=_TIMEOUT_S) as client:
             client.admin.update_quotas(absent_after_s=period_s)
 
     def provision(self, credentials: LocalAuth, members: Members) -> None:
         """Enables RBAC. Raises KvraftError, OSError."""
         endpoints, sockets = endpoints_of(members), self._socket_endpoints(members)
-        with self._awaiting_level():
-            credentials.provision(endpoints, timeout_s=_TIMEOUT_S, defaults=self._release, sockets=sockets)
-
-    @contextmanager
-    def _awaiting_level(self) -> Iterator[None]:
-        """Makes FEATURE_LEVEL retryable in a new cluster, which records its level after an election."""
-        try:
-            yield
-        except KvraftError as error:
-            if not self._is_new or error.reason != Reason.FEATURE_LEVEL.name:
-                raise
-            time.sleep(_POLL_S)
-            raise Unavailable("the cluster has no feature level yet", reason=Reason.NO_LEADER.name) from error
+        credentials.provision(endpoints, timeout_s=_TIMEOUT_S, defaults=self._release, sockets=sockets)
 
     def _socket(self, node_id: int) -> Path:
         assert self._sockets is not None

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
 
 DOWNLOAD_WAIT_S = 12.0
 KEYS_LISTED_MAX = 10
-AUDIENCES_LEVEL = 3
-"""Nodes of releases below this feature level would silently keep only the first audience."""
 
 _COLUMNS: Columns[Issuer] = {
     "ISSUER": lambda each: each.name,
@@ -164,10 +162,6 @@ def set_(
     audiences = tuple(dict.fromkeys(audiences))
     jwks = "" if file is None else _read_keys(file)
     with connect(settings) as client:
-        if len(audiences) > 1 and client.cluster.status().feature_level < AUDIENCES_LEVEL:
-            raise click.ClickException(
-                f"several audiences need feature level {AUDIENCES_LEVEL}; see 'kvctl upgrade status'"
-            )
         header = client.auth.update_issuer(
             name,
             jwks,

@@ -241,7 +241,12 @@ class Importer:
         from kvraft.client import KvraftError
 
         with contextlib.suppress(KvraftError):
-            return (await self._client.cluster.status()).feature_level or ROLES_LEVEL
+            status = await self._client.cluster.status()
+            if status.feature_level < ROLES_LEVEL <= status.feature_level_max:
+                with contextlib.suppress(KvraftError):  # waits until a new node knows the level
+                    await self._client.admin.quotas()
+                status = await self._client.cluster.status()
+            return status.feature_level or ROLES_LEVEL
         return ROLES_LEVEL
 
     # --- lanes ----------------------------------------------------------------------------------

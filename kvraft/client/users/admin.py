@@ -16,7 +16,7 @@ from typing import Any
 
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX
 from kvraft.client.arguments import check_number, checked
-from kvraft.client.cluster import require_level
+from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.errors import KvraftError
@@ -42,7 +42,6 @@ _LOOKUP = Method("/kvraft.v1.AdminService/LookupMessage", admin_pb2.LookupMessag
 _UNDELIVERED = Method(
     "/kvraft.v1.AdminService/GetUndeliveredMessages", admin_pb2.GetUndeliveredMessagesResponse.FromString
 )
-_QUOTAS = Method("/kvraft.v1.AdminService/GetQuotas", admin_pb2.GetQuotasResponse.FromString)
 _EVICTION_LEVEL, _ABSENCE_LEVEL = 5, 6
 _POLICY = Method("/kvraft.v1.AdminService/GetLifetimePolicy", admin_pb2.GetLifetimePolicyResponse.FromString)
 _PREVIEW = Method(
@@ -374,7 +373,7 @@ class Admin:
 
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults. Needs feature level 3."""
-        response = await self._failover.call(_QUOTAS, admin_pb2.GetQuotasRequest())
+        response = await self._failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
         return convert(QuotasResult, response, absent_after_s=response.absent_after.ToMilliseconds() / 1_000)
 
     async def update_quotas(
