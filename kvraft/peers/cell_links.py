@@ -11,7 +11,7 @@ from typing import Any
 
 import grpc.aio
 
-from kvraft.api import errors
+from kvraft.api import errors, relay
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_peer_pb2
@@ -130,8 +130,12 @@ class CellLinks:
         tunnel = self._tunnels.open(cell_id, peer_address, first)
         try:
             try:
-                liveness = self._probes.liveness(self._cell(cell_id), peer_address, of_tunnels=True)
-                reply = await self._acceptance(tunnel, liveness)
+                if first.opening.is_local and first.opening.method in relay.UNSHARDED:
+                    # No other node can respond instead, so only the caller's deadline applies.
+                    reply = (await tunnel.read()).reply
+                else:
+                    liveness = self._probes.liveness(self._cell(cell_id), peer_address, of_tunnels=True)
+                    reply = await self._acceptance(tunnel, liveness)
             except (RequestError, TimeoutError):
                 raise RequestError.of(Reason.CONNECT_FAILED, f"no response from {peer_address}") from None
             if (error := answers.error_of(reply)) is not None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -19,6 +20,7 @@ import yaml
 from kvraft.api import relay
 from kvraft.client import Client, KvraftError, PermissionDenied, Unavailable
 from kvraft.local.child_nodes import loopback_members
+from kvraft.peers.cell_links import ACCEPT_S
 from kvraft.tls.authority import Authorities
 from tests.cluster.support.harness import Cluster, eventually, run, until
 from tests.deploy.rendering import template
@@ -116,17 +118,26 @@ def test_admin_socket_commands_cover_all_cells(
         asyncio.run(story(pods))
 
 
-def test_an_unsharded_cluster_relays_only_status(tmp_path: Path, socket: str) -> None:
+def test_an_unsharded_cluster_relays_only_reports(tmp_path: Path, socket: str) -> None:
+    async def check_a_slow_node(cluster: Cluster) -> None:
+        """Only the caller's timeout decides when a node counts as unreachable."""
+        slow = cluster.members[3].client_address
+        async with Client(slow, via=f"unix:{socket}", timeout_s=30) as client:
+            cluster.signal(3, signal.SIGSTOP)
+            asyncio.get_running_loop().call_later(ACCEPT_S + 0.5, cluster.signal, 3, signal.SIGCONT)
+            assert (await client.cluster.status(slow)).header.member_id == 3
+
     async def story() -> None:
         cluster = Cluster(tmp_path, auth=True)
         cluster.own_flags[1] = [f"--local-socket={socket}"]
         async with cluster:
             assert await health() == [True] * 4
+            await check_a_slow_node(cluster)
             via, other = f"unix:{socket}", cluster.members[2]
             async with Client(other.client_address, via=via, timeout_s=2) as client:
                 assert (await client.with_timeout(30).cluster.status()).header.member_id == 2
                 with pytest.raises(PermissionDenied, match="does not relay this method"):
-                    await client.auth.get()
+                    await client.with_timeout(30).auth.get()
                 with pytest.raises(KvraftError, match="not a cell of a cluster"):
                     await client.cells.shard_map(linearizable=False)
             async with Client(other.peer_address, via=via) as client:
