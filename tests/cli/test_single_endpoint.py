@@ -79,6 +79,13 @@ def test_no_all_clear_is_printed_if_a_member_cannot_be_queried(servers, is_liste
     )
 
 
+def test_all_cells_requires_every_member_of_an_unsharded_cluster(servers) -> None:
+    servers[1].node.members[2].client_address = dead = dead_endpoint()
+    servers[0].node.members[2].client_address = dead
+    result = run_at(servers[1].endpoint, "status", "--check", "--all-cells")
+    assert (result.exit_code, f"{dead}: unreachable" in result.stderr) == (3, True)
+
+
 def test_a_member_that_has_not_started_is_not_queried(servers) -> None:
     for server in servers:
         server.node.members.append(cluster_pb2.Member(id=4, client_address=dead_endpoint(), learner=True))

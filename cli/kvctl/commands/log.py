@@ -61,10 +61,19 @@ async def _verify_all(settings: Settings) -> None:
     async with connect_async(settings) as client:
         own = await client.cluster.status()
         cells = (await client.cells.shard_map(linearizable=False)).live_cells if own.feature_level > 1 else ()
-    for cell in cells:
-        await _verify(settings, endpoints_of(cell), cell.cell_id)
     if not cells:
-        await _verify(settings, ",".join(filter(None, (each.client_address for each in own.members))), None)
+        started = (each.client_address for each in own.members if each.incarnation or not each.learner)
+        await _verify(settings, ",".join(filter(None, started)), None)
+    incomplete = []
+    for cell in cells:
+        try:
+            await _verify(settings, endpoints_of(cell), cell.cell_id)
+        except Failure as failure:
+            if failure.exit_code != ExitCode.UNAVAILABLE:
+                raise
+            incomplete.append(f"cell {cell.cell_id}: {failure}")  # a later cell may have a mismatch
+    if incomplete:
+        raise unavailable_error("\n".join(incomplete))
 
 
 async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None) -> None:

@@ -56,7 +56,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
 @click.option(
     "--all-cells",
     is_flag=True,
-    help="List every member of every cell in JSON too, and all unreachable nodes of the shard map.",
+    help="List every member of every cell, also in JSON and also if it is unreachable.",
 )
 @cell_option
 @pass_settings
@@ -92,9 +92,11 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     if check or all_cells or not settings.as_json:
         further = statuses_at(settings, unlisted(answers, cells))
         # The admin socket's node must reach all others. From elsewhere, a firewall may hide healthy ones.
-        if not settings.via:
+        if settings.via or all_cells:
+            answers |= further
+        else:
             warn_of_missing(further)
-        answers |= further if settings.via else answering(further)
+            answers |= answering(further)
     elif others := unlisted(answers):
         warn(f"members not shown: {', '.join(others)}; use --all-cells")
     _show(settings, answers, shard_map, cells)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import re
+import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,6 +15,7 @@ import pytest
 from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually, run
+from tests.fakes.kv_server import dead_endpoint
 
 
 @pytest.fixture
@@ -34,9 +37,12 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
         async with cluster:
             assert (await in_pod("member lead 2 --timeout=30")).exit_code == 0
             assert (await in_pod("alarm list")).stderr == "no active alarms\n"
+            added = await in_pod(f"member add {dead_endpoint()} {dead_endpoint()} --timeout=30")
+            assert added.exit_code == 0
             assert (await run("kvctl", f"--endpoints=unix:{socket}", "log", "verify")).startswith(
                 "members 1, 2, 3: entries"
-            )
+            ), "a member that has not started has no log"
+            assert (await in_pod("member remove 4 --timeout=30")).exit_code == 0
             assert len((await in_pod("top --once --interval=0.1")).stdout.splitlines()) == 1 + 3
             await in_pod("device add eve phone")
             erased = await in_pod("user erase eve --yes --now")
@@ -75,5 +81,10 @@ def test_reports_at_the_admin_socket_cover_all_cells(tmp_path: Path, sockets: st
             cells[1].start(2)
             await eventually(shows_the_alarm, "the other cell's alarm is listed")
             assert "no-space on member 2" in await kvctl("status")
+            await cells[0].kill(2)
+            line = [sys.executable, "-m", "kvctl", f"--endpoints=unix:{sockets}/0", "log", "verify"]
+            partial = await asyncio.to_thread(subprocess.run, line, capture_output=True, text=True)
+            assert (partial.returncode, "cell 1:\nmembers 1, 2" in partial.stdout) == (3, True)
+            assert "cell 0: fewer than two nodes" in partial.stderr
 
     asyncio.run(story())
