@@ -59,8 +59,14 @@ _log = structlog.get_logger(__name__)
 
 def check(config: ServerConfig) -> None:
     """Raises ConfigError if a new node's file is invalid. A node with data starts without the file."""
-    if config.initial_auth_file is not None and not has_format(config.data_dir):
-        read(config.initial_auth_file)
+    if config.initial_auth_file is None or has_format(config.data_dir):
+        return
+    needs_certificate = any(each.HasField("delete_token") for each in read(config.initial_auth_file))
+    if needs_certificate and config.tls_client_ca_file is None and config.local_socket is None:
+        raise ConfigError(
+            f"initial_auth_file {config.initial_auth_file}: admin_certificate needs tls_client_ca_file or "
+            "local_socket, or the administrator could not log in"
+        )
 
 
 async def run(node: Serving, config: ServerConfig) -> None:
@@ -72,7 +78,7 @@ async def run(node: Serving, config: ServerConfig) -> None:
     except ConfigError as error:
         _log.error("initial_auth_file was not applied", problem=str(error))
     else:
-        await apply(node, commands)
+        await apply(node, commands, has_joined=config.join is not None)
 
 
 def read(path: Path) -> list[UserDataCommand]:
@@ -279,8 +285,9 @@ def _applicable(commands: list[UserDataCommand], node: Serving) -> list[UserData
     return kept
 
 
-async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
-    """Returns once auth has been configured, by any node or administrator, or the commands have failed."""
+async def apply(node: Serving, commands: list[UserDataCommand], *, has_joined: bool = False) -> None:
+    """Returns once auth has been configured, by any node or administrator, or the commands have failed. A
+    node that has joined proposes them only as the leader: adding a member must not lock out the clients."""
     CALLER.set(_ANONYMOUS)
     level, has_warned, followed_s = _level_of(commands), False, 0.0
     while node.state.get(keys.AUTH) is None:
@@ -292,7 +299,7 @@ async def apply(node: Serving, commands: list[UserDataCommand]) -> None:
                 "Clients are refused until you run `kvctl upgrade finalize` over local_socket, or restart "
                 "without initial_auth_file and require_auth",
             )
-        followed_s = 0 if node.leader_id is None else followed_s + POLL_S
+        followed_s = 0 if node.leader_id is None or has_joined else followed_s + POLL_S
         if (node.knows_all_committed or followed_s >= LEADER_FIRST_S) and node.members.level >= level:
             try:
                 await _propose(node, commands)

@@ -6,8 +6,10 @@ import asyncio
 import base64
 import json
 import time
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from pathlib import Path
 
 import pytest
 from structlog.testing import capture_logs
@@ -15,6 +17,8 @@ from structlog.testing import capture_logs
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.commands.init.secrets import generate
+from kvraft.config.settings import ServerConfig, load_config
+from kvraft.config.values import ConfigError
 from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION
@@ -204,3 +208,34 @@ def test_a_cluster_with_users_gets_auth_but_no_policy_that_deletes_their_data() 
         asyncio.run(initial_auth.apply(node, COMMANDS))
     assert (rbac.is_enabled(node.state), quotas.absent_after_ms(node.state)) == (True, 0)
     assert "kvctl quota set --absent-after" in lines[0]["error"]
+
+
+def config_with(file: Path, **flags: str) -> ServerConfig:
+    flags |= {"node_id": "1", "cluster_name": "chat", "initial_members": "1=127.0.0.1:7001,127.0.0.1:7002"}
+    flags |= {"data_dir": str(file.parent / "data"), "initial_auth_file": str(file), "require_auth": "true"}
+    return load_config(file=None, environment={}, flags=flags)[0]
+
+
+def test_a_file_that_would_lock_out_the_administrator_is_refused(tmp_path: Path) -> None:
+    document = {"principals": [{"name": "root", "roles": ["admin"]}], "admin_certificate": "root"}
+    (file := tmp_path / "auth.json").write_text(json.dumps(document))
+    with pytest.raises(ConfigError, match="admin_certificate needs tls_client_ca_file"):
+        initial_auth.check(config_with(file))
+    initial_auth.check(config_with(file, local_socket="/run/kvraft/admin.sock"))
+
+
+class Follower(LaggingNode):
+    knows_all_committed = False
+
+
+@pytest.mark.parametrize("has_joined", [False, True])
+def test_only_an_initial_member_applies_the_file_as_a_follower(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_joined: bool
+) -> None:
+    monkeypatch.setattr(initial_auth, "LEADER_FIRST_S", initial_auth.POLL_S)
+    (file := tmp_path / "auth.json").write_text(json.dumps(SECRETS.initial_auth))
+    node, config = new_leader(), replace(config_with(file), join=object() if has_joined else None)
+    node.__class__ = Follower
+    with suppress(TimeoutError):
+        asyncio.run(asyncio.wait_for(initial_auth.run(node, config), 0.3 if has_joined else 30))
+    assert rbac.is_enabled(node.state) is not has_joined
