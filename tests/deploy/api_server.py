@@ -30,6 +30,11 @@ class _Handler(BaseHTTPRequestHandler):
                 {"name": f"{each.lower()}s", "kind": each, "namespaced": True} for each in KINDS[version]
             ]
             self._respond(200, {"kind": "APIResourceList", "groupVersion": version, "resources": resources})
+        elif rest == "jobs":
+            jobs = [
+                each | {"kind": "Job"} for key, each in self.server.objects.items() if key.startswith("Job/")
+            ]
+            self._respond(200, {"apiVersion": version, "kind": "JobList", "items": jobs})
         elif found := self.server.objects.get(self._key(version, rest)):
             self._respond(
                 200, {"apiVersion": version, "kind": self._key(version, rest).partition("/")[0], **found}

@@ -394,6 +394,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.8.0
+  annotations: {kvraft/template: "843931481c3b79f8247235e727393b261fa1e4e6875f37f0a4e381bad38e467c"} # for checks.yaml
 spec:
   replicas: 4
   serviceName: chat-nodes

@@ -160,6 +160,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.8.0
+  annotations: {kvraft/template: "8ad73dc677aec0bac5601fb99c195887440b4ee0530caf299b2b4aa4547ed55f"} # for checks.yaml
 spec:
   replicas: 3
   serviceName: chat-nodes

@@ -56,7 +56,7 @@ service: {type: LoadBalancer, annotations: {internal: true}}
 serviceAccount: {create: true, name: storage, annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/kvraft"}}
 jobs: {podAnnotations: {sidecar.istio.io/inject: "false"}, resources: {limits: {memory: 1Gi}}}
 extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: extra}, data: {a: b}}]
-commonLabels: {cost-center: 42}
+commonLabels: {cost-center: 20270102, omitted: null}
 podSecurityContext: {runAsNonRoot: true, runAsUser: null, runAsGroup: null, fsGroup: null, fsGroupChangePolicy: Always, seccompProfile: {type: RuntimeDefault}}
 containerSecurityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}, privileged: false}
 podAntiAffinity: required

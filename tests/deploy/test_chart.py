@@ -71,8 +71,16 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
         ("defaults=0.8,invitations.4=kvraft1-a", "invitations.4 is set, but replicas is 3"),
         ("stopped={1}", "names cell 1, but cells is 1"),
         ("restore.dryRun=true", "needs restore.until or restore.file"),
+        (
+            "cells=2,stopped=true,restore.cell=1,restore.file=monday,backups.claimName=a",
+            "but all are stopped",
+        ),
+        ("defaults=0.8,gateway.ingress.host=a.test,gateway.config.require_auth=false", "can serve anonymous"),
         ("recover.pod=4", "the cell has 3 pods"),
-        ("recover.pod=1,recover.acceptDataLoss=true,invitations.3=kvraft1-a", "remove invitations"),
+        (
+            "recover.pod=1,recover.acceptDataLoss=00029d99c3f632f7,invitations.3=kvraft1-a",
+            "remove invitations",
+        ),
         ("recover.pod=1,restore.file=monday,backups.claimName=saved", "set recover or restore, not both"),
         ("media.bucket=s3://chat,media.claimName=media", "set media.bucket or media.claimName, not both"),
         ("config.state_quota_bytes=10h", "config.state_quota_bytes must be a number of bytes or a size"),
@@ -545,13 +553,21 @@ def test_an_open_release_warns_also_without_helm_install(values: str, is_open: b
 @pytest.mark.parametrize(
     ("values", "replicas", "jobs"),
     [
-        ("restore.until=latest,restore.dryRun=true", [3, 3], {"chat-dry-run", "chat-cell1-dry-run"}),
-        ("restore.until=latest,restore.dryRun=true,restore.cell=1", [3, 3], {"chat-cell1-dry-run"}),
+        (
+            "restore.until=latest,restore.dryRun=true",
+            [3, 3],
+            {"chat-dry-run", "chat-cell1-dry-run", "chat-configure"},
+        ),
+        (
+            "restore.until=latest,restore.dryRun=true,restore.cell=1",
+            [3, 3],
+            {"chat-cell1-dry-run", "chat-configure"},
+        ),
         ("restore.until=latest,stopped=true", [0, 0], set()),
         ("restore.until=latest", [0, 0], {"chat-restore", "chat-cell1-restore"}),
         ("stopped={0}", [0, 3], set()),
         ("recover.pod=2,recover.cell=1", [3, 0], {"chat-cell1-inspect-2"}),
-        ("recover.pod=2,recover.acceptDataLoss=true", [0, 3], {"chat-recover"}),
+        ("recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7", [0, 3], {"chat-recover"}),
         ("restore=null,recover=null,invitations.4=", [3, 3], {"chat-configure"}),
     ],
 )
@@ -579,3 +595,15 @@ def test_a_gateway_that_is_not_ready_replaces_none() -> None:
     assert gateways["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
     (container,) = gateways["template"]["spec"]["containers"]
     assert {"name": "KVRAFT_REQUIRE_LEADER", "value": "true"} in container["env"]
+
+
+@pytest.mark.needs("helm")
+@pytest.mark.parametrize("values", ["defaults=0.8", "config.require_auth=true"])
+def test_the_ingress_reaches_only_gateways_that_require_auth(values: str) -> None:
+    before = rendered_with("gateway.replicas=1")
+    after = rendered_with("gateway.replicas=1,gateway.ingress.host=chat.test", values)
+    (path,) = after["Ingress/chat-gateway"]["spec"]["rules"][0]["http"]["paths"]
+    selector = after[f"Service/{path['backend']['service']['name']}"]["spec"]["selector"]
+    pods = [each["Deployment/chat-gateway"]["spec"]["template"] for each in (before, after)]
+    assert [selector.items() <= each["metadata"]["labels"].items() for each in pods] == [False, True]
+    assert "require_auth = true" in after["ConfigMap/chat-gateway"]["data"]["gateway.toml"]

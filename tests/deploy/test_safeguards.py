@@ -21,6 +21,8 @@ pytestmark = pytest.mark.needs("helm")
 
 READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 BACKUPS = "defaults=0.8,backups.archive=saved"
+AFTER_A_DRY_RUN = f"{BACKUPS},restore.until=latest,restore.dryRun=true,stopped=true"
+RECOVERY = "recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7"
 CLAIMS = {f"PersistentVolumeClaim/data-chat-{pod}": {"spec": {}} for pod in (1, 2, 3)}
 SURVIVOR = {"PersistentVolumeClaim/data-chat-2": {"spec": {}}}
 
@@ -32,7 +34,8 @@ def nodes(replicas: int, ready: int, *, tls: bool = False, name: str = "chat") -
 
 
 def job(name: str, state: str) -> dict[str, Any]:
-    return {f"Job/{name}": {"metadata": {"labels": {"kvraft/survivor": "2"}}, "status": {state: 1}}}
+    labels = {"kvraft/dry-run": "chat"} if "dry-run" in name else {}
+    return {f"Job/{name}": {"metadata": {"name": name, "labels": labels}, "status": {state: 1}}}
 
 
 @pytest.mark.parametrize(
@@ -57,13 +60,17 @@ def job(name: str, state: str) -> dict[str, Any]:
         (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "cells=1", "chat-cell1 is still serving"),
         (nodes(3, 2), "recover.pod=2", "has a quorum"),
         (nodes(3, 0), "recover.pod=2", None),
-        (nodes(0, 0) | job("chat-recover", "active"), "recover.pod=0", "is still running"),
+        (nodes(0, 0) | CLAIMS, RECOVERY, "data-chat-1 must be deleted"),
+        (nodes(0, 0) | SURVIVOR, RECOVERY, None),
+        (nodes(3, 3) | job("chat-dry-run-1", "failed"), AFTER_A_DRY_RUN, "repeat the dry run"),
+        (nodes(3, 3) | job("chat-dry-run-1", "succeeded"), AFTER_A_DRY_RUN, None),
         (
-            nodes(0, 0) | job("chat-recover", "succeeded") | CLAIMS,
-            "recover.pod=0",
-            "data-chat-1 must be deleted",
+            nodes(0, 0) | job("chat-restore", "failed"),
+            f"{BACKUPS},restore.until=latest",
+            "set stopped=true first",
         ),
-        (nodes(0, 0) | job("chat-recover", "succeeded") | SURVIVOR, "recover.pod=0", None),
+        (nodes(3, 0, tls=True), "defaults=0.8", "a rolling restart cannot finish"),
+        (nodes(3, 0), "replicas=3", None),
         (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest", "data-chat-2 must be deleted"),
         (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest,restore.dryRun=true", None),
         (nodes(0, 0) | job("chat-restore", "failed"), BACKUPS, "has not succeeded"),
@@ -76,11 +83,13 @@ def test_an_upgrade_is_compared_with_the_running_release(
 ) -> None:
     chart = shutil.copytree(CHART, tmp_path / "chart")
     for each in (chart / "templates").glob("*.yaml"):  # Helm would need the schemas of their objects
-        if each.name != "checks.yaml":
+        if each.name == "nodes.yaml":
+            each.write_text(each.read_text().partition("\n")[2])  # only its definitions
+        elif each.name != "checks.yaml":
             each.unlink()
     with api_server(installed, tmp_path):
         server = f"--kubeconfig={tmp_path}/kubeconfig"
-        result = template("--dry-run=server", server, f"--set={values}", chart=chart)
+        result = template("--dry-run=server", "--is-upgrade", server, f"--set={values}", chart=chart)
     assert (result.returncode == 0, (problem or "") in result.stderr) == (problem is None, True), (
         result.stderr
     )

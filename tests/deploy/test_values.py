@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import shlex
+import tempfile
 import tomllib
 from collections.abc import Iterator
 from itertools import pairwise
@@ -46,6 +47,13 @@ RESTORE = (
 )
 
 
+@pytest.fixture
+def tmp_path() -> Iterator[Path]:
+    """Short enough for the paths of the admin sockets."""
+    with tempfile.TemporaryDirectory() as directory:
+        yield Path(directory)
+
+
 def check(container: Container) -> str:
     """Returns the output of the product's check for a container's command."""
     command, *flags = container.arguments
@@ -76,7 +84,10 @@ def helm_commands() -> Iterator[list[str]]:
     """Yields the flags that set values, for each Helm command of the manual."""
     for block in (block for page in PAGES for block in blocks_of(page)):
         for line in re.findall(r"^\$ helm (?:install|upgrade) .*--set.*", block.code, re.MULTILINE):
-            words = shlex.split(line.replace("$invitation", INVITATION), comments=True)
+            words = shlex.split(
+                line.removesuffix("\\").replace("$invitation", INVITATION).replace("$id", "00029d99c3f632f7"),
+                comments=True,
+            )
             yield [f"{a}={b}" for a, b in pairwise(words) if a.startswith("--set")]
 
 
@@ -224,7 +235,8 @@ def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
         is_gateway = name == "Deployment/chat-gateway"
         assert spec["nodeSelector"] == {"pool": "edge" if is_gateway else "storage"}, name
         assert (spec["priorityClassName"], len(spec["tolerations"])) == ("high", 1)
-        assert pod["metadata"]["labels"]["cost-center"] == "42"
+        assert pod["metadata"]["labels"]["cost-center"] == "20270102"
+        assert "omitted" not in pod["metadata"]["labels"]
         assert spec["securityContext"].keys().isdisjoint({"runAsUser", "runAsGroup", "fsGroup"})
         assert (container["imagePullPolicy"], container["image"][:20]) == ("Always", "kvraft:0.8.1@sha256:")
         assert "SSL_CERT_FILE" in [each["name"] for each in container["env"]]

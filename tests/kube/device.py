@@ -130,10 +130,12 @@ class Device:
 
     async def _receive(self) -> ConnectDeviceResponse:
         try:
-            data = await asyncio.wait_for(self._socket.recv(), IDLE_S)
+            async with asyncio.timeout(IDLE_S):  # `wait_for` can swallow a cancellation
+                data = await self._socket.recv()
         except TimeoutError:
             await self._send(ping=1)
-            data = await asyncio.wait_for(self._socket.recv(), PONG_S)
+            async with asyncio.timeout(PONG_S):
+                data = await self._socket.recv()
         return ConnectDeviceResponse.FromString(data)
 
     async def _apply(self, frame: ConnectDeviceResponse) -> None:

@@ -155,7 +155,6 @@ def test_all_features_are_installed_and_restored_with_pruning(reader: Reader, qu
             load.verify_stored()
             assert curl(issuer.token("photographer"), f"{PHOTO}/photo/content") == "a photo"
 
-        kvctl("issuer", "rm", "chat-login")
         provider = reader.directory / "provider.yaml"
         provider.write_text(provider.read_text().replace("keycloak.example.org", "backend.example.org"))
         sync(f"--values={provider}")

@@ -65,14 +65,15 @@ clusterDomain: cluster.local
 
 auth:
   # RBAC from the first request. The principals RELEASE-admin, -service, -push and -balance authenticate with the
-  # certificates in the Secrets RELEASE-admin-tls and so on.
+  # certificates in the Secrets RELEASE-admin-tls and so on. They are created only if the cluster has never had auth.
   enabled: null
   # The issuer of end users' JWTs (docs/guides/jwts.md). Each upgrade sets it again, so change it here and not with kvctl.
   issuer:
     name: "" # the tokens' `iss`; empty: none
+    replaces: "" # an earlier issuer to remove. Whoever has the same user ID at the new one gets that user's data.
     # Its keys, from one of these three:
     generateKey: false # for your own login service: ES256 with the ID "1", as key.pem in the Secret RELEASE-signing-key
-    jwks: "" # a public key set
+    jwks: null # a public key set
     jwksUrl: ""
     # The options of `kvctl issuer set`:
     audiences: [chat]
@@ -154,8 +155,9 @@ restore:
 recover:
   pod: 0 # the survivor's ordinal; 0: none
   cell: 0
-  # Makes the survivor the first node of a new cluster instead. Acknowledged writes may be lost.
-  acceptDataLoss: false
+  # The cluster ID that the inspection prints. The Job then makes the survivor the first node of a new cluster, which can
+  # lose acknowledged writes. It refuses any other cluster, so a rollback does not repeat it.
+  acceptDataLoss: ""
 
 # The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:

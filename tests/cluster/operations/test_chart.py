@@ -97,6 +97,9 @@ def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> No
     for name in ("chat", "chat-cell1"):
         pods.start(f"StatefulSet/{name}", 1)
     pods.start("Deployment/chat-gateway")
+    pods.upgrade("cells=2,founders=1,replicas=1,restore.dryRun=true,restore.file=a,backups.claimName=saved")
+    assert "nothing was changed" in pods.run("Job/chat-configure"), "an empty cluster gets no users"
+    pods.upgrade("cells=2,founders=1,replicas=1")
     pods.run("Job/chat-configure")
     assert pods.run("Pod/chat-test").splitlines() == [
         "an anonymous write was refused",
@@ -114,8 +117,12 @@ def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> No
     pods.kvctl(1, "shard", "move", "0-15", "--to=1")
     pods.kvctl(1, "shard", "move", "1000-1023", "--to=1")
     moved = shards()
+    pods.upgrade("cells=2,founders=1,replicas=1,auth.issuer.name=other,auth.issuer.replaces=login")
     pods.run("Job/chat-configure")
     assert shards() == moved != [512, 512], "an upgrade moves no user's data"
+    assert [
+        json.loads(each)["name"] for each in pods.kvctl(1, "issuer", "list", "-o", "json").splitlines()
+    ] == ["other"]
 
 
 def test_an_open_release_is_secured_recovered_and_restored(pods: Pods) -> None:
@@ -144,9 +151,12 @@ def test_an_open_release_is_secured_recovered_and_restored(pods: Pods) -> None:
 
     lose(1, 3)
     pods.upgrade(f"{backups},recover.pod=2")
-    assert "of term" in pods.run("Job/chat-inspect-2")
-    pods.upgrade(f"{backups},recover.pod=2,recover.acceptDataLoss=true")
+    cluster_id = pods.run("Job/chat-inspect-2").splitlines()[1].split()[2]
+    pods.upgrade(f"{backups},recover.pod=2,recover.acceptDataLoss={cluster_id}")
     pods.run("Job/chat-recover")
+    shutil.rmtree(pods.release.directory / "data-chat-2" / "replaced")
+    with pytest.raises(AssertionError, match="does not have cluster"):  # as after `helm rollback`
+        pods.run("Job/chat-recover")
     assert_serves()
 
     pods.upgrade(f"{backups},restore.until=latest,restore.dryRun=true")

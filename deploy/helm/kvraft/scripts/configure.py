@@ -35,7 +35,7 @@ def await_auth(client: SyncClient, principal: str) -> None:
         except Unauthenticated:
             sys.exit(
                 f"the cluster has no principal {principal}. Run `kvctl principal set {principal} admin` in a "
-                "pod, and upgrade the release again"
+                "pod, and repeat the upgrade"
             )
         except KvraftError as error:
             found = str(error)
@@ -61,10 +61,17 @@ def main(settings: dict[str, Any]) -> None:
     tls = TlsFiles.from_environment()
     with SyncClient(os.environ["KVRAFT_ENDPOINTS"], tls=tls, timeout_s=TIMEOUT_S) as client:
         await_auth(client, settings["principal"])
+        issuers = [each.name for each in client.auth.get().issuers]
+        if settings.get("expectsData") and not issuers:
+            print("nothing was changed: a restore is being tested, and this cluster may have lost its data")
+            return
         if settings["cells"]:
             add_cells(client, settings["cells"])
+    if settings.get("replaced") in issuers:
+        kvctl("issuer", "rm", "--", settings["replaced"])
     if settings["issuer"]:
         Path("jwks.json").write_text(os.environ.get("JWKS", ""))
+        print(f"issuers: {issuers}. To remove one, name it in auth.issuer.replaces", flush=True)
         kvctl("issuer", "set", *settings["issuer"])
 
 

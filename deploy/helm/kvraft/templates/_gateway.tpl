@@ -56,7 +56,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- $config := dict }}
 {{- $files := dict }}
 {{- with .Values.defaults }}{{ $_ := set $config "defaults" . }}{{ end }}
-{{- if or .Values.defaults .Values.auth.enabled }}
+{{- if or .Values.defaults .Values.auth.enabled (.Values.gateway.ingress).host }}
 {{- $_ := set $config "require_auth" (not (empty (include "kvraft.requiresAuth" .))) }}
 {{- end }}
 {{- with .Values.gateway.policy }}
@@ -74,7 +74,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- $args := prepend (include "kvraft.gatewayFlags" . | fromJson).flags "gateway" }}
 {{- $hookSecret := (.Values.gateway.hook).secret }}
 metadata:
-  labels: {{ toJson $labels }}
+  labels: {{ ternary dict (dict "kvraft/public" "true") (empty (.Values.gateway.ingress).host) | merge (deepCopy $labels) | toJson }}
   {{- if $files }}
   {{- $args = append $args "--config=/etc/kvraft/gateway/gateway.toml" }}
   annotations: {checksum/config: {{ sha256sum $files | quote }}}

@@ -23,7 +23,11 @@ kvraft/cell: {{ include "kvraft.name" . }}
 {{/* Merges a list of maps, of which the last wins, and prints all values as strings. */}}
 {{- define "kvraft.strings" -}}
 {{- $all := dict }}
-{{- range . }}{{ range $key, $value := . }}{{ $_ := set $all $key (toString $value) }}{{ end }}{{ end }}
+{{- range . }}
+{{- range $key, $value := . }}
+{{- if not (kindIs "invalid" $value) }}{{ $_ := set $all $key (ternary $value (toJson $value) (kindIs "string" $value)) }}{{ end }}
+{{- end }}
+{{- end }}
 {{- toYaml $all }}
 {{- end }}
 

@@ -76,7 +76,7 @@ spec:
 {{ if not (or (include "kvraft.isStopped" .) (include "kvraft.restoring" .) .Values.recover.pod) }}true{{ end }}
 {{- end }}
 
-{{/* Not empty while any cell is stopped, or a restore is being prepared. */}}
+{{/* Not empty while any cell is stopped, restored or recovered. */}}
 {{- define "kvraft.isInMaintenance" -}}
-{{ if or .Values.stopped (include "kvraft.restoreSource" .) .Values.recover.pod }}true{{ end }}
+{{ if or .Values.stopped (include "kvraft.restoring" .) .Values.recover.pod }}true{{ end }}
 {{- end }}

@@ -17,6 +17,8 @@
 {{- fail "auth.issuer.generateKey needs setupJob" }}
 {{- else if and $values.recover.pod (include "kvraft.restoreSource" .) }}
 {{- fail "set recover or restore, not both" }}
+{{- else if and (eq (toString $values.stopped) "true") (include "kvraft.restoredCell" .) }}
+{{- fail (printf "restore.cell restores only one cell, but all are stopped: clear restore.cell, or set stopped={%v}" $values.restore.cell) }}
 {{- else if and $values.restore.dryRun (not (include "kvraft.restoreSource" .)) }}
 {{- fail "restore.dryRun needs restore.until or restore.file" }}
 {{- end }}
@@ -62,6 +64,10 @@
 {{- if and (gt $before 1) (ne $hadTls (not (empty .Values.tls.enabled))) }}
 {{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes.md)" }}
 {{- end }}
+{{- $isChanged := ne (dig "metadata" "annotations" "kvraft/template" "" $installed) (include "kvraft.nodeTemplate" . | sha256sum) }}
+{{- if and .Values.defaults $isChanged (gt $before 1) (not $ready) }}
+{{- fail (printf "no node of %s is ready, so a rolling restart cannot finish. Upgrade with these values and stopped=true, and then without stopped" $name) }}
+{{- end }}
 {{- range $pod := untilStep (int (add1 .Values.replicas)) (int (add1 $before)) 1 }}
 {{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $pod)) }}
 {{- if and (eq .type "Ready") (eq .status "True") (or $.Values.defaults (le (mul 2 $.Values.replicas) $ready)) }}
@@ -77,19 +83,22 @@
 {{- $name := include "kvraft.name" . }}
 {{- /* An ordinary upgrade needs no permission to read Jobs or claims. */}}
 {{- $before := dig "spec" "replicas" 1 (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
-{{- $starts := and (not $before) (include "kvraft.runsNodes" .) }}
-{{- $restore := and $starts (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name)) }}
-{{- $recover := and $starts (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-recover" $name)) }}
-{{- if and $restore (not (dig "status" "succeeded" 0 $restore)) }}
-{{- fail (printf "job/%s-restore has not succeeded, so the nodes would start without data. To try again, set stopped=true first" $name) }}
+{{- $restore := and (not $before) (not (include "kvraft.isStopped" .)) (lookup "batch/v1" "Job" .Release.Namespace (printf "%s-restore" $name)) }}
+{{- if and $restore (or (dig "status" "failed" 0 $restore) (and (include "kvraft.runsNodes" .) (not (dig "status" "succeeded" 0 $restore)))) }}
+{{- fail (printf "job/%s-restore has not succeeded. To try again, set stopped=true first" $name) }}
+{{- end }}
+{{- if and $before .Values.restore.dryRun (include "kvraft.isStopped" .) (not .Release.IsInstall) }}
+{{- range (lookup "batch/v1" "Job" .Release.Namespace "").items }}
+{{- if and (eq (dig "metadata" "labels" "kvraft/dry-run" "" .) $.Release.Name) (not (dig "status" "succeeded" 0 .)) }}
+{{- fail (printf "job/%s has not succeeded, so the restore may fail too: read its log, and repeat the dry run" .metadata.name) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- $source := 0 }}
 {{- if include "kvraft.restoring" . }}
 {{- $source = 1 }}
-{{- else if and $recover (dig "status" "succeeded" 0 $recover) }}
-{{- $source = get $recover.metadata.labels "kvraft/survivor" | int }}
-{{- else if and $recover (dig "status" "active" 0 $recover) }}
-{{- fail (printf "job/%s-recover is still running" $name) }}
+{{- else if .Values.recover.acceptDataLoss }}
+{{- $source = int .Values.recover.pod }}
 {{- end }}
 {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
 {{- $claim := printf "data-%s-%d" $name $pod }}

@@ -3,10 +3,23 @@
 {{- if $ingress.host }}
 {{- if not .Values.gateway.replicas }}
 {{- fail "gateway.ingress needs gateway.replicas" }}
-{{- else if not (include "kvraft.requiresAuth" .) }}
+{{- else if not (and (include "kvraft.requiresAuth" .) (dig "require_auth" true (.Values.gateway.config | default dict))) }}
 {{- fail "gateway.ingress would publish a cluster that can serve anonymous callers: set auth.enabled, or config.require_auth" }}
 {{- end }}
 {{- $name := include "kvraft.name" . }}
+# While a release is being secured, the gateway's own Service still has pods that serve anonymous callers.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-public
+  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  {{- with (.Values.gateway.service).annotations }}
+  annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
+  {{- end }}
+spec:
+  selector: {kvraft/gateway: {{ .Release.Name | quote }}, kvraft/public: "true"}
+  ports: [{name: http, port: 80, targetPort: http}]
+---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -25,5 +38,5 @@ spec:
   rules:
     - host: {{ quote $ingress.host }}
       http:
-        paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-gateway, port: {name: http}}}}]
+        paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-public, port: {name: http}}}}]
 {{- end }}

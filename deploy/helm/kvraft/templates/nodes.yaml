@@ -1,13 +1,13 @@
 {{- include "kvraft.eachCell" (list . "kvraft.nodes") }}
 
 {{- define "kvraft.nodes" -}}
-{{- $name := include "kvraft.name" . }}
-{{- $own := merge (dict "serviceAccountName" (include "kvraft.serviceAccount" .)) .Values -}}
+{{- $name := include "kvraft.name" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
+  annotations: {kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}} # for checks.yaml
 spec:
   replicas: {{ if include "kvraft.runsNodes" . }}{{ .Values.replicas }}{{ else }}0{{ end }}
   serviceName: {{ $name }}-nodes
@@ -18,11 +18,15 @@ spec:
   minReadySeconds: 15
   selector:
     matchLabels: {{- include "kvraft.selector" . | nindent 6 }}
-  template: {{- include "kvraft.podOf" (list . $own "kvraft.nodePod") | nindent 4 }}
+  template: {{- include "kvraft.nodeTemplate" . | nindent 4 }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
         {{- include "kvraft.dataClaim" . | trim | nindent 8 }}
+{{- end }}
+
+{{- define "kvraft.nodeTemplate" -}}
+{{ include "kvraft.podOf" (list . (merge (dict "serviceAccountName" (include "kvraft.serviceAccount" .)) .Values) "kvraft.nodePod") }}
 {{- end }}
 
 {{- define "kvraft.nodePod" }}

@@ -15,7 +15,6 @@ metadata:
   labels:
     {{- include "kvraft.labels" $ | nindent 4 }}
     kvraft/recover: {{ $.Release.Name | quote }}
-    kvraft/survivor: {{ quote . }}
 spec:
   backoffLimit: 0
   template: {{- include "kvraft.podOf" (list $ (include "kvraft.dataJobValues" $ | fromYaml) "kvraft.recoverPod") | nindent 4 }}
@@ -37,6 +36,8 @@ spec:
   containers:
     - name: recover
       {{- if .Values.recover.acceptDataLoss }}
+      command: [sh, -c, {{ .Files.Get "scripts/recover.sh" | include "kvraft.literal" }}, sh]
+      env: [{name: CLUSTER_ID, value: {{ quote .Values.recover.acceptDataLoss }}}]
       args: [recover, /data, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost]
       {{- else }}
       args: [inspect, /data, --check]

@@ -16,6 +16,7 @@
 {{- fail "a restore creates a new cluster: remove invitations and set founders to the number of replicas" }}
 {{- end }}
 {{- if not .Values.setupJob }}
+# WARNING: `kubectl apply --prune` deletes this claim when the restore is cleared. Set setupJob.
 {{ include "kvraft.restoredClaim" . }}
 ---
 {{- end }}
