@@ -158,7 +158,7 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.option(
-    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every node."
+    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every endpoint."
 )
 @_NOW
 @click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
@@ -169,7 +169,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
 
     The data becomes unreadable immediately. By default, each node rewrites its files after 30 minutes, or
     within 7 days if its state is large; a node that is down does so after it restarts. With --wait or --now,
-    kvctl warns of any member that it cannot query. You must delete your own backups separately.
+    list all nodes in --endpoints, or use an admin socket. You must delete your own backups separately.
 
     On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
 
@@ -240,8 +240,8 @@ def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
 def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bool) -> None:
     """Show the progress of an erasure on each node.
 
-    Exits with code 1 if an endpoint is unreachable, or a node still has the data in its files or the media
-    store.
+    Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
+    An admin socket stands for all members.
 
     \b
     kvctl user erasure 42

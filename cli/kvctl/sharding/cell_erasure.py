@@ -27,17 +27,15 @@ _LONG_AGO = datetime.fromtimestamp(0, UTC)
 def unsharded_erasure(
     settings: Settings, client: SyncClient, erasure_id: int
 ) -> Iterator[Callable[[], dict[str, Erasure | KvraftError]]]:
-    """Yields a function that returns the progress of the endpoints, and of the other members that can be
-    queried from here. It warns of the rest, for which a caller could wait forever."""
-    further = statuses_at(settings, unlisted(client.cluster.status_of_all()))
-    reached = answering(further)
-    if settings.via:  # the socket's node reaches every member that is up
+    """Yields a function that returns the progress of the endpoints, and warns of the other members. The admin
+    socket cannot be listed with further endpoints, so there it covers those that its node relays for."""
+    further, others = unlisted(client.cluster.status_of_all()), []
+    if settings.via:
+        reached = answering(statuses_at(settings, further))
         old = [address for address, each in reached.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]
         others = [each for each in further if each not in old]
-    else:
-        others = list(reached)
     if omitted := ", ".join(each for each in further if each not in others):
-        warn(f"the erasure cannot be confirmed from here on {omitted}; run 'kvctl user erasure' there")
+        warn(f"the erasure is not checked on {omitted}; add them to --endpoints, or run kvctl there")
     with connect(settings, endpoints=",".join(others)) if others else nullcontext() as other:
         clients = [client] if other is None else [client, other]
         yield lambda: {at: each for own in clients for at, each in own.admin.erasure(erasure_id).items()}
