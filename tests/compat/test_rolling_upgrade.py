@@ -7,7 +7,7 @@ import os
 import signal
 import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 from unittest import mock
 
@@ -17,6 +17,7 @@ import kvraft
 from kvraft.client import Client, RefusedError, Unauthenticated
 from kvraft.machine import features
 from kvraft.process import exit_codes
+from kvraft.storage.log.segmented_log import SegmentedLog
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import Cluster, Load, eventually, tls_flags
 from tests.compat.releases import CURRENT, Tree, since
@@ -189,6 +190,36 @@ def test_rolling_upgrade_can_be_rolled_back_and_finalized(
     tmp_path: Path, releases: dict[str, Tree], old: str
 ) -> None:
     asyncio.run(_story(Upgrade(Cluster(tmp_path, auth=True), old, releases[old])))
+
+
+@pytest.mark.release(covered_by="test_rolling_upgrade_can_be_rolled_back_and_finalized")
+def test_a_release_refuses_a_finalized_log_with_lease_promises(
+    tmp_path: Path, releases: dict[str, Tree]
+) -> None:
+    async def story() -> None:
+        async with Cluster(tmp_path, flags=["--lease-reads"]) as cluster:
+            node_id, _ = await cluster.followers()
+
+            async def has_promised() -> bool:
+                await cluster.assert_equal_states()
+                await cluster.kill(node_id)
+                with closing(SegmentedLog.examine(cluster.data_directory(node_id) / "log")) as log:
+                    if log.recovered.hard_state.promise_ms:
+                        return True
+                cluster.start(node_id)
+                return False
+
+            await eventually(has_promised, "the follower has stored a promise")
+            cluster.flags.remove("--lease-reads")
+            for version, code in (("0.6.0", exit_codes.CORRUPTION), ("0.7.0", exit_codes.FEATURE_LEVEL)):
+                cluster.variables[node_id] = releases[version].environment
+                cluster.start(node_id)
+                assert await cluster.ended(node_id) == code
+            del cluster.variables[node_id]
+            cluster.start(node_id)
+            await cluster.assert_equal_states()
+
+    asyncio.run(story())
 
 
 @pytest.mark.parametrize("is_sender_old", [True, False], ids=["to new", "to old"])
