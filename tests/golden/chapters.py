@@ -18,6 +18,7 @@ from urllib.parse import unquote
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
 from kvraft.api.shards import shard_of
+from tests.cluster.support.harness import eventually
 from tests.golden.record import JWKS
 
 DAY_S = 86_400
@@ -26,6 +27,8 @@ HALF = 512
 DEVICES = ("phone", "tablet")
 QUOTAS = {"queue_share_percent": 30, "user_history_bytes": 32 << 20, "group_history_bytes": 16 << 20}
 """Those that `history_quotas` leaves. They differ from the defaults."""
+ABSENT_AFTER = f"{20 * DAY_S}s"
+"""The period that `absent_devices` leaves."""
 
 
 def b64(text: str) -> str:
@@ -47,6 +50,8 @@ class Cast:
     call: Callable[[str, dict[str, Any], str], Awaitable[Any]]
     """Takes the method, the request, and the end user who calls or an empty string."""
     time_s: Callable[[], float]
+    visit: Callable[[str, str], Awaitable[None]]
+    """Connects a user's device as the chat SDK does, and disconnects it."""
 
     def __post_init__(self) -> None:
         self.ann, self.amy, self.team, self.club = self._names(self.near, "ann", "amy", "team", "club")
@@ -92,6 +97,23 @@ class Cast:
 
     async def react(self, user: str, other: str, revision: int, value: str) -> None:
         await self.do("History.SetReaction", **self.talk(user, other), revision=revision, value=b64(value))
+
+    async def queued(self, user: str, device: str) -> list[str]:
+        """Returns the IDs of the messages in a queue, and the kinds of its events."""
+        pulled = await self.do("Message.PullMessages", user_id=user, device_id=device, max_messages=256)
+        messages = [each["message"] for each in pulled["deliveries"]]
+        return [next(iter(each["event"])) if "event" in each else each["message_id"] for each in messages]
+
+    async def announce(self, user: str, device: str) -> list[str]:
+        """Drains the push feed with `per_conversation`. Returns the IDs of the messages in a device's
+        alerts."""
+        options, announced = {"per_conversation": True, "badge_excludes_muted": True}, []
+        while entries := (await self.do("Push.LeasePushEntries", **options, wait="1s"))["entries"]:
+            own = [each for each in entries if (each["user_id"], each["device_id"]) == (user, device)]
+            announced += [each["alert"]["message_id"] for each in own if "alert" in each]
+            results = [{n: each[n] for n in ("user_id", "device_id", "lease_revision")} for each in entries]
+            await self.do("Push.AcknowledgePushEntries", results=results)
+        return announced
 
     async def upload(self, user: str, content: str, **options: Any) -> dict[str, Any]:
         """Returns the fields of a message with the file, whose ID is by default its content."""
@@ -732,6 +754,68 @@ async def change_packed_history(c: Cast) -> None:
         await c.do("History.MarkRead", **talk, through_revision=revisions["packed-50"])
         await c.do("History.ClearConversation", **talk, through_revision=revisions["packed-20"])
         await c.send(c.ann, to, "after-packing")
+
+
+async def absent_devices(c: Cast) -> None:
+    """Leaves three absent devices: Bob's `web`, his `pager` with a push token, and Ann's `vault` with an
+    identity key. Ann's `web` returns by connecting, and then by acknowledging."""
+    await c.do("Admin.UpdateQuotas", absent_after="1s")
+    for user, device in ((c.bob, "web"), (c.bob, "pager"), (c.ann, "web"), (c.ann, "vault")):
+        await c.visit(user, device)
+    token = {"provider": "fcm", "token": f"pager of {c.tag}"}
+    await c.do("Push.SetPushToken", user_id=c.bob, device_id="pager", token=token)
+    await c.do("Prekey.UploadPrekeys", user_id=c.ann, device_id="vault", identity_key=b64("vault"))
+    own = {"sender_device_id": "phone", "request_receipt": True}
+
+    async def converse(text: str) -> None:
+        for sender, to in ((c.ann, c.bob), (c.bob, c.ann), (c.ann, c.team), (c.bob, c.team)):
+            for name in (f"{text}-deleted", text):
+                await c.send(sender, to, name, own, copy_to_sender=True)
+            await c.do("Message.EditMessage", **c.message(sender, to, text), payload=b64("edited"))
+            await c.do("Message.DeleteMessage", **c.message(sender, to, f"{text}-deleted"))
+        await c.send(c.ann, c.bob, f"{text}-without-history", keep_history=False)
+
+    async def are_absent() -> bool:
+        queues = [await c.queued(user, "web") for user in (c.ann, c.bob)]
+        return all("synchronize" in each for each in queues)
+
+    await converse("pruned")
+    await eventually(are_absent, "the devices are absent")
+    await converse("omitted")
+    await c.visit(c.ann, "web")
+    await c.send(c.bob, c.ann, "after-a-return")
+
+    async def is_pruned() -> bool:
+        return "after-a-return" not in await c.queued(c.ann, "web")
+
+    await eventually(is_pruned, "the device is absent again")
+    await c.do("Admin.UpdateQuotas", absent_after=ABSENT_AFTER)
+    for user, device in ((c.ann, "web"), (c.bob, "phone")):
+        queue = (await c.do("Message.GetQueue", user_id=user, device_id=device))["queue"]
+        through_seq = int(queue["next_seq"]) - 1
+        await c.do("Message.AcknowledgeMessages", user_id=user, device_id=device, through_seq=through_seq)
+    message = {"sender_id": c.ann, "message_id": "omitted"}
+    await c.do("Admin.LookupMessage", user_id=c.bob, **message, note="an absent device")
+
+
+async def notifications(c: Cast) -> None:
+    """Follows `absent_devices`. Leaves Bob's `pager` with two notifications, and with a message from Amy that
+    waits for the end of a mute."""
+    muted = {"settings": {"mute_until": c.at(300 * DAY_S)}}
+    await c.do("History.UpdateConversationSettings", **c.talk(c.bob, c.amy), **muted)
+    await c.send(c.amy, c.bob, "announced-after-the-mute")
+    for to in (c.bob, c.team):
+        await c.send(c.ann, to, "announced")
+    await c.announce(c.bob, "pager")
+    await c.do("Message.EditMessage", **c.message(c.ann, c.bob, "announced"), payload=b64("retracted"))
+    await c.announce(c.bob, "pager")
+
+
+async def while_absent(c: Cast) -> None:
+    """Follows `notifications`. If the cells are held, these messages reach the absent devices later."""
+    for to in (c.bob, c.team):
+        await c.send(c.ann, to, "late", {"request_receipt": True})
+    await c.send(c.ann, c.bob, "late-without-history", keep_history=False)
 
 
 async def lost_in_a_restore(c: Cast) -> None:

@@ -31,7 +31,7 @@ from kvraft.raft.messages import (
     RequestVote,
     TimeoutNow,
 )
-from kvraft.raft.types import Entry, EntryKind, Fullness, Index, NodeId, Standing, Term
+from kvraft.raft.types import Entry, EntryKind, Fault, Fullness, Index, NodeId, Standing, Term
 from kvraft.v1 import cluster_pb2
 
 _SENDER, _TARGET = NodeId(1), NodeId(2)
@@ -84,12 +84,16 @@ def frames() -> list[Message]:
     refused = AppendEntriesRefused(
         rejected_index=Index(8), hint_index=Index(5), hint_term=Term(4), **_BETWEEN
     )
+    heartbeat = Heartbeat(commit_index=Index(8), round=3, delay_ms=10, **_BETWEEN)
     alive = HeartbeatResponse(
         round=3,
         wall_ms=1_000,
         standing=Standing.DIVERGED,
         follows_commits=True,
         fullness=Fullness.FULL,
+        promise_ms=500,
+        fault=Fault.BEHIND,
+        delay_ms=20,
         **_BETWEEN,
     )
     group = ForwardedGroup(group_id=1, term=Term(7), grows_state=True, commands=(b"one", b"two"))
@@ -98,7 +102,7 @@ def frames() -> list[Message]:
         convert.vote_to_proto(vote, envelope),
         *map(
             convert.streamed_to_proto,
-            (append, Heartbeat(commit_index=Index(8), round=3, **_BETWEEN), TimeoutNow(**_BETWEEN)),
+            (append, heartbeat, TimeoutNow(**_BETWEEN)),
         ),
         *map(convert.digest_to_proto, (DigestQuestion(Index(8)), DivergenceFound(Index(8), 99))),
         *map(

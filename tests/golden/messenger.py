@@ -20,8 +20,10 @@ import grpc
 
 import tests.tar_filter  # noqa: F401 - the recorders run without conftest.py
 from kvraft.tls.credentials import CallerCredentials
+from kvraft.v1.gateway_pb2 import MultiplexRequest
+from kvraft.v1.gateway_pb2_grpc import GatewayServiceStub
 from tests.cluster.support.cells import Cells
-from tests.cluster.support.harness import eventually
+from tests.cluster.support.harness import PATIENCE_S, eventually
 from tests.golden import record
 from tests.golden.chapters import DEVICES, Cast
 from tests.golden.story import GOLDEN
@@ -69,7 +71,7 @@ class Messenger:
         )
         self.ahead_s = dict.fromkeys(self.cells.clusters, 0)
         """How far each cell's clock is ahead."""
-        self._channels: dict[str, grpc.aio.Channel] = {}
+        self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Messenger]:
@@ -115,16 +117,44 @@ class Messenger:
             await self._channels.popitem()[1].close()
 
     def cast(self, tag: str, near: int, far: int) -> Cast:
-        return Cast(tag, near, far, self.call, self.time_s)
+        return Cast(tag, near, far, self.call, self.time_s, self.visit)
+
+    @property
+    def absent_cast(self) -> Cast:
+        """The cast of `chapters.absent_devices`, from feature level 6."""
+        return self.cast("x", 0, 1)
 
     async def call(self, method: str, request: dict[str, Any], user: str = "") -> Any:
         """Calls cell 0 as the administrator, or as an end user if it is secured."""
-        if user not in self._channels:
-            self._channels[user] = self._connect(user)
-        return await record.call(self._channels[user], method, request)
+        return await record.call(self._channel(user), method, request)
 
-    def _connect(self, user: str) -> grpc.aio.Channel:
-        home, options = self.cells[0], [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
+    async def visit(self, user: str, device: str) -> None:
+        """Connects a device that synchronizes, as a gateway does, and disconnects it."""
+        named = {"user_id": user, "device_id": device}
+        token = "" if self.is_sharded else self.cells[0].user_token(user, issued_s=int(self.time_s()))
+        opening = {"hello": named | {"token": token, "ephemeral_read_receipts": True}, "may_register": True}
+        cell_id = await self.cells.owner(user) if self.is_sharded else 0
+        stream = GatewayServiceStub(self._channel("", cell_id)).Multiplex(timeout=PATIENCE_S)
+        await stream.write(MultiplexRequest(gateway_key=bytes(32), commands=[{"handle": 1, "open": opening}]))
+        while not (events := (await stream.read()).events):
+            pass
+        assert events[0].HasField("opened"), events
+        await stream.write(MultiplexRequest(commands=[{"handle": 1, "close": {}}]))
+
+        async def is_closed() -> bool:
+            return "session" not in await self.call("Session.GetSession", named)
+
+        await eventually(is_closed, "the session has ended")
+        stream.cancel()
+
+    def _channel(self, user: str, cell_id: int = 0) -> grpc.aio.Channel:
+        if (user, cell_id) not in self._channels:
+            self._channels[user, cell_id] = self._connect(user, cell_id)
+        return self._channels[user, cell_id]
+
+    def _connect(self, user: str, cell_id: int) -> grpc.aio.Channel:
+        home = self.cells[cell_id]
+        options = [("grpc.enable_http_proxy", 0), ("grpc.use_local_subchannel_pool", 1)]
         if home.auth is None:
             return grpc.aio.insecure_channel(home.endpoints, options)
         credentials = CallerCredentials(home.tls if user else home.auth.admin_tls).current

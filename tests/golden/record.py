@@ -29,6 +29,7 @@ from typing import Any
 
 import grpc
 from google.protobuf import descriptor_pool, json_format, message_factory
+from packaging.version import Version
 
 from kvraft import client as api
 from kvraft.version import __version__
@@ -40,6 +41,8 @@ USERS = ("ann", "bob", "zoë 日本", "eve")
 CROWD = [f"crowd{number}" for number in range(201)]
 JWKS = '{"keys":[{"kid":"1","kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}'
 HAS_AUTH = __version__ != "0.1.0"
+LEASE_READS = ["--lease-reads"] if Version(__version__) >= Version("0.7.0") else []
+"""With this flag, the logs of followers record the duration of their promises."""
 
 Call = tuple[str, dict[str, Any]]
 
@@ -94,7 +97,7 @@ class _Nodes:
             own = [f"--node-id={node}", "--cluster-name=test", f"--data-dir={self.directory}/node{node}"]
             common = ["--segment-bytes=65536", "--election-timeout-ms=3000", "--log-level=error"]
             command = [sys.executable, "-m", "kvraft", "serve", *own, *members, *common, *flags]
-            self.processes[node] = subprocess.Popen(command, cwd=self.directory)
+            self.processes[node] = subprocess.Popen([*command, *LEASE_READS], cwd=self.directory)
 
     def stop(self, *nodes: int, number: int = signal.SIGKILL) -> None:
         for node in nodes or list(self.processes):

@@ -153,10 +153,13 @@ async def _record(kind: str, directory: Path, folder: Path) -> None:
         if m.is_sharded:
             await m.cells.add(1)
             await m.cells.spread()
+        for chapter in (chapters.introduce, chapters.absent_devices, chapters.notifications):
+            await chapter(m.absent_cast)
+        await chapters.while_absent(m.absent_cast)
         targets = await STORIES[kind](story) | {"latest": LATEST}
         await story.mark()
 
-    users = [user for cast in story.casts for user in cast.users]
+    users = [user for cast in (*story.casts, m.absent_cast) for user in cast.users]
     facts = {"time": int(time.time()) + 60, "users": users, "restores": {}}
     for name, target in targets.items():
         async with archives.messenger(directory / name, kind).running() as new:

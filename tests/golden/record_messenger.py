@@ -133,6 +133,7 @@ async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: flo
         await _hold(m)
         await chapters.while_held(cast)
     await _hold(m)
+    await chapters.while_absent(m.absent_cast)
     await _quiet(m)
 
 
@@ -143,6 +144,7 @@ async def _tell(m: Messenger) -> Story:
     await _run(m, casts[0], chapters.auth, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
     async with m.cells.admin() as admin:
         assert [line async for line in admin.admin.export_user(casts[0].ann, note="an audit entry")]
+    await _run(m, m.absent_cast, chapters.introduce, chapters.absent_devices)
     if m.is_sharded:
         casts += await _shard(m)
     for name in ("archive", "worker", "brief"):  # a flood would triple the size of the recording
@@ -153,6 +155,7 @@ async def _tell(m: Messenger) -> Story:
     for cast in casts:
         await _run(m, cast, _change_old_messages)
     await _run(m, large, chapters.change_packed_history)
+    await _run(m, m.absent_cast, chapters.notifications)
     await _pass_time(m, max(m.time_s(), checked_s + 40))
     late = [m.cast("d", 0, 1), m.cast("e", 1, 0)][: len(m.ahead_s)]
     for cast in late:
@@ -161,8 +164,9 @@ async def _tell(m: Messenger) -> Story:
         await _leave_entries_waiting(m, late, checked_s)
     else:
         await _run(m, late[0], chapters.while_held)
+        await _run(m, m.absent_cast, chapters.while_absent)
         await _quiet(m)
-    return Story(_users(casts + late), large.users)
+    return Story(_users([*casts, *late, m.absent_cast]), large.users)
 
 
 async def _upgrade(m: Messenger) -> Story:
@@ -178,11 +182,12 @@ async def _upgrade(m: Messenger) -> Story:
     await _settle(m)
     cast = m.cast("u", 1, 0)
     await _run(m, cast, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
-    await _run(m, m.cast("b", 0, 1), chapters.continue_conversations)
+    await _run(m, m.cast("b", 0, 1), chapters.continue_conversations, chapters.absent_devices)
     await m.cells.move(m.cast("b", 0, 1).bob, 0)
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
     await _hold(m)
-    return Story([*facts["users"], *cast.users])
+    # `CHAPTERS` has leased the push entries of the absent cast, so its notifications are no longer known.
+    return Story([user for user in facts["users"] if user not in m.absent_cast.users] + list(cast.users))
 
 
 async def _restore_one_cell(m: Messenger) -> Story:
@@ -195,6 +200,7 @@ async def _restore_one_cell(m: Messenger) -> Story:
     for cast in casts:
         await _run(m, cast, chapters.introduce, chapters.sessions, chapters.messages, chapters.media)
         await _run(m, cast, chapters.queues)
+    await _run(m, m.absent_cast, chapters.introduce, chapters.absent_devices, chapters.notifications)
     await _hold(m)
     await _back_up(m, backup := m.cells.directory / "earlier")
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
@@ -220,8 +226,9 @@ async def _restore_one_cell(m: Messenger) -> Story:
         await _hold(m)
         await chapters.while_held(cast)
     await _hold(m)
+    await chapters.while_absent(m.absent_cast)
     await _quiet(m)
-    return Story(_users(casts + late), starts={1: start})
+    return Story(_users([*casts, *late, m.absent_cast]), starts={1: start})
 
 
 SCENARIOS = {"single": _tell, "sharded": _tell, "upgraded": _upgrade, "restored": _restore_one_cell}

@@ -31,16 +31,19 @@ ROOT = Path(__file__).parents[2]
 SOURCES = (
     "unit/machine",
     "unit/node/disk/test_erasures.py",
+    "sim/test_absence.py",
     "sim/test_cell_*.py",
     "sim/test_change_feed.py",
     "sim/test_history_views.py",
     "sim/test_message_lifetimes.py",
     "sim/test_moves.py",
+    "sim/test_notifications.py",
+    "sim/test_periodic_synchronization.py",
     "sim/test_reused_ids.py",
     "sim/test_rewrites.py",
     "sim/test_unread.py",
 )
-SKIPPED = "not test_check and not test_compiled and not mutant and not bug"
+SKIPPED = "not test_check and not test_compiled and not mutant and not bug and not safeguard"
 """Tests that corrupt the state or the code on purpose."""
 LOG_BYTES_MAX = 300_000
 

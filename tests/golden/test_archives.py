@@ -14,6 +14,7 @@ from tests.golden.archives import LOG_ARCHIVES, Target
 from tests.golden.chapters import b64, name_in
 from tests.golden.messenger import facts_of, kind_of, name_of, unpack
 from tests.golden.recorded import assert_same
+from tests.golden.test_messengers import assert_absence_and_notifications_continue
 from tests.golden.test_releases import assert_consistent
 
 PERIODS = {
@@ -90,6 +91,8 @@ def test_released_archive_restores_the_same_data(archive: Path, name: str, tmp_p
             if (archive.parent.name, kind_of(archive), name) == UNSETTLED:
                 auth, present = [without(each, present[-1]) for each in auth], present[:-1]
             assert_auth(*auth, present, withdrawn)
+            if m.absent_cast.ann in facts["users"]:  # recorded from feature level 6
+                await assert_absence_and_notifications_continue(m)
             for cluster in m.cells:
                 async with cluster.admin() as admin:
                     await assert_consistent(admin)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.compat.releases import unless_last
-from tests.golden.chapters import b64
+from tests.golden.chapters import ABSENT_AFTER, b64
 from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.golden.recorded import assert_same
 from tests.golden.test_releases import assert_consistent
@@ -32,6 +32,24 @@ async def assert_waiting_messages_arrived_once(m: Messenger, tag: str, near: int
         assert file.getvalue() == b"picture"
 
 
+async def assert_absence_and_notifications_continue(m: Messenger) -> None:
+    """Checks `chapters.absent_devices` and the chapters after it, independently of the recorded responses."""
+    c = m.absent_cast
+    assert (await m.call("Admin.GetQuotas", {}))["absent_after"] == ABSENT_AFTER
+    await c.send(c.ann, c.bob, "new")
+    await c.send(c.ann, c.bob, "new-without-history", keep_history=False)
+    await c.do("History.UpdateConversationSettings", **c.talk(c.bob, c.amy), update_mask="muteUntil")
+    if m.is_sharded:
+        await m.cells.settled()
+    queued = await c.queued(c.bob, "web")
+    assert "synchronize" in queued
+    assert [each for each in queued if each not in ("synchronize", "settings")] == [
+        f"{text}-without-history" for text in ("pruned", "omitted", "late", "new")
+    ]
+    announced = await c.announce(c.bob, "pager")
+    assert sorted(announced) == ["announced-after-the-mute", "late", "new-without-history"]
+
+
 async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
     for user, seen in facts["users"].items():
         assert await m.seen_by(user) == seen, user
@@ -45,6 +63,8 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
     await assert_waiting_messages_arrived_once(m, "d", 0, 1)
     if m.is_sharded:
         await assert_waiting_messages_arrived_once(m, "e", 1, 0)
+    if m.absent_cast.ann in facts["users"]:  # recorded from feature level 6
+        await assert_absence_and_notifications_continue(m)
     for cluster in m.cells:
         async with cluster.admin() as admin:
             await assert_consistent(admin)

@@ -132,6 +132,12 @@ export class App {
     return devices.map((each) => `${each.userId} ${each.deviceId} ${Buffer.from(each.identityKey).toString("hex")}`);
   }
 
+  /** Returns the push tokens that the server has for its user. */
+  async pushTokens() {
+    const { tokens = [] } = await (await globalThis.fetch(`${URL}/v1/users/${this.userId}/pushTokens`)).json();
+    return tokens.map(({ token }) => token.token);
+  }
+
   /** Waits until it shows its user's part of what was written, decrypted and accepted by the server. */
   async shows(written) {
     const own = written.filter(({ userIds }) => userIds.includes(this.userId));

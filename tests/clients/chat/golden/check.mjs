@@ -3,7 +3,8 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { App, directory, eventually, importCurrent, released } from "./apps.mjs";
 
-const { written, silent, identities, views } = JSON.parse(readFileSync(`${directory}/facts.json`, "utf8"));
+const facts = JSON.parse(readFileSync(`${directory}/facts.json`, "utf8"));
+const { written, silent, identities, views, sharedTokens = {} } = facts;
 const current = await importCurrent();
 const apps = [
   new App("ann-phone", current), // the first, because the others expect what its outbox holds
@@ -47,6 +48,15 @@ for (const app of apps) {
   await app.open();
   await app.shows(written);
   assert.deepEqual([app.silent, await app.identities()], [silent[app.name] ?? [], identities]);
+  await app.close();
+}
+
+// A device takes its shared push token back when it connects.
+for (const app of apps.filter(({ name }) => sharedTokens[name])) {
+  await fetch(`http://gateway.test/v1/users/${app.userId}/devices/${app.deviceId}/pushToken`, { method: "DELETE" });
+  assert.deepEqual(await app.pushTokens(), []);
+  await app.open();
+  await eventually(async () => assert.deepEqual(await app.pushTokens(), [sharedTokens[app.name]]));
   await app.close();
 }
 

@@ -64,6 +64,9 @@ for (const [app, to] of [
   await eventually(async () => assert.equal(app.conversation(to).state.get().unreadCount, 0));
 }
 await eventually(async () => assert.equal((await ann.find("bob", question.text)).status, "read"));
+const pushToken = { provider: "apns", token: "a phone with two accounts" };
+await cyd.chat.setPushToken({ ...pushToken, shared: true });
+await eventually(async () => assert.deepEqual(await cyd.pushTokens(), [pushToken.token]));
 await laptop.close();
 
 // The network loses a message, a new conversation's welcome and an edit, all of which are already encrypted.
@@ -112,5 +115,7 @@ for (const app of apps) {
   await app.close();
 }
 const silent = { "ann-phone": ["A waiting signal"], "ann-laptop": ["A waiting signal"] };
-const facts = { time: Math.ceil(Date.now() / 1_000), written: [...written, ...unsent], silent, identities, views };
+const sharedTokens = { "cyd-phone": pushToken.token };
+const time = Math.ceil(Date.now() / 1_000);
+const facts = { time, written: [...written, ...unsent], silent, identities, views, sharedTokens };
 writeFileSync(`${directory}/facts.json`, JSON.stringify(facts, undefined, 1));
