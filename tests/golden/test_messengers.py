@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.cluster.support.harness import eventually
 from tests.compat.releases import unless_last
 from tests.golden.chapters import ABSENT_AFTER, b64
 from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
@@ -46,7 +47,13 @@ async def assert_absence_and_notifications_continue(m: Messenger) -> None:
     assert [each for each in queued if each not in ("synchronize", "settings")] == [
         f"{text}-without-history" for text in ("pruned", "omitted", "late", "new")
     ]
-    announced = await c.announce(c.bob, "pager")
+    announced: list[str] = []
+
+    async def are_announced() -> bool:  # a lease does not wait for a slow cell
+        announced.extend(await c.announce(c.bob, "pager"))
+        return len(announced) >= 3
+
+    await eventually(are_announced, "three conversations are announced")
     assert sorted(announced) == ["announced-after-the-mute", "late", "new-without-history"]
 
 

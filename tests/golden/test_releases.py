@@ -15,6 +15,7 @@ import pytest
 
 from kvraft.client import Client
 from kvraft.process import exit_codes
+from kvraft.storage.log.segmented_log import SegmentedLog
 from kvraft.version import __version__
 from tests.cluster.programs.changed_layout import LAYOUTS
 from tests.cluster.support.harness import Cluster, eventually
@@ -23,9 +24,9 @@ from tests.golden.recorded import RELEASES, Recorded, assert_same
 from tests.golden.story import GOLDEN
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
-LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5}
+LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5, "0.7.0": 6}
 """The feature level of each release's cluster when this version has opened it."""
-DEFAULT_QUOTAS = dict.fromkeys(["0.4.0", "0.5.0", "0.6.0"], (25, 64 << 20, 64 << 20, 256 << 20))
+DEFAULT_QUOTAS = dict.fromkeys(["0.4.0", "0.5.0", "0.6.0", "0.7.0"], (25, 64 << 20, 64 << 20, 256 << 20))
 """Those of a new cluster, for the releases that have quotas."""
 
 
@@ -35,6 +36,15 @@ def test_released_data_is_frozen() -> None:
     files = [file for file in GOLDEN.glob("*/**/*") if file.is_file()]
     found = {str(file.relative_to(GOLDEN)): hashlib.sha256(file.read_bytes()).hexdigest() for file in files}
     assert found == pinned
+
+
+def test_the_promises_of_lease_reads_are_kept(tmp_path: Path) -> None:
+    """The recorded followers have promised half of their election timeout of 3 s."""
+    golden = Recorded("0.7.0")
+    golden.unpack(tmp_path)
+    for node_id in (golden.current, golden.behind):
+        with contextlib.closing(SegmentedLog.examine(tmp_path / f"node{node_id}" / "log")) as log:
+            assert log.recovered.hard_state.promise_ms == 1_500
 
 
 async def assert_consistent(client: Client) -> None:

@@ -22,8 +22,8 @@ TO_CELL_0 = {
         *("reaction", "reaction_erasure", "keys_changed", "directory_changed"),
     },
 }
-TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
-NEVER_WAITING = {"0.6.0": {"log_floor"}}
+TO_CELL_0["0.7.0"] = TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
+NEVER_WAITING = {"0.6.0": {"log_floor"}, "0.7.0": {"log_floor"}}
 """From 0.6.0, a held cell does not send the request to which this effect responds."""
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
