@@ -23,6 +23,8 @@ from tests.compat.releases import EARLIER, unpack
 pytestmark = pytest.mark.needs("node", "releases")
 
 SDK = Path("clients/chat")
+READ_BY_TESTS = ("docs", "examples/browser/public", "bench/generator/chat")
+"""The directories outside the package from which its tests read recipes and expected calls."""
 CORRECTIONS: dict[str, str] = {}
 """The reason for each test that expects a wrong result, by "FILE: TEST"."""
 
@@ -34,7 +36,7 @@ def _entry_points(package: Path) -> dict[str, Path]:
 
 def stage(version: str, directory: Path) -> Path:
     """Returns a release's package whose entry points and dependencies are the current ones."""
-    unpack(version, directory, "clients", "docs/clients", "protos")
+    unpack(version, directory, "clients", "protos", *READ_BY_TESTS)
     package, current = directory / SDK, _entry_points(build.sdk())
     (package / "node_modules").symlink_to(build.PACKAGE / "node_modules")
     run(build.BIN / "buf", "generate", cwd=package, PATH=f"{build.BIN}{os.pathsep}{os.environ['PATH']}")
