@@ -30,8 +30,8 @@ def unsharded_erasure(
     """Yields a function that returns the progress of the endpoints, and warns of the other members. The admin
     socket cannot be listed with further endpoints, so there it covers those that its node relays for."""
     further, others = unlisted(client.cluster.status_of_all()), []
-    if settings.via:
-        reached = answering(statuses_at(settings, further))
+    reached = answering(statuses_at(settings, further)) if "unix:" in settings.endpoints else {}
+    if settings.via:  # that query has determined it
         old = [address for address, each in reached.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]
         others = [each for each in further if each not in old]
     if omitted := ", ".join(each for each in further if each not in others):
