@@ -35,7 +35,10 @@ def refusal(values: str) -> str:
 
 def lose_volumes(*pods: str) -> None:
     kubectl("delete", "pvc", *(f"data-{each}" for each in pods), "--wait=false")
-    kubectl("delete", "pods", *pods, "--grace-period=1")
+    earlier = {each["metadata"]["uid"] for each in get("pods", *pods)}
+    # kubectl's own wait can hang if a pod returns under the same name.
+    kubectl("delete", "pods", *pods, "--grace-period=1", "--wait=false")
+    eventually(lambda: earlier.isdisjoint(each["metadata"]["uid"] for each in get("pods")))
 
 
 def verify(load: Load) -> None:
