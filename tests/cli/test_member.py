@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+from unittest.mock import patch
 
 import pytest
 
+from kvraft.client import OutcomeUnknown
+from kvraft.client.wire.failover import Failover
 from tests.cli.served import Served, run_at
 from tests.fakes.cell_service import fake_cells
 
@@ -42,6 +45,25 @@ def test_a_member_is_found_by_its_host_address_or_first_labels(run) -> None:
             assert run("reseed", name).stdout.startswith(f"node {member_id} may start"), name
     assert json.loads(run("update", "chat-40", "--label=a=b", "-o", "json").stdout)["member"]["id"] == 5
     assert run("promote", "chat-40").stdout == "node 5 is now a voter\n"
+
+
+@pytest.mark.parametrize("target", [(), ("2",)])
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_transfer_without_a_response_succeeds_only_if_leadership_has_moved(
+    served, target, has_moved
+) -> None:
+    call = Failover.call
+
+    async def lose_response(failover, method, request):
+        if method.name != "TransferLeadership":
+            return await call(failover, method, request)
+        if has_moved:
+            await call(failover, method, request)
+        raise OutcomeUnknown("timed out", reason="DEADLINE_EXCEEDED")
+
+    with patch.object(Failover, "call", lose_response):
+        result = served.run("member", "lead", *target)
+    assert (result.exit_code, result.stdout) == ((0, "node 2 is the leader\n") if has_moved else (4, ""))
 
 
 def test_an_unknown_or_ambiguous_name_changes_nothing(run) -> None:

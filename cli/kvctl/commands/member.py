@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering
 from kvctl.cluster.member_names import MEMBER, describe, find_member
 from kvctl.groups import CommandGroup
@@ -17,7 +17,7 @@ from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.unlisted import statuses_at, warn_of_missing
 
 if TYPE_CHECKING:
-    from kvraft.client import Member, Status, SyncClient
+    from kvraft.client import Header, Member, Status, SyncClient
 
 
 def _votes(member: Member) -> str:
@@ -251,9 +251,25 @@ def lead(settings: Settings, *, given: int | str | None) -> None:
         from kvraft.client import OutcomeUnknown
 
         member_id = _id_of(settings, client, given or 0)
+        before = None if member_id else _header_with_leader(client)
         try:
             header = client.cluster.transfer_leadership(member_id)
         except OutcomeUnknown as error:  # the call usually times out before the node gives up
-            error.add_note("Check with 'kvctl status' that the new leader is running and has caught up.")
-            raise
+            # On slow disks, a transfer outlasts every attempt that waits for it.
+            after = _header_with_leader(client)
+            if not after or (after.leader_id == before.leader_id if before else after.leader_id != member_id):
+                error.add_note("Check with 'kvctl status' that the new leader is running and has caught up.")
+                raise
+            header = after
     show(settings, {"header": header}, f"node {header.leader_id} is the leader")
+
+
+def _header_with_leader(client: SyncClient) -> Header | None:
+    """Returns the header of a node's status, if one responds promptly and knows a leader."""
+    from kvraft.client import KvraftError
+
+    try:
+        header = client.with_timeout(PROBE_S).cluster.status().header
+    except KvraftError:
+        return None
+    return header if header.leader_id else None
