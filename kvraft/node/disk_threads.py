@@ -60,9 +60,9 @@ class ThreadedDisk:
         """The number of unfinished deletions."""
         self.log_seconds = Histogram(STEP_SECONDS)
         """The latency of log writes, including the fsync."""
-        self.last_write_s = 0.0
+        self._last_write_s = 0.0
         """The latency of the last log write, or of a later test."""
-        self._written_s = time.perf_counter()
+        self._written_s = self._began_s = time.perf_counter()
         self.flush_seconds = Histogram(STEP_SECONDS)
         self._log_writer = Worker("kvraft-log", loop, on_failure)
         self._state_writer = Worker("kvraft-state", loop, on_failure)
@@ -75,18 +75,28 @@ class ThreadedDisk:
     def write_log(self, write: LogWrite) -> None:
         # A write of only entries usually needs no turn (`Replica.log_written`).
         self._log_writer.run(
-            lambda: self._append(write), self._callback(Replica.log_written, always_wakes=False)
+            lambda: self._append(write), self._callback(self._on_written, always_wakes=False)
         )
 
     def _append(self, write: LogWrite) -> None:
-        began_s = time.perf_counter()
+        self._began_s = time.perf_counter()
         self._log.append(write)
-        self.log_seconds.note(self._note_write(began_s))
+        self.log_seconds.note(self._note_write())
 
-    def _note_write(self, began_s: float) -> float:
+    def _note_write(self) -> float:
         self._written_s = time.perf_counter()
-        self.last_write_s = self._written_s - began_s
-        return self.last_write_s
+        self._last_write_s = self._written_s - self._began_s
+        return self._last_write_s
+
+    def _on_written(self, replica: Replica) -> None:
+        replica.health.latency.note_write(int(1000 * self._last_write_s), replica.now_ms)
+        replica.log_written()
+
+    @property
+    def write_s(self) -> float:
+        """The latency of the last write, or the age of the unfinished one if that is greater."""
+        began_s = self._began_s
+        return max(self._last_write_s, time.perf_counter() - began_s if began_s > self._written_s else 0.0)
 
     def test_if_idle(self, replica: Replica) -> None:
         """Writes to an idle disk, so that a stall is known before the quorum depends on this node."""
@@ -97,12 +107,13 @@ class ThreadedDisk:
 
         def done(_: None) -> None:
             health.test_write = None
+            health.latency.note_write(int(1000 * self._last_write_s), replica.now_ms)
 
         health.test_write = object()
         self._log_writer.run(self._test, done)
 
     def _test(self) -> None:
-        began_s = time.perf_counter()
+        self._began_s = time.perf_counter()
         # Only the duration matters. The log's own writes report errors.
         with contextlib.suppress(OSError):
             directory = os.open(self._state_directory, os.O_RDONLY)
@@ -111,7 +122,7 @@ class ThreadedDisk:
                 os.fsync(directory)
             finally:
                 os.close(directory)
-        self._note_write(began_s)
+        self._note_write()
 
     def flush_state(self, state: StateStore) -> None:
         self._state_writer.run(

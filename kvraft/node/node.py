@@ -252,7 +252,7 @@ class Node:
         change_id = self.replica.members.request_change(request, partial(_resolve, done))
         self.wake()
         try:
-            async with asyncio.timeout(CHANGE_TIMEOUT_S):
+            async with asyncio.timeout(CHANGE_TIMEOUT_S + self.slack_s):
                 return await done
         except TimeoutError:
             raise errors.outcome_unknown("timed out waiting for the result of the change") from None
@@ -311,6 +311,10 @@ class Node:
     @property
     def is_stopping(self) -> bool:
         return self.replica.stopping
+
+    @property
+    def slack_s(self) -> float:
+        return self.replica.health.latency.slack_ms / 1000
 
     def compact_state(self) -> None:
         self.replica.maintenance.want_rewrite()

@@ -156,6 +156,11 @@ class Serving(Protocol):
         """Whether the node rejects new requests because it is shutting down."""
         ...
 
+    @property
+    def slack_s(self) -> float:
+        """The extension of a timeout that spans a commit or an election, which grows on a slow disk."""
+        ...
+
     def compact_state(self) -> None:
         """Begins to copy the state into a smaller file. Raises RequestError."""
         ...

@@ -157,7 +157,8 @@ def streamed_to_proto(message: StreamedRequest) -> raft_pb2.AppendEntriesRequest
         case Heartbeat():
             heartbeat = frame.heartbeat
             heartbeat.commit_index, heartbeat.round = message.commit_index, message.round
-            heartbeat.delay_ms = message.delay_ms
+            heartbeat.delay_ms, heartbeat.disk_ms = message.delay_ms, message.disk_ms
+            heartbeat.fastest_disk_ms = message.fastest_disk_ms
         case TimeoutNow():
             frame.timeout_now.SetInParent()
     return frame
@@ -186,6 +187,8 @@ def streamed_from_proto(
                 term=term,
                 commit_index=Index(request.heartbeat.commit_index),
                 delay_ms=request.heartbeat.delay_ms,
+                disk_ms=request.heartbeat.disk_ms,
+                fastest_disk_ms=request.heartbeat.fastest_disk_ms,
                 round=request.heartbeat.round,
             )
         case "timeout_now":
@@ -221,6 +224,7 @@ def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesRespon
                     fullness=_FULLNESS_TO_PROTO[message.fullness],
                     fault=message.fault or 0,
                     delay_ms=message.delay_ms,
+                    disk_ms=message.disk_ms,
                     promise_ms=message.promise_ms,
                 ),
             )
@@ -293,6 +297,7 @@ def response_from_proto(
                 fullness=_FULLNESS_FROM_PROTO.get(ack.fullness, Fullness.ROOMY),
                 fault=_FAULTS.get(ack.fault),
                 delay_ms=ack.delay_ms,
+                disk_ms=ack.disk_ms,
             )
         case _:
             raise PeerProtocolError("unknown kind of AppendEntries response")

@@ -37,6 +37,7 @@ Extensions to the paper:
   (dissertation 10.2.1).
 - Heartbeats are separate messages, acknowledged without waiting for the disk. Their commit index is capped at
   the follower's match index.
+- An election survives disks of any latency (`election`), and a leader's timeouts follow it.
 - A node applies only entries that are durable locally, so its state is never ahead of its log.
 - Rejections carry a hint, so one probe per term finds the matching entry.
 - The commit index is sent with the next entries or heartbeat. It is sent immediately to a follower that waits

@@ -1,12 +1,22 @@
 """Leader election (5.2) and the election restriction (5.4.1), with pre-vote (dissertation 9.6) and leader
-stickiness (dissertation 4.2.3)."""
+stickiness (dissertation 4.2.3).
+
+An election takes two disk writes in sequence, which may outlast any timeout. Three rules let it finish,
+without knowing the disks' latency:
+
+- A node does not campaign while it writes, and its timer restarts when its term and vote are durable.
+- Until then it ignores pre-votes. A new term therefore begins only after a majority's votes have been sent.
+- A candidate that times out keeps requesting and counting the votes of its term, until it wins a pre-vote.
+"""
 
 from __future__ import annotations
+
+from collections.abc import Collection
 
 from kvraft.raft.messages import RequestVote, RequestVoteResponse
 from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate
 from kvraft.raft.state import State
-from kvraft.raft.types import TERM_MAX, HardState, Term
+from kvraft.raft.types import TERM_MAX, HardState, NodeId, Term
 
 
 def on_election_timeout(state: State) -> None:
@@ -16,11 +26,21 @@ def on_election_timeout(state: State) -> None:
     if not may_campaign(state) or state.now_ms < state.promised_until_ms:
         state.become_follower(state.term, None)
         return
+    if state.persisted_hard_state != state.hard_state or state.log.persisted_index < state.log.last_index:
+        if isinstance(state.role, Follower):
+            state.become_follower(state.term, None)
+        # Random, because the voters' last writes end together.
+        state.election_deadline_ms = (
+            state.now_ms + 1 + state.random.randrange(state.settings.heartbeat_interval_ms)
+        )
+        return
     state.become_pre_candidate()
     if state.configuration.has_quorum({state.node_id}):
         start_election(state, leadership_transfer=False)
         return
-    _request_votes(state, Term(state.term + 1), pre_vote=True, leadership_transfer=False)
+    if isinstance(state.role, PreCandidate) and (last := state.role.candidacy) is not None:
+        _request_votes(state, answered=last.granted | last.refused)
+    _request_votes(state, pre_vote=True)
 
 
 def may_campaign(state: State) -> bool:
@@ -39,18 +59,24 @@ def start_election(state: State, *, leadership_transfer: bool) -> None:
     """ "On conversion to candidate, start election: increment currentTerm, vote for self, reset
     election timer, send RequestVote RPCs to all other servers"."""
     state.become_candidate()
-    _request_votes(state, state.term, pre_vote=False, leadership_transfer=leadership_transfer)
+    _request_votes(state, leadership_transfer=leadership_transfer)
 
 
-def _request_votes(state: State, term: Term, *, pre_vote: bool, leadership_transfer: bool) -> None:
+def _request_votes(
+    state: State,
+    *,
+    pre_vote: bool = False,
+    leadership_transfer: bool = False,
+    answered: Collection[NodeId] = (),
+) -> None:
     """Sends RequestVote to the other voters, once the term and the log that it describes are durable."""
     for voter in state.configuration.voters:
-        if voter != state.node_id:
+        if voter != state.node_id and voter not in answered:
             state.send_after_persist(
                 RequestVote(
                     sender=state.node_id,
                     target=voter,
-                    term=term,
+                    term=Term(state.term + pre_vote),
                     last_log_index=state.log.last_index,
                     last_log_term=state.log.last_term,
                     pre_vote=pre_vote,
@@ -77,6 +103,10 @@ def has_current_leader(state: State) -> bool:
 def on_request_vote(state: State, message: RequestVote) -> None:
     """ "Receiver implementation" of RequestVote. The caller has dealt with newer terms."""
     if message.pre_vote:
+        durable = state.persisted_hard_state
+        is_voting = (durable.term, durable.voted_for) != (state.term, state.voted_for)
+        if is_voting:
+            return
         granted = message.term > state.term and state.log.is_up_to_date(
             message.last_log_index, message.last_log_term
         )
@@ -115,7 +145,7 @@ def on_request_vote_response(state: State, message: RequestVoteResponse) -> None
     match state.role:
         case PreCandidate() as role if message.pre_vote:
             current = not message.granted or message.term == state.term + 1
-        case Candidate() as role if not message.pre_vote:
+        case (Candidate() as role) | PreCandidate(candidacy=Candidate() as role) if not message.pre_vote:
             current = message.term == state.term
         case _:
             return
@@ -127,6 +157,11 @@ def on_request_vote_response(state: State, message: RequestVoteResponse) -> None
 def on_vote_persisted(state: State, hard_state: HardState) -> None:
     """Counts the candidate's own vote once it is durable. Otherwise a sole voter could lead, crash, and lead
     the same term again."""
+    if (
+        state.leader_id is None
+        and state.election_deadline_ms < state.now_ms + state.settings.election_timeout_ms
+    ):
+        state.reset_election_timer()
     if isinstance(state.role, Candidate) and hard_state == state.hard_state:
         state.role.granted.add(state.node_id)
         _count_votes(state, state.role)

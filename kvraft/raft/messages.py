@@ -90,7 +90,10 @@ class Heartbeat:
     round: int
     """`Leader.round`. The response echoes it, which confirms reads (dissertation 6.4)."""
     delay_ms: int = 0
-    """As in `HeartbeatResponse`. The node fills it in."""
+    """As in `HeartbeatResponse`. The node fills in the fields from here on."""
+    disk_ms: int = 0
+    fastest_disk_ms: int = 0
+    """The lowest `disk_ms` among the voters."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -114,6 +117,8 @@ class HeartbeatResponse:
     fault: Fault | None = None
     delay_ms: int = 0
     """How much the sender's disk and CPU delay a write; 0 if it does not measure that."""
+    disk_ms: int = 0
+    """The latency of the sender's disk; 0 if it does not report that."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -164,6 +164,10 @@ class Raft:
         """Sets `State.boot_ms`. With lease reads, this must happen between a read's arrival and its step."""
         self._state.boot_ms = boot_ms
 
+    def set_disk_latency(self, disk_ms: int) -> None:
+        """Sets `State.disk_ms`, which affects only timeouts."""
+        self._state.disk_ms = disk_ms
+
     def keeps_up(self, learner: NodeId) -> bool:
         """Returns whether this node leads, and a peer has caught up enough to vote without delaying
         commits."""
@@ -178,7 +182,7 @@ class Raft:
             return self._state.election_deadline_ms
         deadline_ms = min(leader.heartbeat_due_ms, leader.quorum_check_due_ms, leader.entries_thrift.due_ms)
         if leader.transfer is not None:
-            deadline_ms = min(deadline_ms, leader.transfer.deadline_ms)
+            deadline_ms = min(deadline_ms, leader.transfer.began_ms + self._state.write_timeout_ms)
         for progress in leader.progress.values():
             if progress.snapshot_retry_ms is not None:
                 deadline_ms = min(deadline_ms, progress.snapshot_retry_ms)
@@ -335,8 +339,8 @@ class Raft:
             state.persisted_hard_state = event.hard_state
             election.on_vote_persisted(state, event.hard_state)
         if isinstance(state.role, Leader):
-            caught_up = state.log.persisted_index == state.log.last_index
-            state.role.stalled_since_ms = None if caught_up else state.now_ms
+            is_outrun = state.commit_index > state.log.persisted_index
+            state.role.outrun_since_ms = state.now_ms if is_outrun else None
             replication.advance_commit(state, state.role)
 
     def _on_message(self, message: Message) -> None:

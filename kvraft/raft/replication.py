@@ -11,6 +11,7 @@ from kvraft.raft.messages import (
 )
 from kvraft.raft.progress import Progress, ProgressMode
 from kvraft.raft.roles import Leader
+from kvraft.raft.settings import SLOW_FACTOR
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, Fault, Index, NodeId, Term
 
@@ -154,6 +155,8 @@ def advance_commit(state: State, leader: Leader) -> None:
     if index > state.commit_index and state.log.term(index) == state.term:
         completes_change = state.commit_index < state.log.configurations.latest_index <= index
         state.commit_index = index
+        if index > state.log.persisted_index and leader.outrun_since_ms is None:
+            leader.outrun_since_ms = state.now_ms
         leader.entries_thrift.acknowledged(index, match_indexes)
         if completes_change and not state.may_lead:
             transfer.resign(state, leader)
@@ -161,14 +164,17 @@ def advance_commit(state: State, leader: Leader) -> None:
 
 def check_quorum(state: State, leader: Leader) -> None:
     """ "A leader steps down if an election timeout elapses without a successful round of heartbeats to a
-    majority of its cluster" (dissertation 6.2). A leader whose disk has stalled for as long transfers
-    leadership, because it cannot apply entries or respond to clients."""
-    timeout_ms = state.settings.election_timeout_ms
-    leader.quorum_check_due_ms = state.now_ms + timeout_ms
-    leader.settled_index = leader.checked_index
-    leader.checked_index = max(leader.checked_index, state.commit_index)
+    majority of its cluster" (dissertation 6.2). A leader whose disk stays behind a majority's for as long
+    transfers leadership, because it cannot apply entries or respond to clients."""
+    leader.quorum_check_due_ms = state.now_ms + state.settings.election_timeout_ms
+    outrun_ms = 0 if leader.outrun_since_ms is None else state.now_ms - leader.outrun_since_ms
+    # Otherwise the followers' disks have stalled as well, only a little later.
+    is_committing = state.commit_index > leader.checked_index or state.commit_index == state.log.last_index
+    if state.now_ms - leader.checked_ms >= SLOW_FACTOR * state.disk_ms:
+        leader.settled_index, leader.checked_ms = leader.checked_index, state.now_ms
+        leader.checked_index = max(leader.checked_index, state.commit_index)
     active = {peer for peer, progress in leader.progress.items() if state.is_active(progress)}
     if not state.configuration.has_quorum(active | {state.node_id}):
         state.become_follower(state.term, None)
-    elif leader.stalled_since_ms is not None and state.now_ms - leader.stalled_since_ms > timeout_ms:
+    elif outrun_ms > state.write_timeout_ms and is_committing:
         transfer.begin(state, leader, None)

@@ -29,6 +29,8 @@ class PreCandidate:
     name: ClassVar = Role.PRE_CANDIDATE
     granted: set[NodeId]
     refused: set[NodeId] = field(default_factory=set)
+    candidacy: Candidate | None = None
+    """Its election of the current term, which has timed out but can still be won (`election`)."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -57,7 +59,7 @@ class Transfer:
     the target can catch up."""
 
     target: NodeId
-    deadline_ms: int
+    began_ms: int
 
 
 @dataclass(slots=True, kw_only=True)
@@ -79,7 +81,9 @@ class Leader:
     heartbeat_due_ms: int
     quorum_check_due_ms: int
     checked_index: Index
-    """The commit index at the last quorum check, and at least `term_start`."""
+    """The commit index at `checked_ms`, and at least `term_start`."""
+    checked_ms: int
+    """The time of a recent quorum check. On slow disks, not every check counts."""
     settled_index: Index
     """The previous `checked_index`. A follower that lacks this entry counts as lagging."""
     entries_thrift: Thrift
@@ -98,8 +102,8 @@ class Leader:
     transfer: Transfer | None = None
     has_sent_timeout_now: bool = False
     """Revokes the lease for the rest of the term: TimeoutNow can still arrive after an aborted transfer."""
-    stalled_since_ms: int | None = None
-    """Since when the leader has waited for a log write; None if its whole log is durable."""
+    outrun_since_ms: int | None = None
+    """Since when its write in flight has been committed by the followers alone; None if it is not."""
 
 
 RoleState = Follower | PreCandidate | Candidate | Leader

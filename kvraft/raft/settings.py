@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+SLOW_FACTOR = 4
+"""A commit or an election takes up to this many disk writes. A disk is slower than another if one write takes
+as long."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
@@ -34,6 +38,11 @@ class Settings:
     """The backoff after a failed snapshot transfer."""
     log_cache_bytes: int = 32 << 20
     """Recent entries kept in memory for replication."""
+
+    @property
+    def vote_timeout_ms(self) -> int:
+        """The deadline of a RequestVote RPC. A candidate repeats an unanswered one within this time."""
+        return 2 * self.election_timeout_ms
 
     def __post_init__(self) -> None:
         if not 0 < 2 * self.heartbeat_interval_ms <= self.election_timeout_ms:

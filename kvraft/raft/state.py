@@ -14,15 +14,16 @@ from kvraft.raft.messages import Heartbeat, Message
 from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Ready, Role
 from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate, RoleState
-from kvraft.raft.settings import Settings
+from kvraft.raft.settings import SLOW_FACTOR, Settings
 from kvraft.raft.thrifty import Thrift
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
 
 # Figure 4, with the pre-candidate of dissertation 9.6 before the candidate. A follower becomes
-# candidate without a pre-vote only when the leader asks it to (dissertation 3.10).
+# candidate without a pre-vote only when the leader asks it to (dissertation 3.10). A pre-candidate becomes
+# leader only by the late votes of its last election.
 ALLOWED_TRANSITIONS = {
     Role.FOLLOWER: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE},
-    Role.PRE_CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE},
+    Role.PRE_CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER},
     Role.CANDIDATE: {Role.FOLLOWER, Role.PRE_CANDIDATE, Role.LEADER},
     Role.LEADER: {Role.FOLLOWER},
 }
@@ -45,6 +46,7 @@ class State:
         "applied_index",
         "boot_ms",
         "commit_index",
+        "disk_ms",
         "election_deadline_ms",
         "handed_hard_state",
         "installing",
@@ -104,6 +106,8 @@ class State:
         self.now_ms = now_ms
         self.boot_ms = 0
         """The time of the boot clock: a monotonic clock that also runs while the machine is suspended."""
+        self.disk_ms = 0
+        """The latency of a write on the voters' disks, as the node has measured it."""
         self.election_deadline_ms = 0
         self.outbox = Ready()
         """The effects that the next `Raft.take_ready` returns."""
@@ -112,6 +116,11 @@ class State:
     @property
     def hard_state(self) -> HardState:
         return HardState(self.term, self.voted_for, self.standing, self.promise_ms)
+
+    @property
+    def write_timeout_ms(self) -> int:
+        """The election timeout, extended for a step that waits for disks."""
+        return self.settings.election_timeout_ms + SLOW_FACTOR * self.disk_ms
 
     @property
     def configuration(self) -> Configuration:
@@ -165,7 +174,9 @@ class State:
 
     def become_pre_candidate(self) -> None:
         """Starts a pre-vote. The node's own counts at once, because a pre-vote changes no durable state."""
-        self._become(PreCandidate(granted={self.node_id}), None)
+        role = self.role.candidacy if isinstance(self.role, PreCandidate) else self.role
+        candidacy = role if isinstance(role, Candidate) else None
+        self._become(PreCandidate(granted={self.node_id}, candidacy=candidacy), None)
 
     def become_candidate(self) -> None:
         """ "To begin an election, a follower increments its current term and transitions to
@@ -184,6 +195,7 @@ class State:
             heartbeat_due_ms=self.now_ms,
             quorum_check_due_ms=self.now_ms + self.settings.election_timeout_ms,
             checked_index=next_index,
+            checked_ms=self.now_ms,
             settled_index=next_index,
             entries_thrift=Thrift(self.settings.thrift_ms),
             rounds_thrift=Thrift(self.settings.thrift_ms),
@@ -196,8 +208,6 @@ class State:
         entry = Entry(Index(self.log.last_index + 1), self.term, kind, data)
         self.log.append((entry,))
         leader.uncommitted_bytes += entry.size_bytes
-        if leader.stalled_since_ms is None:
-            leader.stalled_since_ms = self.now_ms
         return entry.index
 
     def advance_round(self, leader: Leader) -> None:

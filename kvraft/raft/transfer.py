@@ -26,7 +26,7 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
         target = max(eligible, key=lambda peer: leader.progress[peer].match_index, default=None)
     if target not in eligible:
         return
-    leader.transfer = Transfer(target=target, deadline_ms=state.now_ms + state.settings.election_timeout_ms)
+    leader.transfer = Transfer(target=target, began_ms=state.now_ms)
     continue_transfer(state, leader)
 
 
@@ -44,7 +44,7 @@ def continue_transfer(state: State, leader: Leader) -> None:
 def expire(state: State, leader: Leader) -> None:
     """ "If leadership transfer does not complete after about an election timeout, the prior leader
     aborts the transfer and resumes accepting client requests." One that may not lead steps down instead."""
-    if leader.transfer is not None and leader.transfer.deadline_ms <= state.now_ms:
+    if leader.transfer is not None and state.now_ms >= leader.transfer.began_ms + state.write_timeout_ms:
         leader.transfer = None
         if not state.may_lead:
             state.become_follower(state.term, None)

@@ -36,4 +36,4 @@ async def measure(disk: ThreadedDisk, leader_transfers: LeaderTransfers) -> None
             await asyncio.sleep(sleep_s)
         late_s = max(0.0, time.monotonic() - began_s - sum(SLEEPS_S))
         cpu_s = time.process_time() - cpu_before_s
-        leader_transfers.note_delays(*delays_ms(write_s=disk.last_write_s, late_s=late_s, cpu_s=cpu_s))
+        leader_transfers.note_delays(*delays_ms(write_s=disk.write_s, late_s=late_s, cpu_s=cpu_s))

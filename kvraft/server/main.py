@@ -72,8 +72,8 @@ logger = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 
-DRAIN_TIMEOUT_S = 5.0
-"""How long an orderly stop waits for a successor and for the answers it owes."""
+DRAIN_TIMEOUT_S, DRAIN_TIMEOUT_S_MAX = 5.0, 15.0
+"""How long an orderly stop waits for a successor and for the answers it owes, and how long on slow disks."""
 WATCH_INTERVAL_S = 0.5
 REMOVED = (
     "this node was removed from the cluster and is exiting; to reuse the machine, start a new node with an "
@@ -178,6 +178,16 @@ async def _serve(
         await peer_port.close()
 
 
+def _raft_settings(config: ServerConfig) -> Settings:
+    return Settings(
+        election_timeout_ms=config.election_timeout_ms,
+        heartbeat_interval_ms=config.heartbeat_interval_ms,
+        thrift_ms=config.thrift_ms,
+        lease_reads=config.lease_reads,
+        lease_level=features.LEASE_READS,
+    )
+
+
 def _tracing(config: ServerConfig) -> Tracing | None:
     """Returns the tracer, if a tracing endpoint is configured."""
     if config.tracing_endpoint is None:
@@ -233,7 +243,7 @@ class _Server:
         self._network = PeerNetwork(
             identity=identity,
             address_book=self._address_book,
-            vote_timeout_ms=config.election_timeout_ms,
+            vote_timeout_ms=_raft_settings(config).vote_timeout_ms,
             credentials=self._tls.to_peers,
             transport=config.transport,
         )
@@ -318,13 +328,7 @@ class _Server:
                 history_bytes_max=config.history_bytes_max,
                 history_age_ms_max=config.history_age_ms_max,
             ),
-            raft_settings=Settings(
-                election_timeout_ms=config.election_timeout_ms,
-                heartbeat_interval_ms=config.heartbeat_interval_ms,
-                thrift_ms=config.thrift_ms,
-                lease_reads=config.lease_reads,
-                lease_level=features.LEASE_READS,
-            ),
+            raft_settings=_raft_settings(config),
             log=self._log,
             state=state,
             peers=self._network,
@@ -571,7 +575,7 @@ class _Server:
             await self._archiver.finish()
         replica = self._node.replica
         replica.stopping = True
-        deadline = time.monotonic() + DRAIN_TIMEOUT_S
+        deadline = time.monotonic() + min(DRAIN_TIMEOUT_S + self._node.slack_s, DRAIN_TIMEOUT_S_MAX)
         if replica.leads and len(replica.raft.configuration.voters) > 1:
             replica.transfer_leadership()
         self._node.wake()

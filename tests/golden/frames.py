@@ -84,7 +84,9 @@ def frames() -> list[Message]:
     refused = AppendEntriesRefused(
         rejected_index=Index(8), hint_index=Index(5), hint_term=Term(4), **_BETWEEN
     )
-    heartbeat = Heartbeat(commit_index=Index(8), round=3, delay_ms=10, **_BETWEEN)
+    heartbeat = Heartbeat(
+        commit_index=Index(8), round=3, delay_ms=10, disk_ms=30, fastest_disk_ms=5, **_BETWEEN
+    )
     alive = HeartbeatResponse(
         round=3,
         wall_ms=1_000,
@@ -94,6 +96,7 @@ def frames() -> list[Message]:
         promise_ms=500,
         fault=Fault.BEHIND,
         delay_ms=20,
+        disk_ms=40,
         **_BETWEEN,
     )
     group = ForwardedGroup(group_id=1, term=Term(7), grows_state=True, commands=(b"one", b"two"))

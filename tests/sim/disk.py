@@ -56,6 +56,8 @@ class Process(Protocol):
 
     def stop(self, why: str) -> None: ...
 
+    def note_write(self, latency_ms: int) -> None: ...
+
     @property
     def life(self) -> int: ...
 
@@ -71,11 +73,12 @@ class _Job:
 class _Queue:
     """Jobs in order, one at a time."""
 
-    __slots__ = ("disk", "is_effected", "is_stalled", "jobs")
+    __slots__ = ("began_us", "disk", "is_effected", "is_stalled", "jobs")
 
     def __init__(self, disk: SimulatedDisk) -> None:
         self.disk = disk
         self.jobs: deque[_Job] = deque()
+        self.began_us = 0
         self.is_effected = False
         """Whether the first job has reached the disk, but the process has not heard of it."""
         self.is_stalled = False
@@ -87,7 +90,7 @@ class _Queue:
             self._begin()
 
     def _begin(self) -> None:
-        self.is_effected = False
+        self.is_effected, self.began_us = False, self.disk.timeline.now_us
         self.hurry()
 
     def hurry(self) -> None:
@@ -103,7 +106,8 @@ class _Queue:
         self.is_stalled = disk.log_is_full and job.kind in WAIT_FOR_ROOM
         if self.is_stalled:
             disk.report.events[f"{job.kind} waited for room"] += 1
-            disk.timeline.after(500 * MS_US, self._end, job)
+            self.began_us = disk.timeline.now_us + 500 * MS_US
+            disk.timeline.at(self.began_us, self._end, job)
             return
         if disk.is_hung:
             disk.timeline.after(50 * MS_US, self._end, job)
@@ -116,11 +120,17 @@ class _Queue:
         job.effect()
         self.is_effected = True
         disk.report.events[job.kind] += 1
+        if is_timed := job.kind in ("log write", "disk test"):
+            disk.written_us = disk.timeline.now_us
+            disk.last_write_us = max(0, disk.written_us - self.began_us)
 
         def done() -> None:
             self.jobs.popleft()
+            if is_timed:
+                disk.process.note_write(disk.last_write_us // MS_US)
+            is_waiting = bool(self.jobs)  # one that `on_done` adds to an empty queue begins at once
             job.on_done()
-            if self.jobs:
+            if is_waiting and self.jobs:
                 self._begin()
 
         disk.process.post(job.life, done)
@@ -167,6 +177,9 @@ class SimulatedDisk:
         self.generation = FIRST_GENERATION
         """Of the state."""
         self.slowness = self.flush_slowness = 1.0
+        self.fsyncs_ms: tuple[int, ...] = (0,)
+        """Added to the latencies of jobs, in turn."""
+        self.written_us = self.last_write_us = self._fsyncs = 0
         self.is_hung = False
         self.is_failing = False
         self.log_is_full = self.state_is_full = False
@@ -177,6 +190,7 @@ class SimulatedDisk:
         """What a new process finds. `told` is called with the name of the replica's method that is to
         be told of an end."""
         self._told = told
+        self.written_us, self.last_write_us = self.timeline.now_us, 0
         self.log = self.log.reopened()
         installed = self.log.recovered.installed_snapshot
         generation = FIRST_GENERATION if installed is None else installed.generation
@@ -194,6 +208,7 @@ class SimulatedDisk:
     def heal(self) -> None:
         """Quick and faultless from now on, also for what is under way."""
         self.slowness = self.flush_slowness = 1.0
+        self.fsyncs_ms = (0,)
         self.is_hung = self.is_failing = False
         self.log_is_full = self.state_is_full = False
         self._log_queue.hurry()
@@ -206,7 +221,18 @@ class SimulatedDisk:
     def latency_us(self, kind: str) -> int:
         fastest_us = 5_000 if kind == "flush" else 200
         slowness = self.flush_slowness if kind == "flush" else self.slowness
-        return int((fastest_us + self.chance.expovariate(1 / (3 * fastest_us))) * slowness)
+        self._fsyncs += kind in ("log write", "disk test")
+        fsync_us = 0 if kind == "compaction" else self.fsyncs_ms[self._fsyncs % len(self.fsyncs_ms)] * MS_US
+        return fsync_us + int((fastest_us + self.chance.expovariate(1 / (3 * fastest_us))) * slowness)
+
+    @property
+    def write_s(self) -> float:
+        """See `ThreadedDisk.write_s`."""
+        unfinished_us = self.timeline.now_us - self._log_queue.began_us if self._log_queue.jobs else 0
+        return max(self.last_write_us, unfinished_us) / 1e6
+
+    def test(self, on_done: Callable[[], None]) -> None:
+        self._log_queue.run(_Job("disk test", self.process.life, lambda: None, on_done))
 
     # --- Disk ---------------------------------------------------------------------------------
 

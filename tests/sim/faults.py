@@ -2,6 +2,8 @@
 
 FAULTS = frozenset(
     {
+        "all disks slow",
+        "all disks slow, alone",
         "clock a month ahead",
         "clock set",
         "crash after a vote",
@@ -19,6 +21,7 @@ FAULTS = frozenset(
         "crash of all",
         "crash of a removed member",
         "crash of one",
+        "crash on slow disks",
         "crash to change the settings",
         "datagram doubled",
         "datagram late",
@@ -127,6 +130,7 @@ EVENTS = frozenset(
         "stamp behind the clock",
         "transaction failed",
         "transaction succeeded",
+        "vote too late",
         "watch canceled",
         "watch catches up",
         "watch compacted",

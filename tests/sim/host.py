@@ -23,7 +23,7 @@ from kvraft.node.replica.turn_timer import TURN_S, TurnTimer
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import Unreachable
-from kvraft.raft.messages import Message
+from kvraft.raft.messages import Message, RequestVote, RequestVoteResponse
 from kvraft.raft.ready import RoleChange, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId, Term
@@ -37,6 +37,7 @@ from kvraft.storage.interfaces import (
     StateStore,
     StateView,
 )
+from tests.sim import monitor
 from tests.sim.checkers.durability import check_persisted, check_promise, check_state_behind_log
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
@@ -127,6 +128,8 @@ class World:
         """Told of each node that begins to lead."""
         self.on_heard: Callable[[Host, NodeId], None] = lambda _, __: None
         """Told of each node that hears another one."""
+        self.on_health_change: Callable[[Host], None] = lambda _: None
+        self.cpu_delay_s: Callable[[Host], float] = lambda _: 0.0
 
     def holders(self, index: Index, term: Term) -> list[NodeId]:
         """The machines on whose disks this entry is."""
@@ -161,6 +164,8 @@ class Host:
         self.on_death: list[Callable[[], None]] = []
         """What the clients of this life learn from its end."""
         self._backlog: deque[Callable[[], None]] = deque()
+        self._vote_deadlines_ms: dict[tuple[NodeId, bool], int] = {}
+        """Of the latest RequestVote RPCs, as in `PeerNetwork.vote`."""
         self._booted_us = 0
         self._suspended_us: int | None = None
         self._origin_ms = 0
@@ -196,6 +201,7 @@ class Host:
             replica = self._replica(log, state)
         replica.raft = WatchedRaft(replica.raft, world.journal, world.invariants, world.holders)
         self.replica = replica
+        monitor.start(self)
         if world.agreement is not None:
             world.agreement.booted(self.node_id, replica)
         if world.report.is_traced:
@@ -385,9 +391,15 @@ class Host:
             self.say(f"-> n{message.target} {message}")
         if self.world.invariants is not None and self.replica is not None:
             check_promise(message, self.replica.raft, self.disk.log)
+        if isinstance(message, RequestVoteResponse) and self._is_late(message):
+            self.world.report.events["vote too late"] += 1
+            return
         self.world.network.send(self.node_id, message.target, message)
         if self.trap is not None and self.trap(message):
             raise Killed
+
+    def _is_late(self, vote: RequestVoteResponse) -> bool:
+        return self.now_ms() > self._vote_deadlines_ms[vote.target, vote.pre_vote]
 
     def forward(self, leader: NodeId, request: ForwardRequest) -> bool:
         self._effect()
@@ -432,6 +444,9 @@ class Host:
             span = f"{entries[0].index}..{entries[-1].index}" if entries else "none"
             self.say(f"writes {write.hard_state} entries {span} {write.installed_snapshot or ''}")
         self.disk.write_log(write)
+
+    def note_write(self, latency_ms: int) -> None:
+        self.replica.health.latency.note_write(latency_ms, self.replica.now_ms)
 
     def flush_state(self, state: StateStore) -> None:
         self._effect()
@@ -481,6 +496,9 @@ class Host:
         replica = self.replica
         assert replica is not None
         self.world.on_heard(self, source)
+        if isinstance(payload, RequestVote):
+            due_ms = self.now_ms() + self.world.raft_settings.vote_timeout_ms
+            self._vote_deadlines_ms[payload.sender, payload.pre_vote] = due_ms
         match payload:
             case DigestQuestion() | DigestAnswer() | DivergenceFound():
                 replica.fence.receive(source, payload)

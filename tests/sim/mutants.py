@@ -62,6 +62,7 @@ from kvraft.storage.state.store import LayeredState
 from kvraft.storage.state.views import LayeredView, _Snapshot
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
+from tests.sim import slow_disk_mutants
 from tests.sim.catching_seeds import search
 from tests.sim.chat.mutants import CHAT_MUTANTS
 from tests.sim.disk import SimulatedDisk
@@ -587,6 +588,7 @@ MUTANTS = (
     *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in SIMULATED.items()),
+    *(Mutant(name, apply, Kind.KEYS) for name, apply in slow_disk_mutants.SIMULATED.items()),
 )
 
 
@@ -632,6 +634,7 @@ CHECKERS = {
     "raft_safety.py": "Raft invariants",
     "durability.py": "durability",
     "simulation.py": "recovery and agreement",
+    "slow_disks.py": "service on slow disks",
     "transfers.py": "snapshot transfer",
     "watchers.py": "watches",
     "watches.py": "watches",

@@ -3,7 +3,7 @@ run, so that some runs see much of a few faults and others a little of all.
 
     network     loss, duplication, delay, reordering, congestion, broken connections, forged peer messages
     partitions  symmetric, pairwise, one-way, isolated leader, shifting majority
-    disks       slow, hung, failing or full; in-flight writes lost or kept at a crash
+    disks       slow (one or all), hung, failing or full; in-flight writes lost or kept at a crash
     processes   any number killed between any two effects; pauses; upgrades and rollbacks
     snapshots   interrupted at any chunk, response lost, resent during installation
     clocks      5% drift; wall clock steps
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from kvraft.raft.messages import Message, RequestVoteResponse
 from kvraft.raft.types import Fullness, NodeId
+from tests.sim import slow_disks
 from tests.sim.timeline import MS_US
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ class Nemesis:
             self._change_majorities,
             self._overwrite_the_unwritten,
             self._no_space,
+            self._slow_disks,
         ]
         share = chance.choice((0.1, 0.1, 0.3, 1.0))
         self._faults = [fault for fault in faults if chance.random() < share] or faults
@@ -370,6 +372,11 @@ class Nemesis:
             disk.slowness = disk.flush_slowness = 1.0
 
         self._for_a_while(undo, 200, 5_000)
+
+    def _slow_disks(self) -> None:
+        fsyncs_ms = self._chance.choice(slow_disks.FSYNCS_MS), *self._chance.choice(((), (), (0, 0, 0)))
+        self._world.report.fault("all disks slow", fsyncs_ms)
+        self._for_a_while(slow_disks.slow_down(self._hosts, *fsyncs_ms), 1_000, 8_000)
 
     def _hung_disk(self) -> None:
         disk = self._victim().disk

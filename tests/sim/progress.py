@@ -11,7 +11,6 @@ from dataclasses import replace
 
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
-from kvraft.server.delays import delays_ms
 from tests.sim.clients import EVERYTHING, Call
 from tests.sim.history import Operation, Outcome, Put, Violation
 from tests.sim.host import Host
@@ -57,24 +56,14 @@ class ProgressRun(Simulation):
         self.world.raft_settings = Settings(election_timeout_ms=self.world.settings.leaderless_timeout_ms)
         self.world.work_us, self.world.contended, self.world.transfer_cuts = 0, None, 0.0
         self.hosts = list(self.world.hosts.values())
-        self.cpu_delay_s: Callable[[Host], float] = lambda _: 0.0
         self.ever_unhealthy: set[Host] = set()
+        self.world.on_health_change = self.ever_unhealthy.add
         if is_idle:
             self._workload.stop()
         for host in self.hosts:
             host.boot()
-            host.replica.health.start(lambda host=host: self.ever_unhealthy.add(host))
-        if self.world.settings.avoid_slow_nodes:
-            self._sample_delays()
         self.wait(4 * self.world.raft_settings.election_timeout_ms / Settings().election_timeout_ms)
         self.ever_unhealthy.clear()
-
-    def _sample_delays(self) -> None:
-        for host in self.hosts:
-            write_s = host.disk.latency_us("log write") / SECOND_US
-            sample = delays_ms(write_s=write_s, late_s=self.cpu_delay_s(host), cpu_s=0.01)
-            host.replica.leader_transfers.note_delays(*sample)
-        self.timeline.after(250 * MS_US, self._sample_delays)
 
     @property
     def leader(self) -> Host:

@@ -12,6 +12,7 @@ seed's last digit selects the workload:
     8       leases, with clock steps and leader transfers
     others  reads, retried writes, transactions and watches; a quarter of these runs change the membership
     6, 7    the same, with lease reads (`lease_reads`)
+    3, 7    end with slow disks on all nodes (`slow_disks`)
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 
 from kvraft.node.settings import NodeSettings
@@ -28,7 +29,7 @@ from kvraft.raft.events import Unreachable
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId
 from kvraft.storage.interfaces import Identity
-from tests.sim import lease_reads, upgrades
+from tests.sim import lease_reads, slow_disks, upgrades
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.clients import EVERYTHING, Call, Recorder
@@ -163,6 +164,9 @@ class Simulation:
             members=Configuration.of(voters, learners),
             transfer_cuts=chance.choice((0.0, 0.01, 0.1)),
         )
+        self.world.settings = replace(
+            self.world.settings, avoid_slow_nodes=self._stream("slow").random() < 0.5
+        )
         self.world.work_us = self._stream("work").choice((0, 200, 1_000))
         if kind_of(seed) is Kind.MAIL and seed % 20 != 15:
             self.world.new_build = upgrades.NEWEST if seed % 20 == 5 else upgrades.STANDARD_LIFETIMES
@@ -242,6 +246,9 @@ class Simulation:
             if upgrade is not None:
                 upgrade.settle()
             self._recover(self.world.hosts.values())
+            if self._seed % 10 in (3, 7):
+                slow_disks.check(self.world, self._stream("slow disks"))
+                self._recover(self.world.hosts.values())
             self._fill_leader()
             self._workload.stop()
             self._settle()

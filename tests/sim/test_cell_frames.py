@@ -236,6 +236,21 @@ async def test_the_receipt_of_a_former_owner_does_not_replace_that_of_the_new_on
     assert outbox.is_empty(chat.state_of("team"), *channel)
 
 
+@story
+async def test_a_stream_waits_for_a_cell_with_slow_disks(chat: Story) -> None:
+    await asyncio.sleep(2)
+    for cell in chat.world.cells:
+        cell.fsync_s = frames.LATE_S + 1
+    await asyncio.sleep(1)
+    with pytest.MonkeyPatch.context() as patch:
+        calls = counting_calls(patch)
+        await say(chat, ANN, BOB, "slow")
+    assert not calls
+    for cell in chat.world.cells:
+        cell.fsync_s = 0
+    await drained(chat)
+
+
 @pytest.mark.parametrize("mutant", FRAME_MUTANTS, ids=lambda each: each.name)
 def test_cell_stream_mutant_is_caught(monkeypatch: pytest.MonkeyPatch, mutant: Mutant) -> None:
     mutant.inject(monkeypatch)

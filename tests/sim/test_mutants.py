@@ -25,7 +25,7 @@ QUICK = {
     "history trimmed but not told": "watches",
     "an upgrade loses the legacy policy": "feature levels",
     "an election extends leases": "owners of leases",
-    "lease expired by a deposed leader": "owners of leases",
+    "lease expired by a deposed leader": "leases and the log",
     "of many keys of a lease some are left": "leases and the log",
 }
 LONG = ("group given to a leader twice", "of many keys of a lease some are left")
@@ -37,7 +37,7 @@ LONG = ("group given to a leader twice", "of many keys of a lease some are left"
 )
 def test_simulation_catches_each_mutant(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
-    catch = hunt(mutant, only_clients=False, seeds_max=30)
+    catch = hunt(mutant, only_clients=False, seeds_max=40)
     assert catch is not None
     assert catch.checker == QUICK[name], catch
 

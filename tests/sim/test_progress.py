@@ -2,40 +2,22 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.node.health import leader_transfers
+from kvraft.node.health import latency, leader_transfers
 from kvraft.node.health.progress import Health
 from kvraft.node.replica.alarms import Alarms, name_of
 from kvraft.server.delays import delays_ms
-from kvraft.server.ops import readiness
 from kvraft.v1 import cluster_pb2
 from tests.sim.history import Violation
+from tests.sim.monitor import failed_checks, is_serving
 from tests.sim.progress import ProgressRun
 
 THREE, FIVE = 1, 6
 """Seeds of clusters with this many voters."""
 FSYNC_200_MS = 250
-
-
-def as_node(host):
-    cells = SimpleNamespace(identity=SimpleNamespace(refusal=None))
-    return SimpleNamespace(
-        replica=host.replica,
-        node_id=host.node_id,
-        leader_id=host.replica.leader_id,
-        refusal=None,
-        cells=cells,
-        is_stopping=False,
-    )
-
-
-def failed_checks(host) -> set[str]:
-    return {name for name, passes in readiness.checks(as_node(host)).items() if not passes}
 
 
 def lasting_alarms(run: ProgressRun, host) -> set[tuple[str, int]]:
@@ -75,7 +57,7 @@ def test_callers_are_served_and_a_lasting_fault_is_named(seed, fault, role, chec
     run.check_progress()
     run.check_progress()
     assert check in failed_checks(victim)
-    assert not readiness.is_serving(as_node(victim))
+    assert not is_serving(victim)
     assert lasting_alarms(run, victim) == {(alarm, victim.node_id)}
     assert run.ever_unhealthy == {victim}, "an election must not empty the load balancer"
     heal()
@@ -143,7 +125,7 @@ def test_a_lagging_follower_stays_in_service_by_default() -> None:
     run.thin_link(victim := run.followers[0])
     run.wait(10)
     assert failed_checks(victim) == {"caught-up"}
-    assert readiness.is_serving(as_node(victim))
+    assert is_serving(victim)
     assert victim.replica.health.refusal is None
 
 
@@ -152,13 +134,12 @@ def test_a_restarted_follower_is_not_serving_until_it_has_caught_up() -> None:
     (victim := run.followers[0]).crash("for a restart")
     run.wait(3)
     victim.boot()
-    victim.replica.health.start(lambda: None)
     heal = run.stall_disk(victim)
     run.wait(1.5)
-    assert (failed_checks(victim), readiness.is_serving(as_node(victim))) == ({"caught-up"}, False)
+    assert (failed_checks(victim), is_serving(victim)) == ({"caught-up"}, False)
     heal()
     run.wait(1)
-    assert (failed_checks(victim), readiness.is_serving(as_node(victim))) == (set(), True)
+    assert (failed_checks(victim), is_serving(victim)) == (set(), True)
 
 
 def test_a_stalled_voter_of_an_idle_cluster_does_not_count_toward_the_quorum() -> None:
@@ -198,7 +179,7 @@ def test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority() -> Non
     slow.disk.slowness = FSYNC_200_MS
     assert [transfers(run, seconds) for seconds in (9, 11, 70)] == [0, 1, 0]
     slow.disk.heal()
-    assert (transfers(run, 40), run.leader) == (1, slow)
+    assert (transfers(run, 15 + 40), run.leader) == (1, slow), "a disk's delay is its mean over 15 s"
 
 
 def test_a_slow_former_leader_sends_its_callers_away_within_30_seconds() -> None:
@@ -206,11 +187,11 @@ def test_a_slow_former_leader_sends_its_callers_away_within_30_seconds() -> None
     slow = run.leader
     slow.disk.slowness = FSYNC_200_MS
     run.wait(28)
-    assert not readiness.is_serving(as_node(slow))
-    assert slow.replica.health.refusal.reason is Reason.NO_LEADER
+    assert not is_serving(slow)
+    assert slow.replica.health.refusal is None
     slow.disk.heal()
     run.wait(5)
-    assert readiness.is_serving(as_node(slow))
+    assert is_serving(slow)
 
 
 def test_a_slow_leader_stays_by_default() -> None:
@@ -228,7 +209,7 @@ def test_leadership_stays_when_all_disks_are_slow() -> None:
 
 def test_nodes_that_starve_only_as_leaders_do_not_take_turns() -> None:
     run = ProgressRun(THREE, is_idle=True)
-    run.cpu_delay_s = lambda host: 0.1 if host.leads else 0.0
+    run.world.cpu_delay_s = lambda host: 0.1 if host.leads else 0.0
     assert [transfers(run, seconds) for seconds in (40, 60)] == [2, 0]
 
 
@@ -244,15 +225,15 @@ def stalled_follower() -> None:
 
 MUTANTS = {
     "only finished writes count": (Health, "_is_disk_stalled", lambda *_: False, stalled_follower),
-    "a stalled node keeps its callers": (Health, "_update_refusal", lambda *_: None, stalled_follower),
+    "a stalled node keeps its callers": (Health, "_update_refusal", lambda *_, **__: None, stalled_follower),
     "a slow leader stays": (
         leader_transfers,
-        "_is_slower",
+        "is_slower",
         lambda *_: False,
         test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority,
     ),
     "slowness is absolute": (
-        leader_transfers,
+        latency,
         "SLOW_FACTOR",
         0,
         test_leadership_stays_when_all_disks_are_slow,

@@ -12,7 +12,7 @@ from kvraft.storage.state import rewrite
 from tests.sim.simulation import DURATION_S, Simulation
 from tests.sim.timeline import MS_US
 
-SEEDS = (3, 5, 8)
+SEEDS = (2, 5, 8)
 EVENTS = {
     "crash kept an unconfirmed rebase",
     "crash lost a rebase",

@@ -159,7 +159,7 @@ class ReadRowsResponse(_message.Message):
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired")
+    __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired", "slack_ms")
     class Write(_message.Message):
         __slots__ = ("number", "command", "grows_state", "work", "trace_parents", "source", "destination", "after_seq")
         NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -195,6 +195,7 @@ class Frame(_message.Message):
     WRITES_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     IS_RETIRED_FIELD_NUMBER: _ClassVar[int]
+    SLACK_MS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
     reply: CellReply
     entries: bytes
@@ -204,7 +205,8 @@ class Frame(_message.Message):
     writes: _containers.RepeatedCompositeFieldContainer[Frame.Write]
     results: _containers.RepeatedCompositeFieldContainer[Frame.Result]
     is_retired: bool
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., reply: _Optional[_Union[CellReply, _Mapping]] = ..., entries: _Optional[bytes] = ..., entry_numbers: _Optional[_Iterable[int]] = ..., applied: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[int]] = ..., writes: _Optional[_Iterable[_Union[Frame.Write, _Mapping]]] = ..., results: _Optional[_Iterable[_Union[Frame.Result, _Mapping]]] = ..., is_retired: _Optional[bool] = ...) -> None: ...
+    slack_ms: int
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., reply: _Optional[_Union[CellReply, _Mapping]] = ..., entries: _Optional[bytes] = ..., entry_numbers: _Optional[_Iterable[int]] = ..., applied: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[int]] = ..., writes: _Optional[_Iterable[_Union[Frame.Write, _Mapping]]] = ..., results: _Optional[_Iterable[_Union[Frame.Result, _Mapping]]] = ..., is_retired: _Optional[bool] = ..., slack_ms: _Optional[int] = ...) -> None: ...
 
 class ExchangeRequest(_message.Message):
     __slots__ = ("calls",)

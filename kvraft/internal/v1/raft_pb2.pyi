@@ -149,14 +149,18 @@ class AppendEntriesRequest(_message.Message):
         parent: str
         def __init__(self, index: _Optional[int] = ..., parent: _Optional[str] = ...) -> None: ...
     class Heartbeat(_message.Message):
-        __slots__ = ("commit_index", "round", "delay_ms")
+        __slots__ = ("commit_index", "round", "delay_ms", "disk_ms", "fastest_disk_ms")
         COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
         ROUND_FIELD_NUMBER: _ClassVar[int]
         DELAY_MS_FIELD_NUMBER: _ClassVar[int]
+        DISK_MS_FIELD_NUMBER: _ClassVar[int]
+        FASTEST_DISK_MS_FIELD_NUMBER: _ClassVar[int]
         commit_index: int
         round: int
         delay_ms: int
-        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ..., delay_ms: _Optional[int] = ...) -> None: ...
+        disk_ms: int
+        fastest_disk_ms: int
+        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ..., delay_ms: _Optional[int] = ..., disk_ms: _Optional[int] = ..., fastest_disk_ms: _Optional[int] = ...) -> None: ...
     class TimeoutNow(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
@@ -205,7 +209,7 @@ class AppendEntriesResponse(_message.Message):
         hint_term: int
         def __init__(self, rejected_index: _Optional[int] = ..., hint_index: _Optional[int] = ..., hint_term: _Optional[int] = ...) -> None: ...
     class HeartbeatAck(_message.Message):
-        __slots__ = ("round", "wall_ms", "follows_commits", "diverged", "fullness", "fault", "delay_ms", "promise_ms")
+        __slots__ = ("round", "wall_ms", "follows_commits", "diverged", "fullness", "fault", "delay_ms", "promise_ms", "disk_ms")
         ROUND_FIELD_NUMBER: _ClassVar[int]
         WALL_MS_FIELD_NUMBER: _ClassVar[int]
         FOLLOWS_COMMITS_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +218,7 @@ class AppendEntriesResponse(_message.Message):
         FAULT_FIELD_NUMBER: _ClassVar[int]
         DELAY_MS_FIELD_NUMBER: _ClassVar[int]
         PROMISE_MS_FIELD_NUMBER: _ClassVar[int]
+        DISK_MS_FIELD_NUMBER: _ClassVar[int]
         round: int
         wall_ms: int
         follows_commits: bool
@@ -222,7 +227,8 @@ class AppendEntriesResponse(_message.Message):
         fault: int
         delay_ms: int
         promise_ms: int
-        def __init__(self, round: _Optional[int] = ..., wall_ms: _Optional[int] = ..., follows_commits: _Optional[bool] = ..., diverged: _Optional[bool] = ..., fullness: _Optional[_Union[Fullness, str]] = ..., fault: _Optional[int] = ..., delay_ms: _Optional[int] = ..., promise_ms: _Optional[int] = ...) -> None: ...
+        disk_ms: int
+        def __init__(self, round: _Optional[int] = ..., wall_ms: _Optional[int] = ..., follows_commits: _Optional[bool] = ..., diverged: _Optional[bool] = ..., fullness: _Optional[_Union[Fullness, str]] = ..., fault: _Optional[int] = ..., delay_ms: _Optional[int] = ..., promise_ms: _Optional[int] = ..., disk_ms: _Optional[int] = ...) -> None: ...
     class StateDigest(_message.Message):
         __slots__ = ("applied_index", "digest")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]

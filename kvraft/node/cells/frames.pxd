@@ -14,7 +14,7 @@ cdef class Stream:
     cdef dict _entries, _writes
     cdef list _listed
     cdef bint _is_due, _is_peer_retired
-    cdef Py_ssize_t _result_bytes, _size_bytes
+    cdef Py_ssize_t _result_bytes, _size_bytes, _slack_ms
 
     cpdef bint has_room(self, Py_ssize_t size_bytes) except -1
     cdef _next_frame(self, bint may_linger=*)
@@ -28,7 +28,7 @@ cdef class Frames:
     cdef readonly object cells
     cdef readonly dict streams
     cdef readonly list retired
-    cdef Py_ssize_t arrivals, _deliveries
+    cdef Py_ssize_t arrivals, slack_ms, _deliveries
     cdef object _count_writes, _era, _node, _timer
     cdef list _arrived, _behind
     cdef dict _applied

@@ -46,7 +46,7 @@ WINDOW_ITEMS, WINDOW_BYTES = ENTRIES_MAX, BYTES_MAX
 """The limits on a stream's writes and entries without an outcome. A frame thus fits in one log entry. On a
 slow link, the `BatchLimit` is lower."""
 LATE_S = 3.0
-"""The timeout of a write or entry, which equals that of a call."""
+"""The timeout of a write or entry, which equals that of a call. An end whose disk is slow has it extended."""
 LINGER_S, BUSY_LINGER_S = 0.1, 0.5
 """How long receipts and confirmations may wait for a frame or log entry that they can join."""
 _CONFIRMATIONS_MIN = 25
@@ -89,6 +89,8 @@ class Stream:
         """The other end's writes that have no result yet."""
         self.is_retired = self._is_peer_retired = False
         self.opened_s = self._heard_s = self._cells.now_s()
+        self._slack_ms = 0
+        """The extension of `LATE_S` that the other end has asked for."""
         self.channels: dict[_Channel, int] = {}
         """The channels whose unconfirmed entries have all been sent on this stream, each with the last
         one."""
@@ -143,6 +145,8 @@ class Stream:
             return
         if self._listed:
             frame.entries, self._listed = b"".join(self._listed), []
+        if slack_ms := self._frames.slack_ms:
+            frame.slack_ms = slack_ms
         if not self._write(frame):
             self.close()
 
@@ -154,6 +158,9 @@ class Stream:
         if self.ended.is_set():
             return
         self._heard_s, self._is_peer_retired = self._cells.now_s(), self._is_peer_retired or frame.is_retired
+        self._slack_ms = frame.slack_ms
+        if self._frames.slack_ms and (frame.writes or frame.entry_numbers):
+            self._next_frame()  # announces the slack before the results
         if frame.is_retired or not self._frames.may_act:
             self.retire()
         for number in frame.applied:
@@ -212,7 +219,7 @@ class Stream:
         """Sends lingering receipts, and times out late writes and entries. Returns whether another sweep is
         needed."""
         self.flush()
-        late_s = self._cells.now_s() - LATE_S
+        late_s = self._cells.now_s() - LATE_S - self._slack_ms / 1000
         writes = [number for number, each in self._writes.items() if each[1] < late_s]
         entries = [number for number, each in self._entries.items() if each[2] < late_s]
         if writes or entries:
@@ -271,6 +278,8 @@ class Frames:
         """The term and the `restores.generation` in which the streams were opened."""
         self._timer: asyncio.TimerHandle | None = None
         self._arrived: list[tuple[Stream, bytes, list[int]]] = []
+        self.slack_ms = 0
+        """See `Frame.slack_ms`. It stays 0 while `LATE_S` is ample."""
         self.arrivals = self._deliveries = 0
         """The number of frames with entries that have arrived, and of those that have an outcome."""
         self._behind: list[tuple[Stream, Frame.Write, int]] = []
@@ -298,6 +307,7 @@ class Frames:
     def check(self) -> None:
         """Closes the streams after a restore, because incarnations are compared only when one is opened.
         After an election it only retires them, so that pending results still arrive."""
+        self.slack_ms = round(1000 * slack_s) if (slack_s := self._node.slack_s) > LATE_S / 4 else 0
         era = self._node.term, restores.generation(self.cells.state)
         if era[1] != self._era[1]:
             self.close()

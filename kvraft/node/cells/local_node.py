@@ -27,6 +27,9 @@ class LocalNode(Protocol):
     @property
     def is_busy(self) -> bool: ...
 
+    @property
+    def slack_s(self) -> float: ...
+
     async def moment(self, at_that_moment: Callable[[], None] = ...) -> StateView:
         """Returns a read snapshot. The callback runs before any later entry is applied."""
         ...

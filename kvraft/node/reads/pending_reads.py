@@ -58,6 +58,7 @@ class Reads:
         "_next_id",
         "_settings",
         "in_flight",
+        "slack_ms",
     )
 
     def __init__(self, settings: NodeSettings, first_read_id: int) -> None:
@@ -72,6 +73,8 @@ class Reads:
         self._by_revision: list[_Waiting] = []
         self.in_flight = 0
         """The number of reads that have been accepted and not completed."""
+        self.slack_ms = 0
+        """Extends the timeouts on slow disks (`kvraft.node.health.latency`)."""
 
     @property
     def has_new(self) -> bool:
@@ -131,8 +134,8 @@ class Reads:
     def expire(self, now_ms: int, leaderless_ms: int, revision: int) -> None:
         """Retries lost requests, and fails the reads that have timed out. `leaderless_ms`: for how long no
         leader has been known."""
-        leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms
-        limit_ms = self._settings.admission_timeout_ms
+        leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms + self.slack_ms
+        limit_ms = self._settings.admission_timeout_ms + self.slack_ms
         late = [reader for reader in self._new if leaderless or now_ms - reader.accepted_ms >= limit_ms]
         if late:
             self._new = [] if leaderless else [r for r in self._new if now_ms - r.accepted_ms < limit_ms]
@@ -145,10 +148,10 @@ class Reads:
             self._by_index = []
         for reader in late:
             self._answer(reader, errors.no_leader(now_ms - reader.accepted_ms))
-        for waiting in _take_expired(self._by_index, now_ms):
+        for waiting in _take_expired(self._by_index, now_ms - self.slack_ms):
             for reader in waiting.readers:
                 self._answer(reader, errors.read_index_not_reached(now_ms - reader.accepted_ms))
-        for waiting in _take_expired(self._by_revision, now_ms):
+        for waiting in _take_expired(self._by_revision, now_ms - self.slack_ms):
             for reader in waiting.readers:
                 self._answer(reader, errors.revision_not_reached(waiting.until, revision))
 

@@ -69,16 +69,18 @@ class Expiry:
         corrects: bool = False,
         answers_before: int = 0,
         level: int = 0,
+        slack_ms: int = 0,
     ) -> None:
         """Proposes expirations if this node leads and its last proposal has completed. `stamp_ms`: the
         timestamp that a batch would get now; if it `leaps`, even an entry that expires nothing is proposed,
         because followers report lease TTLs. `answers_before`: the revision before which stored responses
         about users are removed; 0: none. `level`: the feature level of the next entry. `corrects`: the next
-        batch corrects calendar time, which tokens, moves and the archive need now."""
+        batch corrects calendar time, which tokens, moves and the archive need now. `slack_ms` extends
+        the grace period on slow disks."""
         self.due_ms = now_ms + CHECK_INTERVAL_MS
         # After an election or a stall, holders could not renew their leases, so a grace period begins.
         if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
-            self._grace_until_ms = now_ms + GRACE_MS
+            self._grace_until_ms = now_ms + GRACE_MS + slack_ms
         self._led_ms = now_ms if replica.knows_all_committed else None
         if self._is_proposed or not replica.knows_all_committed:
             return

@@ -201,6 +201,7 @@ class Replica:
             self._heartbeat_responses.append(message)
         elif isinstance(message, Heartbeat):
             self.leader_transfers.leader_delay_ms = message.delay_ms
+            self.health.latency.note_heartbeat(message)
         self._inbox.append(Received(message))
 
     def receive_snapshot(self, message: InstallSnapshot, generation: int, on_installed: OnInstalled) -> None:
@@ -388,6 +389,7 @@ class Replica:
                 corrects=self._clock.pending is not None,
                 answers_before=self.maintenance.erasures.sweep_revision(self.state, self.time_ms(now_ms)),
                 level=self.store.applied.configuration.level,
+                slack_ms=self.health.latency.slack_ms,
             )
         if now_ms >= self.health.due_ms:
             self.health.check(now_ms)
@@ -508,13 +510,15 @@ class Replica:
     def _send_all(self, messages: tuple[Message, ...] | list[Message]) -> None:
         """Sends Raft messages. Adds to heartbeats and their responses what Raft cannot know, as it has no
         clock or I/O."""
+        latency = self.health.latency
         for message in messages:
             if isinstance(message, HeartbeatResponse):
                 message.wall_ms, message.fullness = self._wall_ms, self.growth.own
-                message.follows_commits = self._follows_commits
+                message.follows_commits, message.disk_ms = self._follows_commits, latency.own_ms
                 message.fault, message.delay_ms = self.health.fault, self.leader_transfers.delay_ms
             elif isinstance(message, Heartbeat):
                 message.delay_ms = self.leader_transfers.delay_ms
+                message.disk_ms, message.fastest_disk_ms = latency.own_ms, latency.fastest_ms
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:

@@ -24,6 +24,7 @@ cdef class Proposals:
     cdef readonly dict _last_heavy, _pending
     cdef readonly list _held
     cdef readonly Py_ssize_t _accepted, _pending_work, _waiting_bytes, in_flight
+    cdef public object slack_ms
 
     cdef bint _may_take_heavy(self) except -1
     cpdef accept(self, Waiter waiter)

@@ -127,6 +127,7 @@ class Proposals:
         "_waiting_bytes",
         "given_ms",
         "in_flight",
+        "slack_ms",
     )
 
     def __init__(self, settings: NodeSettings, first_group_id: int) -> None:
@@ -152,6 +153,8 @@ class Proposals:
         """The number of waiting and pending commands."""
         self.given_ms = -1
         """When the group whose callbacks are running was sent to the leader; -1 if none are."""
+        self.slack_ms = 0
+        """Extends the timeouts on slow disks (`kvraft.node.health.latency`)."""
 
     @property
     def has_waiting(self) -> bool:
@@ -215,7 +218,7 @@ class Proposals:
         last = next(reversed(self._pending.values()))
         # A refused probe is no longer pending, but still delays the next one.
         since_ms = last.given_ms if self._probed_ms is None else max(last.given_ms, self._probed_ms)
-        return last.term == term and now_ms - since_ms >= LOSS_SUSPECTED_MS
+        return last.term == term and now_ms - since_ms >= LOSS_SUSPECTED_MS + self.slack_ms
 
     def take_group(self, term: Term, now_ms: int) -> PendingGroup:
         """Returns the next group for the leader of `term`, and makes it pending. It is empty if no command is
@@ -321,9 +324,9 @@ class Proposals:
 
     def expire(self, now_ms: int, leaderless_ms: int) -> None:
         """Fails the commands that have timed out. `leaderless_ms`: for how long no leader has been known."""
-        limit_ms = self._settings.admission_timeout_ms
+        limit_ms = self._settings.admission_timeout_ms + self.slack_ms
         expired: list[Waiter] = []
-        leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms
+        leaderless = leaderless_ms >= self._settings.leaderless_timeout_ms + self.slack_ms
         while self._waiting and (leaderless or now_ms - self._waiting[0].accepted_ms >= limit_ms):
             waiter = self._waiting.popleft()
             expired.append(waiter)
@@ -340,7 +343,7 @@ class Proposals:
             self._fail_followers(expired, errors.not_applied())
         if leaderless:
             self.give_up("no leader was found in time")
-        limit_ms = self._settings.outcome_timeout_ms
+        limit_ms = self._settings.outcome_timeout_ms + self.slack_ms
         for group in [group for group in self._pending.values() if now_ms - group.given_ms >= limit_ms]:
             self._finish(group, errors.outcome_unknown(f"no response within {limit_ms} ms"))
 

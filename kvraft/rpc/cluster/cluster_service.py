@@ -192,7 +192,7 @@ class ClusterServicer:
         target = NodeId(request.member_id)
         if target and target not in members.voters:
             raise RequestError.of(Reason.NODE_NOT_FOUND, f"node {target} is not a voting member")
-        deadline_s = time.monotonic() + TRANSFER_S
+        deadline_s = time.monotonic() + TRANSFER_S + self._node.slack_s
         while True:
             leader_id = self._node.leader_id
             is_new = leader_id not in (None, before)

@@ -70,13 +70,15 @@ class Gateway:
                 await self._node.write(command.SerializeToString(), grows_state=False)
 
     async def _renew(self) -> None:
+        clock = asyncio.get_running_loop().time
         while True:
+            due_s = clock() + RENEWAL_INTERVAL_S  # the TTL also runs while slow disks commit the renewal
             try:
                 await sessions.renew(self._node, self.lease_id)
             except RequestError:
                 await asyncio.sleep(_RETRY_S)
             else:
-                await asyncio.sleep(RENEWAL_INTERVAL_S)
+                await asyncio.sleep(due_s - clock())
 
     async def _sweep(self) -> None:
         """Closes the sessions that have no device in two consecutive sweeps. After only one, the device may

@@ -68,3 +68,19 @@ def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path) -> None:
             assert await cluster.leader(among=others) != slow
 
     asyncio.run(story())
+
+
+def test_slow_disks_on_all_nodes_keep_the_leader_and_allow_a_failover(tmp_path: Path) -> None:
+    async def story() -> None:
+        async with controlled(tmp_path) as cluster:
+            leader, others = await cluster.leader(), await cluster.followers()
+            term = (await cluster.status(leader)).header.term
+            for node_id in cluster.node_ids:
+                (tmp_path / f"latency{node_id}").write_text("2.5")  # longer than the election timeout
+            async with cluster.client() as client:
+                await client.kv.put(b"key", b"value")
+            assert (await cluster.status(leader)).header.term == term
+            cluster.processes[leader].kill()
+            assert await cluster.leader(among=others) in others
+
+    asyncio.run(story())

@@ -21,6 +21,7 @@ from kvraft.node.cells.cells import Cells
 from kvraft.node.disk.erasures import Erasures
 from kvraft.node.replica.expiry import CHECK_INTERVAL_MS, Expiry
 from kvraft.node.writes.proposals import size_refusal
+from kvraft.raft.settings import SLOW_FACTOR
 from kvraft.storage.interfaces import StateReader
 from tests.sim.cells.links import Links
 from tests.unit.machine.plain_state import PlainState
@@ -155,6 +156,7 @@ class Cell:
         self.down_until_s = self.full_until_s = 0.0
         self.elected_s = self.disturbed_until_s = 0.0
         """When the current leader began to serve, and until when a fault excuses late work."""
+        self.fsync_s = 0.0
         self.is_removed = False
         self.nodes = [Node(self, node_id) for node_id in range(1, NODES + 1)]
         self.leader = self.nodes[0]
@@ -337,6 +339,10 @@ class Node:
     def is_busy(self) -> bool:
         return self.world.seed % 2 == 0
 
+    @property
+    def slack_s(self) -> float:
+        return SLOW_FACTOR * self.cell.fsync_s
+
     def follow(self, index: int) -> None:
         if not self.is_isolated:
             self.catch_up(index)
@@ -388,7 +394,7 @@ class Node:
             if world.chance.random() < 0.7:
                 later(world.chance.uniform(0, 2) ** 2, cell.commit, command)
         else:
-            later(world.latency_s(), self._commit, command, on_answer)
+            later(world.latency_s() + cell.fsync_s, self._commit, command, on_answer)
 
     def _commit(self, command: bytes, on_answer: Callable) -> None:
         answer = self.cell.commit(command)

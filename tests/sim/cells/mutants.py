@@ -491,6 +491,9 @@ FRAME_MUTANTS = {
         _edit(Stream, "sweep", "entries) and self._heard_s < late_s", "entries) and False"),
     ): "test_a_silent_stream_is_closed_and_its_writes_and_entries_arrive_once",
     _mutant(
+        "a stream's timeout ignores slow disks", _edit(Stream, "on_frame", "= frame.slack_ms", "= 0")
+    ): "test_a_stream_waits_for_a_cell_with_slow_disks",
+    _mutant(
         "a stream outlives a restore",
         _edit(Frames, "check", "restores.generation(self.cells.state)", "0"),
     ): "test_a_replaced_cell_loses_its_streams",

@@ -40,6 +40,8 @@ class Nemesis:
             self._cut,
         )
         try:
+            if world.seed % 7 == 3:
+                world.spawn(self._slow_disks())
             while True:
                 await asyncio.sleep(chance.expovariate(1.0))
                 chance.choices(faults, (5, 1, 1, 2, 1, 3))[0](chance.choice(world.cells))
@@ -95,6 +97,17 @@ class Nemesis:
     def _fill_disk(self, cell: Cell) -> None:
         self._world.note("disk full", cell.cell_id)
         cell.full_until_s = self._world.loop.time() + self._chance.uniform(0.2, 2)
+
+    async def _slow_disks(self) -> None:
+        await asyncio.sleep(self._chance.uniform(1, 7))
+        fsync_s, duration_s = self._chance.choice((0.15, 0.4, 0.7)), self._chance.uniform(1, 4)
+        self._world.note("all disks slow", fsync_s)
+        for cell in self._world.cells:
+            cell.fsync_s = fsync_s
+            cell.disturb(duration_s + fsync_s)
+        await asyncio.sleep(duration_s)
+        for cell in self._world.cells:
+            cell.fsync_s = 0.0
 
     def _skew(self, cell: Cell) -> None:
         cell.skew_ms = self._chance.choice((0, 80, -80, 170, -170, 400))

@@ -387,6 +387,8 @@ def test_candidate_whose_timeout_elapses_starts_again() -> None:
     cluster.time_out(1)
     assert cluster[1].raft.role is Role.PRE_CANDIDATE
     assert cluster.take_sent() == [
+        request_vote(1, 2, term=1),  # "servers retry RPCs if they do not receive a response" (5.1)
+        request_vote(1, 3, term=1),
         request_vote(1, 2, term=2, pre_vote=True),
         request_vote(1, 3, term=2, pre_vote=True),
     ]

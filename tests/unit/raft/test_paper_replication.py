@@ -14,6 +14,7 @@ from kvraft.raft.messages import (
     AppendEntriesRefused,
     Heartbeat,
     HeartbeatResponse,
+    TimeoutNow,
 )
 from kvraft.raft.progress import ProgressMode
 from kvraft.raft.ready import Refusal, Role
@@ -450,12 +451,10 @@ def test_late_fsync_of_overwritten_entries_is_not_counted() -> None:
 
 
 def test_late_fsync_after_a_new_election_is_counted_if_the_entry_is_still_there() -> None:
-    """A follower's write may complete when it already leads: those entries count then."""
+    """A follower's write may complete when it is already a candidate: those entries count then."""
     cluster = Cluster(3, writes_at_once=False)
     cluster.receive(append(1, *entries(1, 1, 1), term=1, sender=2))
-    cluster[1].clock_ms += 5_000
-    cluster.time_out(1)
-    cluster.receive(vote(2, term=2, pre_vote=True))
+    cluster.receive(TimeoutNow(sender=NodeId(2), target=NodeId(1), term=Term(1)))
     cluster.complete_write(1)
     assert cluster[1].core.log.persisted_index == 2
     cluster.complete_write(1)

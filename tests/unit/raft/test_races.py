@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from kvraft.raft.events import CommitWanted, Propose, SnapshotReported, TransferLeadership, Unreachable
+from kvraft.raft.events import (
+    CommitWanted,
+    Persisted,
+    Propose,
+    SnapshotReported,
+    TransferLeadership,
+    Unreachable,
+)
 from kvraft.raft.messages import Heartbeat, RequestVote, TimeoutNow
 from kvraft.raft.ready import Role
 from kvraft.raft.types import Entry, EntryKind, Index, NodeId, Term
@@ -62,15 +69,20 @@ def test_vote_persisted_after_an_abandoned_election_is_ignored() -> None:
     assert cluster[1].disk.hard_state == hard_state(2, None)
 
 
-def test_single_voters_late_vote_does_not_elect_it_twice() -> None:
+def test_single_voter_waits_for_its_vote_however_long_it_takes() -> None:
     cluster = Cluster(1, writes_at_once=False)
     cluster.time_out(1)
     cluster.time_out(1)
-    assert cluster[1].raft.term == 2
+    assert cluster[1].raft.role is Role.CANDIDATE
     cluster.complete_write(1)
-    assert cluster[1].raft.role is Role.CANDIDATE, "that was the vote of term 1"
-    cluster.complete_write(1)
-    assert (cluster[1].raft.role, cluster[1].raft.term) == (Role.LEADER, 2)
+    assert (cluster[1].raft.role, cluster[1].raft.term) == (Role.LEADER, 1)
+
+
+def test_single_voters_late_vote_does_not_elect_it_twice() -> None:
+    cluster = Cluster(1, writes_at_once=False)
+    cluster.time_out(1)
+    cluster.step(1, Persisted(hard_state=hard_state(0, None)))
+    assert cluster[1].raft.role is Role.CANDIDATE, "that was not the vote of term 1"
 
 
 def test_write_that_completes_after_a_leader_was_deposed_commits_nothing() -> None:
@@ -117,6 +129,21 @@ def test_leader_whose_disk_stalls_between_writes_transfers_leadership() -> None:
         for node_id in (2, 3):
             cluster.complete_writes(node_id)
     assert cluster.leader.node_id in (2, 3)
+
+
+def test_leader_whose_disk_stalls_just_before_the_others_stays() -> None:
+    cluster = Cluster(3)
+    cluster.elect(1)
+    cluster.writes_at_once = False
+    cluster.propose(1)
+    cluster.pass_ms(100)
+    for node_id in (2, 3):
+        cluster.complete_writes(node_id)
+    cluster.propose(1)
+    for _ in range(30):
+        cluster.pass_ms(100)
+        cluster.propose(1)
+    assert (cluster[1].raft.role, cluster[1].refused) == (Role.LEADER, [])
 
 
 def test_leader_whose_disk_hangs_and_has_no_majority_steps_down() -> None:

@@ -165,6 +165,7 @@ class FakeNode:
         self.leads = False
         self.is_amid_entry = False
         self.is_stopping = False
+        self.slack_s = 0.0
         self.roster = Roster()
         self.told = cluster_pb2.StatusResponse(
             role=cluster_pb2.ROLE_FOLLOWER,

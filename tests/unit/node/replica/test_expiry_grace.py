@@ -37,10 +37,10 @@ class Leader:
         self._proposed += Command.FromString(command).expire.lease_ids
         on_answer(None)
 
-    def expired_between(self, start_ms: int, end_ms: int) -> set[int]:
+    def expired_between(self, start_ms: int, end_ms: int, slack_ms: int = 0) -> set[int]:
         self._proposed = []
         for now_ms in range(start_ms, end_ms, CHECK_INTERVAL_MS):
-            self._expiry.tick(self, now_ms, now_ms, leaps=False)
+            self._expiry.tick(self, now_ms, now_ms, leaps=False, slack_ms=slack_ms)
         return set(self._proposed)
 
 
@@ -54,6 +54,12 @@ def test_a_lease_without_keys_has_a_grace_period_after_an_outage(outage: str) ->
         leader.knows_all_committed = True
     assert leader.expired_between(end_ms, end_ms + GRACE_MS) == {WITH_KEY}
     assert WITHOUT_KEY in leader.expired_between(end_ms + GRACE_MS, end_ms + GRACE_MS + 1)
+
+
+def test_slow_disks_extend_the_grace_period() -> None:
+    leader, end_ms = Leader(is_sharded=True), 2 * TTL_MS + GRACE_MS + 3_000
+    assert leader.expired_between(2 * TTL_MS, end_ms, slack_ms=3_000) == {WITH_KEY}
+    assert WITHOUT_KEY in leader.expired_between(end_ms, end_ms + 1, slack_ms=3_000)
 
 
 def test_there_is_no_grace_period_without_an_outage() -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from kvraft.rpc.cluster import cluster_service
@@ -55,6 +57,17 @@ def test_a_transfer_that_times_out_has_advice_for_a_voter(service: Service, monk
     monkeypatch.setattr(cluster_service, "TRANSFER_S", 0)
     with pytest.raises(Failed, match="check with `kvctl status` that the new leader is running"):
         service.call(service.cluster.TransferLeadership, cluster_pb2.TransferLeadershipRequest(member_id=3))
+
+
+def test_a_transfer_may_take_longer_on_slow_disks(service: Service, monkeypatch) -> None:
+    def win_later(*_) -> None:
+        asyncio.get_running_loop().call_later(0.1, setattr, service.node, "leader_id", 3)
+
+    service.node.leader_id, service.node.slack_s = 1, 60
+    monkeypatch.setattr(type(service.node.roster), "enqueue", win_later)
+    monkeypatch.setattr(cluster_service, "TRANSFER_S", 0)
+    request = cluster_pb2.TransferLeadershipRequest(member_id=3)
+    assert service.call(service.cluster.TransferLeadership, request).header.leader_id == 3
 
 
 def test_finalizing_is_retried_until_the_new_version_is_recorded(service: Service) -> None:
