@@ -82,7 +82,7 @@ class Deployment:
 
     def _serve(self, host: str, directory: Path) -> None:
         delay = self.network.directory / f"{host}.delay"
-        delay.write_bytes(struct.pack("i", 0))
+        delay.write_bytes(struct.pack("ii", 0, 1))
         command = "env", f"LD_PRELOAD={self._library}", f"SLOW_DISK={delay}", *_KVRAFT, "serve"
         self.nodes[host] = self.network.start(host, host, *command, "--config", directory / "kvraft.toml")
 
@@ -156,10 +156,14 @@ class Deployment:
         async with self.client("admin", *NODES) as admin:
             await eventually(leads, f"{host} leads")
 
+    async def term(self) -> int:
+        async with self.client("admin", *NODES) as admin:
+            return max([(await admin.cluster.status(each)).header.term for each in endpoints(*NODES)])
+
     @contextmanager
-    def slow_disk(self, host: str, delay_s: float) -> Iterator[None]:
+    def slow_disk(self, host: str, delay_s: float, period: int) -> Iterator[None]:
         with (self.network.directory / f"{host}.delay").open("r+b", buffering=0) as file:
-            file.write(struct.pack("i", -1 if delay_s == math.inf else round(delay_s * 1e6)))
+            file.write(struct.pack("ii", -1 if delay_s == math.inf else round(delay_s * 1e6), period))
             try:
                 yield
             finally:

@@ -68,9 +68,10 @@ class Etcd:
         await eventually(leads, f"etcd's {host} leads")
 
     @contextmanager
-    def slow_disk(self, host: str, delay_s: float) -> Iterator[None]:
+    def slow_disk(self, host: str, delay_s: float, period: int) -> Iterator[None]:
         """Uses strace, because Go's system calls bypass LD_PRELOAD."""
         inject = f"--inject=fsync,fdatasync:delay_enter={round(min(delay_s, 1000) * 1000)}ms"
+        inject += f":when={period}+{period}"
         command = ["strace", "-qqf", "-o", os.devnull, "--trace=fsync,fdatasync", inject]
         with subprocess.Popen([*command, f"--attach={self.nodes[host].pid}"]) as tracer:
             try:

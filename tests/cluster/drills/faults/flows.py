@@ -22,6 +22,8 @@ class Normal:
     """An operation is late if it fails once, or takes this long to be acknowledged and to arrive."""
     outliers: int = 0
     """The late operations that are ignored among any 10."""
+    outage_s: float = 1.0
+    """An operation that takes this long is never ignored."""
 
 
 @dataclass
@@ -50,7 +52,8 @@ class Flow:
         ] or [math.nan]
         first, last = statistics.median(latencies_ms[:3]), statistics.median(latencies_ms[-9:])
         errors = "".join(f"; {count} x {error}" for error, count in self.errors.most_common(3))
-        return f"{self.caller}: {self.name} (median {first:.0f} ms at first, {last:.0f} ms now{errors})"
+        latency = f"median {first:.0f} ms at first, {last:.0f} ms now, at most {max(latencies_ms):.0f} ms"
+        return f"{self.caller}: {self.name} ({latency}{errors})"
 
     async def send(self, call: Callable[[int], Awaitable[object]], *expected: type[Exception]) -> None:
         """Makes operations until the flow is stopped."""
@@ -90,7 +93,7 @@ class Flow:
         for number, each in enumerate(self.operations):
             end_s = max(each.ended_s, arrived.get(number, math.inf) if each.is_acknowledged else 0)
             late.append(each.has_failed or min(end_s, now_s) - each.began_s >= normal.latency_s)
-            is_outage = each.has_failed or min(end_s, now_s) - each.began_s >= Normal.latency_s
+            is_outage = each.has_failed or min(end_s, now_s) - each.began_s >= normal.outage_s
             if is_outage or (late[-1] and sum(late[-10:]) > normal.outliers):
                 last_s = max(last_s, end_s)
         return last_s - since_s if now_s - last_s >= QUIET_S else math.inf

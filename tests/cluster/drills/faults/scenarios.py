@@ -19,7 +19,7 @@ class Targets:
 
 @dataclass(frozen=True)
 class Fault:
-    """A fault of one node of cell 0."""
+    """A fault of one node of cell 0, or of all their disks."""
 
     title: str
     targets: Targets
@@ -28,6 +28,10 @@ class Fault:
     on_leader: bool = True
     unreachable: tuple[str, ...] = ()
     disk_delay_s: float = 0
+    disk_period: int = 1
+    """Only every such fsync is delayed."""
+    on_all_disks: bool = False
+    """Without another fault, it must cause no election."""
     hangs: bool = False
     normal: Normal = field(default_factory=Normal)
 
@@ -38,11 +42,32 @@ class Fault:
 
 _NODE, _LEADER, _ROUTE = Targets(5, 10, 30), Targets(6, 15, 30), Targets(10, 15, 120)
 _DOWN, _STALLED = "cell0/(member-down|no-leader)/{}", "cell0/disk-stalled/{}"
+_SLOW = Normal(6, outage_s=6)
+"""A login takes several writes, and each may wait for another."""
 
 FAULTS = {
     # The first fault coincides with the cluster's first backup.
     "slow-leader": Fault(
         "The leader's fsync takes 200 ms", Targets(30, 30), disk_delay_s=0.2, normal=Normal(0.15, outliers=2)
+    ),
+    "erratic-leader": Fault(
+        "Every fourth fsync of the leader takes 500 ms",
+        Targets(30, 30),
+        disk_delay_s=0.5,
+        disk_period=4,
+        normal=Normal(0.3, outliers=1),
+    ),
+    "slow-disks": Fault(
+        "Every node's fsync takes 700 ms", Targets(3, 3), disk_delay_s=0.7, on_all_disks=True, normal=_SLOW
+    ),
+    "slow-disks-hang": Fault(
+        "The same, and the leader hangs",
+        Targets(20, 25, 30),
+        _DOWN,
+        disk_delay_s=0.7,
+        on_all_disks=True,
+        hangs=True,
+        normal=_SLOW,
     ),
     "follower-peers": Fault("A follower loses its peers", _NODE, _DOWN, on_leader=False, unreachable=NODES),
     "leader-peers": Fault("The leader loses its peers", _NODE, _DOWN, unreachable=NODES),

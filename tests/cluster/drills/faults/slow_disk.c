@@ -1,5 +1,5 @@
-/* An LD_PRELOAD library that delays durable writes. The file $SLOW_DISK holds the delay in microseconds, as a
-   native int that may change at any time. While it is negative, they block. */
+/* An LD_PRELOAD library that delays durable writes. The file $SLOW_DISK holds two native ints, which may change
+   at any time: the delay in microseconds, and N to delay only every Nth write. A negative delay blocks them. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -13,13 +13,15 @@ static volatile int *delay_us;
 
 __attribute__((constructor)) static void map_delay(void) {
     int file = open(getenv("SLOW_DISK"), O_RDONLY);
-    delay_us = mmap(NULL, sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
+    delay_us = mmap(NULL, 2 * sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
     if (delay_us == MAP_FAILED) abort();
     close(file);
 }
 
 static void wait_for_disk(void) {
-    int delay;
+    static _Thread_local unsigned writes;
+    int delay, period = delay_us[1];
+    if (period && ++writes % period) return;
     while ((delay = *delay_us) < 0) usleep(20000);
     if (delay) usleep(delay);
 }

@@ -85,9 +85,12 @@ async def run(fault: Fault, host: str, deployment: Deployment, etcd: Etcd | None
         await _warm_up(callers.flows, deployment, names_it)
         await appoint_leader()  # a busy machine can cause an election
         print(f"\n{time.strftime('%X')} {fault.title} ({host})", flush=True)
+        term = await deployment.term()
         with deployment.network.partition(host, fault.unreachable), _impair(fault, host, systems):
             result = await _measure(fault, callers.flows, deployment, names_it)
         result.violations = await _verify([flow for flow in callers.flows if flow.caller != ETCD])
+        if fault.on_all_disks and not fault.hangs and await deployment.term() > term:
+            result.violations.append("there was an election")
     return result
 
 
@@ -106,8 +109,8 @@ async def _warm_up(flows: Sequence[Flow], deployment: Deployment, names_it: Call
 def _impair(fault: Fault, host: str, systems: Sequence[Deployment | Etcd]) -> Iterator[None]:
     with ExitStack() as stack:
         for system in systems:
-            if fault.disk_delay_s:
-                stack.enter_context(system.slow_disk(host, fault.disk_delay_s))
+            for each in NODES if fault.on_all_disks else [host] if fault.disk_delay_s else []:
+                stack.enter_context(system.slow_disk(each, fault.disk_delay_s, fault.disk_period))
             if fault.hangs:
                 system.nodes[host].send_signal(signal.SIGSTOP)
                 stack.callback(system.nodes[host].send_signal, signal.SIGCONT)
