@@ -68,6 +68,7 @@ TOPICS = {
     "Maintenance": {
         "backup": "backup.backup",
         "check": "check.check",
+        "scan": "scan.scan",
         "log": "log.log",
         "compact": "compact.compact",
     },

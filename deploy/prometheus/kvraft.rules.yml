@@ -212,6 +212,15 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanize }} devices are attached; the limit is 100k."
           runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
 
+      # No [scan for damage](recovery.md#diverged-state) has completed for 3 intervals. Run `kvctl scan`, which names the cause.
+      - alert: KvraftScanOld
+        expr: kvraft_state_scan_age_seconds > 3 * (kvraft_state_scan_interval_seconds > 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the state was last scanned {{ $value | humanizeDuration }} ago."
+          runbook: docs/operating/monitoring.md#kvraftscanold
+
       # For 2 intervals no [scheduled backup](backups.md) has passed every step: write, verification, trial load if due, and
       # `backup_command`. Search the logs for "a scheduled backup failed". Typical causes are an unmounted or full directory,
       # or a failing command.

@@ -302,6 +302,23 @@ tests:
               summary: "chat: 71k devices are attached; the limit is 100k."
               runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
 
+  - name: one node completes no scan, and another has scans disabled
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_state_scan_age_seconds{job="chat", instance="a"}', values: 0+60x300}
+      - {series: 'kvraft_state_scan_interval_seconds{job="chat", instance="a"}', values: 3600x300}
+      - {series: 'kvraft_state_scan_age_seconds{job="chat", instance="b"}', values: 0+60x300}
+      - {series: 'kvraft_state_scan_interval_seconds{job="chat", instance="b"}', values: 0x300}
+    alert_rule_test:
+      - {eval_time: 180m, alertname: KvraftScanOld}
+      - eval_time: 200m
+        alertname: KvraftScanOld
+        exp_alerts:
+          - exp_labels: {severity: warning, job: chat, instance: a}
+            exp_annotations:
+              summary: "a: the state was last scanned 3h 20m 0s ago."
+              runbook: docs/operating/monitoring.md#kvraftscanold
+
   - name: backups are not made any more
     interval: 1m
     input_series:

@@ -10,8 +10,8 @@ LEVEL = 3
 STATUS = "/kvraft.v1.ClusterService/Status"
 OF_NODE = frozenset({STATUS, "/kvraft.v1.ClusterService/HashLog"})
 """A node accepts these in any state."""
-UNSHARDED = OF_NODE | {"/kvraft.v1.AdminService/GetErasure"}
-"""All that an unsharded cluster accepts. They change nothing, and reveal no more than the log does."""
+UNSHARDED = OF_NODE | {"/kvraft.v1.AdminService/GetErasure", "/kvraft.v1.ClusterService/ScanState"}
+"""All that an unsharded cluster accepts. They change no data, and reveal no more than the log does."""
 UNSHARDED_LEVEL = 7
 """A version without this feature level does not relay HashLog, and if unsharded accepts only STATUS."""
 METHODS = frozenset(

@@ -28,6 +28,7 @@ _HASH_LOG = Method("/kvraft.v1.ClusterService/HashLog", cluster_pb2.HashLogRespo
 _LARGEST = Method(
     "/kvraft.v1.ClusterService/ListLargestOwners", cluster_pb2.ListLargestOwnersResponse.FromString
 )
+_SCAN = Method("/kvraft.v1.ClusterService/ScanState", cluster_pb2.ScanStateResponse.FromString)
 _COMPACT = Method("/kvraft.v1.ClusterService/CompactState", cluster_pb2.CompactStateResponse.FromString)
 _ADD = Method("/kvraft.v1.ClusterService/AddMember", cluster_pb2.AddMemberResponse.FromString)
 _UPDATE = Method("/kvraft.v1.ClusterService/UpdateMember", cluster_pb2.UpdateMemberResponse.FromString)
@@ -377,6 +378,20 @@ class Cluster:
                     on_progress(last.progress)
         users, groups = tuple(map(OwnerSize.of, last.users)), tuple(map(OwnerSize.of, last.groups))
         return LargestOwners(Header.of(last.header), users, groups)
+
+    async def scan_state(self, *, on_progress: Callable[[float], None] | None = None) -> int:
+        """Scans the state of one node for damage, and returns its number of rows. To choose the node, use a
+        client with a single endpoint. `on_progress` receives the completed part, from 0 to 1. The client's
+        timeout applies to each progress report.
+
+        Raises Unavailable (DIVERGED) if the node is damaged, or another KvraftError.
+        """
+        last = cluster_pb2.ScanStateResponse()
+        async with aclosing(responses_of(self._failover, _SCAN, cluster_pb2.ScanStateRequest())) as responses:
+            async for last in responses:
+                if on_progress is not None:
+                    on_progress(last.progress)
+        return last.scanned_rows
 
     async def compact_state(self, endpoint: str) -> Header:
         """Starts compacting the state file of the node at `endpoint` to reclaim free space. The node keeps

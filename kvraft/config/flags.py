@@ -88,6 +88,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "erasure_deadline_ms": "Time in milliseconds within which an erased user's bytes leave the disk, "
         "even if rewrites then exceed 5% of the node's time. A node that misses it raises an alarm. It "
         "counts from the end of `erasure_delay_ms`, if that is set.",
+        "scan_interval_ms": "Interval in milliseconds at which the node scans its state for damage, with a "
+        "fifth of a CPU core. The members take turns. 0 disables these scans.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "

@@ -71,6 +71,7 @@ class ServerConfig:
     segment_bytes: int = 64 << 20
     erasure_delay_ms: int | None = None
     erasure_deadline_ms: int = NodeSettings().erasure_deadline_ms
+    scan_interval_ms: int = 86_400_000
     log_retained_bytes: int = NodeSettings().log_retained_bytes
     client_connections_max: int = 10_000
     """Fewer if the limit of open files leaves fewer."""

@@ -254,6 +254,7 @@ KEYS: Mapping[str, ValueKind] = {
     "segment_bytes": _size(64 << 10, 1 << 30, multiple_of=4_096),
     "erasure_delay_ms": _duration(0, 1 << 40),
     "erasure_deadline_ms": _duration(1_000, 30 * 86_400_000),
+    "scan_interval_ms": _duration(0, 366 * 86_400_000),
     "log_retained_bytes": _size(0, 1 << 50),
     "client_connections_max": _whole_number(1, 1_000_000),
     "transport": _one_of(get_args(TransportSetting), "NAME"),

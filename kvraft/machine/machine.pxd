@@ -18,7 +18,7 @@ cdef class Machine:
     cdef public object clock_ms, is_amid_command, load, local_work, node_id, revision, shards
     cdef public list changes
     cdef public Touched touched
-    cdef object _caller, _clients, _level, _revision_row, _migrated, _state, _store, _tracker
+    cdef object _caller, _clients, _level, _revision_row, _migrated, _rows, _state, _store, _tracker
     cdef list _counts
     cdef bint _has_request_id, _needs_result
     cdef public bint reads_slowly

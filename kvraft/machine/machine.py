@@ -71,6 +71,7 @@ from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, read_markers, sends
 from kvraft.machine.users.queues import outcomes
 from kvraft.machine.work import ENDLESS
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 
 BATCH_VERSION = 1
@@ -113,6 +114,7 @@ class Machine:
         "_migrated",
         "_needs_result",
         "_revision_row",
+        "_rows",
         "_state",
         "_store",
         "_tracker",
@@ -147,6 +149,7 @@ class Machine:
         self._clients = Clients(state)
         self._caller = NOBODY
         """The caller of the current command."""
+        self._rows = row_access.of(self._store)
         self._level = features.LATEST
         self.allowance = ENDLESS
         """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
@@ -184,7 +187,7 @@ class Machine:
             raise UnknownCommandError(
                 f"a batch has format version {batch.version}, but this node supports only {BATCH_VERSION}"
             )
-        before_ms = self.clock_ms
+        before_ms, self._rows.is_applying = self.clock_ms, True
         # A new leader's clock may be behind, and replicated time must never go back.
         self.clock_ms = max(self.clock_ms, min(batch.time_ms, TIME_MS_MAX))
         if level >= features.CALENDAR_TIME and batch.HasField("correction"):
@@ -208,6 +211,7 @@ class Machine:
                 answers.append(done if isinstance(done, Answer) else (yield from done))
             yield AppliedGroup(group.origin_id, group.group_id, answers)
         self._write_revision()
+        self._rows.is_applying = False
 
     def initialize(self, level: int, previous_level: int = 0) -> None:
         """Applies a configuration: writes the rows that a cluster gets with its first or a higher level."""
@@ -254,7 +258,9 @@ class Machine:
         """Returns control to the node, which publishes `changes` and `touched`. The revision is written
         first, because the state may be read meanwhile."""
         self._write_revision()
+        self._rows.is_applying = False
         yield None
+        self._rows.is_applying = True
         self._reset_changes()
 
     def _reset_changes(self) -> None:

@@ -82,7 +82,7 @@ class MigrationServicer(migration_pb2_grpc.MigrationServiceServicer):
         if self._node is None or self._node.replica.fence.refusal is not None:
             await context.abort(grpc.StatusCode.UNAVAILABLE, "no migrated state to send")
         with closing(await self._node.moment()) as view:
-            rows = chunks(view.scan(b"", None))
+            rows = chunks(view.consume())
             while chunk := await asyncio.to_thread(next, rows, None):
                 keys, values = zip(*chunk, strict=True)
                 await context.write(migration_pb2.FetchStateResponse(keys=keys, values=values))

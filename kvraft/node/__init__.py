@@ -15,6 +15,7 @@ Around the replica:
     admission          limits, merges and routes writes
     cells              sharding: routing, the cross-shard outbox and moves
     ephemeral          hands unstored messages to attached devices
+    scans              reads the whole state to find damage
 
 The replica and its components:
 

@@ -21,7 +21,7 @@ from kvraft.node.disk.worker import Worker
 from kvraft.node.node import Node
 from kvraft.node.replica.replica import Replica
 from kvraft.raft.types import Index
-from kvraft.storage.errors import ExhaustedError
+from kvraft.storage.errors import DamagedStateError, ExhaustedError
 from kvraft.storage.interfaces import Cleaned, InstalledSnapshot, LogStorage, LogWrite, StateStore
 from kvraft.storage.state import (
     FIRST_GENERATION,
@@ -31,6 +31,7 @@ from kvraft.storage.state import (
     discard_superseded,
     open_received,
 )
+from kvraft.storage.state.generations import generation_path
 
 _log = structlog.get_logger(__name__)
 
@@ -125,18 +126,31 @@ class ThreadedDisk:
         self._note_write()
 
     def flush_state(self, state: StateStore) -> None:
-        self._state_writer.run(
-            lambda: self._flush(state), self._callback(lambda replica: replica.maintenance.state_flushed())
-        )
+        on_flushed = self._callback(lambda replica: replica.maintenance.state_flushed())
 
-    def _flush(self, state: StateStore) -> None:
+        def on_done(damage: DamagedStateError | None) -> None:
+            if damage is not None and self._node is not None:
+                self._node.replica.fence.close_damaged(str(damage))
+            on_flushed(None)
+
+        self._state_writer.run(lambda: self._flush(state), on_done)
+
+    def _flush(self, state: StateStore) -> DamagedStateError | None:
         """Runs in the state's thread. A full disk is not fatal: the rows stay in memory for the next
         flush."""
         try:
             self.flush_seconds.time(state.flush)
+        except DamagedStateError as error:
+            return error
         except ExhaustedError as error:
             if not state.lacks_space:  # otherwise it is already logged
                 _log.warning("not enough disk space for a flush; retrying", error=str(error))
+        return None
+
+    @property
+    def state_path(self) -> Path:
+        """The directory of the current state."""
+        return generation_path(self._state_directory, self._generation)
 
     def compact_log(self, base_index: Index) -> None:
         self._log_writer.tidy_up(

@@ -23,6 +23,7 @@ from typing import Any
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import NUMBER_MAX
+from kvraft.api.reasons import Reason
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Answer, Failed
 from kvraft.metrics.histogram import REQUEST_SECONDS, STEP_SECONDS, Histogram
@@ -40,11 +41,13 @@ from kvraft.node.replica.alarms import ADVISORY, Alarms
 from kvraft.node.replica.replica import Replica
 from kvraft.node.replica.status import status_of
 from kvraft.node.replica.turn_timer import TurnTimer, count_page_faults
+from kvraft.node.scans import Scan, Scans
 from kvraft.node.writes.estimate import estimate
 from kvraft.node.writes.refusals import request_error
 from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1 import cluster_pb2
 
@@ -64,6 +67,7 @@ BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
 that mostly waits, as for distant followers, is better off with several entries in flight."""
 CHANGE_TIMEOUT_S = 10.0
 """The timeout of a membership change."""
+CONFIRM_TIMEOUT_S = 30.0
 _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0))
 """macOS lacks the first, but its second includes sleep."""
 
@@ -126,6 +130,7 @@ class Node:
         """The share of the recent time that turns have taken, and when the last one ended."""
         self._is_behind_entry = False
         """Whether requests may be waiting because of `_awaits_entry`."""
+        self.scans = Scans(self)
         self.cells = Cells(self)
         self.propose = Dispatcher(replica, self.cells, self.command_seconds, self.gather).propose
         self.submissions = Submissions(
@@ -149,9 +154,21 @@ class Node:
             self._loop.call_soon(self._turn, context=self._context)
 
     def fail(self, failure: BaseException) -> None:
+        """Stops the node like `stop`, or only fences it if its state is damaged."""
+        if isinstance(failure, DamagedStateError):
+            # Later, because the caller may be a callback of a turn.
+            self._loop.call_soon(self._fence, failure, context=self._context)
+        else:
+            self.stop(failure)
+
+    def stop(self, failure: BaseException) -> None:
         """Stops the node; `run` raises `failure`. Idempotent: the first failure counts."""
         if self._failure is None:
             self._failure = failure
+        self.wake()
+
+    def _fence(self, damage: DamagedStateError) -> None:
+        self.replica.fence.close_damaged(str(damage))
         self.wake()
 
     async def write(
@@ -224,7 +241,10 @@ class Node:
 
     async def moment(self, at_that_moment: Callable[[], None] = lambda: None) -> StateView:
         """Returns a read snapshot at the end of a log entry, which the caller must close. `at_that_moment`
-        runs before any later entry is applied. Raises StorageError."""
+        runs before any later entry is applied. Raises StorageError, and RequestError if the state is
+        damaged."""
+        if self.replica.fence.damage:
+            raise errors.diverged()
         done: asyncio.Future[StateView] = self._loop.create_future()
 
         def on_moment(view: StateView) -> None:
@@ -243,6 +263,21 @@ class Node:
             if done.done() and not done.cancelled():
                 done.result().close()
             raise
+
+    async def digest_shards(self) -> None:
+        """Establishes `StateStore.shard_digests` with a scan. Raises RequestError."""
+        await self.scans.run(Scan(by_shard=True))
+
+    async def confirm_state(self) -> None:
+        """Waits until a majority of the voters has reported this leader's digest. Raises RequestError."""
+        replica, deadline_s = self.replica, self._loop.time() + CONFIRM_TIMEOUT_S
+        replica.fence.compare_if_due(self.now_ms(), is_wanted=True)
+        while not (
+            replica.leads and replica.fence.digests.is_confirmed(self.node_id, replica.raft.configuration)
+        ):
+            if not replica.leads or self._loop.time() > deadline_s:
+                raise RequestError.of(Reason.CELL_CHANGE_REFUSED, "no majority confirms the source's state")
+            await asyncio.sleep(0.005)
 
     async def change_members(self, request: ChangeRequest) -> Configuration:
         """Has the leader change the membership, and returns the resulting configuration. A leadership
@@ -374,7 +409,9 @@ class Node:
                 replica.raft.set_boot_clock(self.boot_ms())
             replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=take_requests)
         except Exception as error:  # noqa: BLE001 - `run` raises it
-            self.fail(error)
+            if not replica.fence.survives(error):
+                self.stop(error)
+            self.wake()
             return
         self._note_turn(began_s, time.perf_counter())
         if replica.has_work or (self._is_behind_entry and not self._awaits_entry):

@@ -23,6 +23,7 @@ from kvraft.node.disk.jobs import Jobs
 from kvraft.node.protocols.forwarding import ChangeRequest
 from kvraft.node.reads.pending_reads import OnFresh
 from kvraft.node.reads.views import Views
+from kvraft.node.scans import Scans
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
@@ -44,6 +45,8 @@ class Serving(Protocol):
     """Calls that wait for a message, at any node."""
     jobs: Jobs
     """The account of background jobs."""
+    scans: Scans
+    """Scans of the state for damage."""
     views: Views
     """Read snapshots for long-running calls."""
     command_seconds: Histogram
@@ -183,5 +186,5 @@ class Serving(Protocol):
         ...
 
     def fail(self, failure: BaseException) -> None:
-        """Stops the node after a fatal error."""
+        """Stops the node after a fatal error, or fences it if its state is damaged."""
         ...

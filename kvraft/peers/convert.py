@@ -220,7 +220,7 @@ def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesRespon
                     round=message.round,
                     wall_ms=message.wall_ms or 0,
                     follows_commits=message.follows_commits,
-                    diverged=message.standing is Standing.DIVERGED,
+                    diverged=message.standing is not Standing.MEMBER,
                     fullness=_FULLNESS_TO_PROTO[message.fullness],
                     fault=message.fault or 0,
                     delay_ms=message.delay_ms,

@@ -375,8 +375,14 @@ class PeerNetwork:
                 if link is None:
                     return
                 stub: Any = raft_pb2_grpc.RaftServiceStub(link.snapshot_channel)
+                state_bytes = self.node.replica.store.usage.rows_bytes
                 succeeded = await snapshots.send(
-                    stub, order, view, self.envelope(order.target), self._snapshot_reader
+                    stub,
+                    order,
+                    view,
+                    self.envelope(order.target),
+                    self._snapshot_reader,
+                    state_bytes=state_bytes,
                 )
             # Each retry sends the whole state, so it waits for as long as the earlier failures took. A
             # restart of the peer or an election ends the wait.

@@ -15,6 +15,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2, raft_pb2_grpc
 from kvraft.machine.snapshot_check import SnapshotCheck
+from kvraft.node.disk.space import copy_bytes
 from kvraft.node.node import Node
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ForwardedGroup, GroupRefused
@@ -153,7 +154,8 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         if self._receiving is not None:
             self._receiving.cancel()
         try:
-            self._receiving = asyncio.create_task(self._receive(request_iterator, message.snapshot, check))
+            receive = self._receive(request_iterator, message.snapshot, check, first.header.state_bytes)
+            self._receiving = asyncio.create_task(receive)
             generation = await self._receiving
         except PeerProtocolError as error:
             await self._refuse_peer(message.sender, f"sent an invalid snapshot: {error}", context)
@@ -204,11 +206,12 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         parts: AsyncIterator[raft_pb2.InstallSnapshotRequest],
         metadata: SnapshotMetadata,
         check: SnapshotCheck,
+        state_bytes: int,
     ) -> int:
         async with self._reception:
             with closing(self._node.jobs.begin()) as job:
                 # Never refused or stopped, because the node cannot catch up without it.
-                job.copy_bytes = job.account.state_copy_bytes
+                job.copy_bytes = copy_bytes(state_bytes) if state_bytes else job.account.state_copy_bytes
                 return await snapshots.receive(parts, metadata, self._new_receiver, check)
 
     async def _open(self, frames: AsyncIterator[Any], context: Context) -> NodeId:

@@ -70,14 +70,10 @@ def _read_chunk(read: Iterator[Rows], checksum: RowsChecksum) -> raft_pb2.Instal
 
 
 async def _parts(
-    order: SendSnapshot,
-    view: StateView,
-    envelope: raft_pb2.Envelope,
-    reader: Executor,
-    failures: list[StorageError],
+    order: SendSnapshot, view: StateView, envelope: raft_pb2.Envelope, reader: Executor, state_bytes: int
 ) -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
-    """Yields the snapshot's requests. gRPC swallows exceptions of its request iterator, so a disk failure is
-    kept in `failures`, and the receiver detects it by the missing trailer."""
+    """Yields the snapshot's requests, and the trailer only if the rows were sound. Raises StorageError,
+    RequestError."""
     snapshot = order.snapshot
     yield raft_pb2.InstallSnapshotRequest(
         header=raft_pb2.InstallSnapshotRequest.Header(
@@ -86,17 +82,14 @@ async def _parts(
             last_included_index=snapshot.index,
             last_included_term=snapshot.term,
             configuration=snapshot.configuration.encode(),
+            state_bytes=state_bytes,
         )
     )
     loop = asyncio.get_running_loop()
     checksum = RowsChecksum()
     read = chunks(view.consume())
-    try:
-        while (part := await loop.run_in_executor(reader, _read_chunk, read, checksum)) is not None:
-            yield part
-    except StorageError as error:
-        failures.append(error)
-        return
+    while (part := await loop.run_in_executor(reader, _read_chunk, read, checksum)) is not None:
+        yield part
     yield raft_pb2.InstallSnapshotRequest(
         trailer=raft_pb2.InstallSnapshotRequest.Trailer(
             row_count=checksum.row_count, checksum=checksum.digest(), state_digest=view.applied.digest
@@ -110,25 +103,27 @@ async def send(
     view: StateView,
     envelope: raft_pb2.Envelope,
     reader: Executor,
+    *,
+    state_bytes: int = 0,
 ) -> bool:
     """Streams the view; True once the follower has installed it. Raises StorageError if the view cannot
-    be read, which must stop this node."""
+    be read or is damaged."""
     assert view.applied.index == order.snapshot.index, (view.applied, order)
-    failures: list[StorageError] = []
     logger.info("sending snapshot", peer=order.target, index=order.snapshot.index)
     loop = asyncio.get_running_loop()
     progress_s = loop.time()
-    aborted: asyncio.Future[None] = loop.create_future()
+    aborted: asyncio.Future[Exception] = loop.create_future()
 
     async def parts() -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
         nonlocal progress_s
         try:
-            async for part in _parts(order, view, envelope, reader, failures):
+            async for part in _parts(order, view, envelope, reader, state_bytes):
                 progress_s = loop.time()
                 yield part
-        except RequestError as error:  # the view was aborted; a missing trailer would violate the protocol
+        except (RequestError, StorageError) as error:
+            # gRPC would swallow it, and a missing trailer would violate the protocol.
             logger.warning("snapshot was not installed", peer=order.target, detail=str(error))
-            aborted.set_result(None)
+            aborted.set_result(error)
             await asyncio.wait((call,))
 
     call = asyncio.ensure_future(stub.InstallSnapshot(parts()))
@@ -139,11 +134,11 @@ async def send(
                 return False
             await asyncio.wait((call, aborted), timeout=left_s, return_when=asyncio.FIRST_COMPLETED)
             if aborted.done():
+                if isinstance(failure := aborted.result(), StorageError):
+                    raise failure
                 return False
         call.result()
     except grpc.aio.AioRpcError as error:
-        if failures:
-            raise failures[0] from error
         logger.warning(
             "snapshot was not installed", peer=order.target, code=error.code().name, detail=error.details()
         )

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from kvraft.raft.configuration import UNKNOWN_BUILD, Build
 from kvraft.raft.messages import Message
 from kvraft.raft.progress import LONG_AGO_MS
-from kvraft.raft.types import HardState, Index, NodeId, Term
+from kvraft.raft.types import HardState, Index, NodeId, Standing, Term
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +101,9 @@ class TransferLeadership:
 
 @dataclass(frozen=True, slots=True)
 class StateDiverged:
-    """This node's state differs from a majority's at the same index (`Standing.DIVERGED`)."""
+    """This node's state differs from a majority's at the same index, or is damaged."""
+
+    standing: Standing = Standing.DIVERGED
 
 
 # --- membership ---------------------------------------------------------------------------

@@ -223,8 +223,8 @@ class Raft:
             case TransferLeadership(target=target_or_best):
                 if isinstance(state.role, Leader):
                     transfer.begin(state, state.role, target_or_best)
-            case StateDiverged():
-                transfer.on_diverged(state)
+            case StateDiverged(standing=standing):
+                transfer.on_diverged(state, standing)
             case _:
                 assert_never(event)
 

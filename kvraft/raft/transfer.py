@@ -57,11 +57,11 @@ def resign(state: State, leader: Leader) -> None:
         state.become_follower(state.term, None)
 
 
-def on_diverged(state: State) -> None:
+def on_diverged(state: State, standing: Standing) -> None:
     """Stops this node from leading or campaigning. Its log is still correct, so it replicates and votes."""
     if state.standing is not Standing.MEMBER:
         return
-    state.standing = Standing.DIVERGED
+    state.standing = standing
     match state.role:
         case Leader() as leader:
             resign(state, leader)

@@ -93,6 +93,8 @@ class Standing(Enum):
     DIVERGED = "diverged"
     """The state does not match the log, which is correct. The node replicates and votes, so the quorum is
     unaffected, but does not lead until it has installed a snapshot."""
+    DAMAGED = "damaged"
+    """Like DIVERGED, but the state's own files record it, so the log does not store it."""
 
 
 @dataclass(frozen=True, slots=True)

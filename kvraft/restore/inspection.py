@@ -25,6 +25,7 @@ from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageEr
 from kvraft.storage.interfaces import Applied, Identity, LogStorage
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, examine_state
+from kvraft.storage.state.generations import DAMAGED, generation_path
 
 _READ_BYTES = 1 << 20
 
@@ -39,7 +40,7 @@ class Found:
     term: Term
     """The newest one that it has heard of."""
     is_diverged: bool
-    """Whether its state was found to differ from a majority's."""
+    """Whether its state was found to differ from a majority's, or to be damaged."""
     first_index: Index
     """The index of the log's first entry."""
     last_index: Index
@@ -139,7 +140,8 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found:
             data_format=FORMAT_VERSION,
             identity=log.identity,
             term=recovered.hard_state.term,
-            is_diverged=recovered.hard_state.standing is Standing.DIVERGED,
+            is_diverged=recovered.hard_state.standing is Standing.DIVERGED
+            or (generation_path(directory.state_directory, generation) / DAMAGED).exists(),
             first_index=Index(recovered.base_index + 1),
             last_index=recovered.last_index,
             last_term=recovered.term_starts[-1][1] if recovered.term_starts else recovered.base_term,

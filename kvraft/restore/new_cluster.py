@@ -223,8 +223,7 @@ def _copy(state: LayeredState, directory: Path) -> int:
     directory.mkdir(mode=0o700)
     receiver = receive_state(directory)
     with contextlib.closing(state.view()) as view:
-        rows = view.scan(b"", None)
-        for chunk in chunks(rows):
+        for chunk in chunks(view.consume()):
             receiver.write_rows(chunk)
     applied = state.applied
     receiver.finish(

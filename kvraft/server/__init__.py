@@ -9,6 +9,7 @@ Modules:
     tls                  certificates of the client port and the peer port
     client_certificates  the alarm for the certificates of clients
     delays               measures how slow the disk and the CPU are
+    scans                schedules the scans for damage
     sharding             connects the node to other cells
     ops                  the HTTP endpoint for metrics, probes and debugging
     tracing              OpenTelemetry spans

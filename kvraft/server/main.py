@@ -53,9 +53,10 @@ from kvraft.server import delays, initial_auth, sharding
 from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
 from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
+from kvraft.server.scans import ScanSchedule
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
-from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
+from kvraft.storage.errors import CorruptionError, DamagedStateError, DataDirectoryError, StorageError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.state import FIRST_GENERATION, open_state, receive_state
 from kvraft.transport.interfaces import BatchingServer
@@ -224,8 +225,7 @@ class _Server:
         supervisor: Supervisor,
     ) -> None:
         """Opens the data directory, without serving yet."""
-        self._ops = ops
-        self._config = config
+        self._ops, self._config = ops, config
         self._tls = tls
         self._peer_port = peer_port
         self._directory = directory
@@ -238,7 +238,7 @@ class _Server:
             FIRST_GENERATION if installed is None else installed.generation,
             configuration=identity.founders,
         )
-        self._stop_requested = stop_requested
+        self._stop_requested, self._supervisor = stop_requested, supervisor
         self._role_changed = asyncio.Event()
         self._network = PeerNetwork(
             identity=identity,
@@ -254,9 +254,10 @@ class _Server:
             loop=asyncio.get_running_loop(),
             on_failure=self._on_disk_failure,
         )
+        self._scans = ScanSchedule(directory.path, self._disk, state, supervisor)
         self._tracing = _tracing(config)
         self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
-        self._supervisor = supervisor
+        self._scans.attach(self._node)
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._cell_links = sharding.connect(
@@ -400,6 +401,7 @@ class _Server:
         node. Returns the exit code."""
         sampler = asyncio.create_task(self._measure_delays())
         replaced = asyncio.create_task(self._account_for_replaced_data())
+        scans = asyncio.create_task(self._scans.run(self._node, self._config, self._identity.cluster_id))
         owner = asyncio.create_task(self._node.run())
         watcher = asyncio.create_task(self._watch())
         renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
@@ -438,6 +440,7 @@ class _Server:
                 media,
                 auth,
                 replaced,
+                scans,
                 sampler,
                 stop_requested,
             )
@@ -500,7 +503,7 @@ class _Server:
         return None if member is None else self._address_book.addresses_of(member)
 
     def _on_disk_failure(self, error: BaseException) -> None:
-        self._node.fail(error)
+        self._node.stop(error)
 
     def _on_role_change(self, change: RoleChange) -> None:
         logger.info("role", role=change.role.value, term=change.term, leader=change.leader)
@@ -597,6 +600,8 @@ class _Server:
         await self._cell_links.close()
         results = await asyncio.gather(owner, *others, return_exceptions=True)
         failure = next((e for e in results if isinstance(e, Exception)), None)
+        if isinstance(failure, DamagedStateError):
+            self._node.replica.fence.close_damaged(str(failure))  # for the next start
         can_flush = self._node.replica.close()
         self._disk.close(flush=failure is None and can_flush)
         if self._tracing is not None:

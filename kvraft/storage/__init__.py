@@ -9,6 +9,7 @@ Modules:
 
     interfaces      the storage API used by the node
     row_access      reads and writes of single rows from compiled code
+    shard_digests   the shard of a row, and the digests by which a move is verified
     log             the Raft log
     state           the state store
     data_directory  directory layout, lock and format check

@@ -5,6 +5,7 @@
     CELL        the cell that the node was created in, unless that is 0
     MIGRATION   the log position that the nodes agreed to migrate from (`kvraft.migrations`)
     REMOVED     exists if the node was removed from its cluster, and must not start again
+    SCANNED, CRASHES  decide when the state is scanned for damage (`kvraft.server.scans`)
     log/        the Raft log (`kvraft.storage.log`)
     state/      one directory per generation of the state (`kvraft.storage.state`)
     rehearsal/, archive-rehearsal/  the files of a running restore test; deleted at startup

@@ -1,7 +1,8 @@
 """The classification of disk errors.
 
 *Fatal*: the disk's contents are unknown or corrupt, as after EIO, a failed fsync or a checksum mismatch. The
-node logs the error and exits, and the other nodes continue.
+node logs the error and exits, and the other nodes continue. After `DamagedStateError`, it is fenced instead
+(`kvraft.node.health.fence`).
 
 *Retriable* (`ExhaustedError`): a resource has run out, and nothing acknowledged depends on the failed call.
 It is raised only where a retry repeats the whole write, never for an fsync alone. After a failed fsync, Linux
@@ -30,6 +31,14 @@ class ExhaustedError(StorageError):
 
 class CorruptionError(StorageError):
     """Stored bytes differ from those that were written. The message gives the location and the remedy."""
+
+
+class DamagedStateError(CorruptionError):
+    """The files of the state are corrupt. The log is not, so the node may keep voting. The arguments are the
+    location and the finding."""
+
+    def __str__(self) -> str:
+        return f"{self.args[0]} is damaged: {self.args[1]}; {RESEED}"
 
 
 class DataDirectoryError(Exception):

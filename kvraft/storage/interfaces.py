@@ -13,6 +13,7 @@ from typing import Protocol
 from kvraft.api.copyable import Copyable
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, HardState, Index, SnapshotMetadata, Term
+from kvraft.storage.shard_digests import ShardDigests
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -310,12 +311,16 @@ class StateView(StateReader, Protocol):
     """A read snapshot: the rows at one time, unaffected by later writes. It serves backups, Raft snapshots
     and long range reads."""
 
+    verifies_pages: bool
+    """Whether even a short ascending scan verifies its pages, which takes up to a millisecond."""
+
     @property
     def applied(self) -> Applied: ...
 
     def consume(self) -> Iterator[tuple[bytes, bytes]]:
         """Yields all rows in key order. Those that it has passed cannot be read again, so their later changes
-        take no space."""
+        take no space. It verifies them, and raises DamagedStateError instead of ending if they do not have
+        the digest of `applied`. The view must be from between two entries."""
         ...
 
     def view(self) -> StateView:
@@ -347,6 +352,9 @@ class StateStore(StateTransaction, Protocol):
     One thread owns it. A flush takes three steps so that this thread never waits for a commit: `freeze`, then
     `flush` in another thread, then `flush_done`.
     """
+
+    shard_digests: ShardDigests | None
+    """Updated with every write once it is set."""
 
     @property
     def applied(self) -> Applied: ...

@@ -10,6 +10,8 @@ class RowAccess:
 
     def __init__(self, state: StateTransaction) -> None:
         self._forwarded = state
+        self.is_applying = False
+        """Whether the reads are those of a command."""
 
     def get(self, key: bytes) -> bytes | None:
         return self._forwarded.get(key)

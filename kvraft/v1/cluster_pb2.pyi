@@ -134,6 +134,22 @@ class OwnerSize(_message.Message):
     bytes_by_kind: _containers.ScalarMap[str, int]
     def __init__(self, id: _Optional[str] = ..., size_bytes: _Optional[int] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
+class ScanStateRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ScanStateResponse(_message.Message):
+    __slots__ = ("header", "progress", "scanned_rows", "done")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    PROGRESS_FIELD_NUMBER: _ClassVar[int]
+    SCANNED_ROWS_FIELD_NUMBER: _ClassVar[int]
+    DONE_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    progress: float
+    scanned_rows: int
+    done: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., progress: _Optional[float] = ..., scanned_rows: _Optional[int] = ..., done: _Optional[bool] = ...) -> None: ...
+
 class CompactStateRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...

@@ -38,6 +38,11 @@ class ClusterServiceStub:
                 request_serializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.FromString,
                 _registered_method=True)
+        self.ScanState = channel.unary_stream(
+                '/kvraft.v1.ClusterService/ScanState',
+                request_serializer=kvraft_dot_v1_dot_cluster__pb2.ScanStateRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_cluster__pb2.ScanStateResponse.FromString,
+                _registered_method=True)
         self.CompactState = channel.unary_unary(
                 '/kvraft.v1.ClusterService/CompactState',
                 request_serializer=kvraft_dot_v1_dot_cluster__pb2.CompactStateRequest.SerializeToString,
@@ -112,6 +117,15 @@ class ClusterServiceServicer:
         """Scans this node's rows for the users and groups with the most data. Reports progress until the
         last response, which has the result. In a sharded cluster it covers only this node's cell. The
         scan is throttled and is not atomic.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ScanState(self, request, context):
+        """Scans this node's state for damage: its pages, checksums and digest, and its watch history.
+        Reports progress until the last response. The scan is throttled. A node that finds damage stops
+        leading and serving, and the call fails with reason DIVERGED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -204,6 +218,11 @@ def add_ClusterServiceServicer_to_server(servicer, server):
                     servicer.ListLargestOwners,
                     request_deserializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.SerializeToString,
+            ),
+            'ScanState': grpc.unary_stream_rpc_method_handler(
+                    servicer.ScanState,
+                    request_deserializer=kvraft_dot_v1_dot_cluster__pb2.ScanStateRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_cluster__pb2.ScanStateResponse.SerializeToString,
             ),
             'CompactState': grpc.unary_unary_rpc_method_handler(
                     servicer.CompactState,
@@ -356,6 +375,33 @@ class ClusterService:
             '/kvraft.v1.ClusterService/ListLargestOwners',
             kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersRequest.SerializeToString,
             kvraft_dot_v1_dot_cluster__pb2.ListLargestOwnersResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ScanState(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/kvraft.v1.ClusterService/ScanState',
+            kvraft_dot_v1_dot_cluster__pb2.ScanStateRequest.SerializeToString,
+            kvraft_dot_v1_dot_cluster__pb2.ScanStateResponse.FromString,
             options,
             channel_credentials,
             insecure,

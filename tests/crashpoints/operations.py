@@ -134,7 +134,7 @@ class Scene:
                 and len(state.name) == 8
                 and {file.name for file in state.iterdir()} == {"data.mdb", "lock.mdb", "history"}
                 and {file.suffix for file in (state / "history").iterdir()} <= {".blocks"}
-                and {file.name for file in self.log_directory.parent.iterdir()}
+                and {file.name for file in self.log_directory.parent.iterdir()} - {"CRASHES", "SCANNED"}
                 == {"LOCK", "FORMAT", "log", "state"}
             )
 

@@ -827,6 +827,16 @@ spec:
       for: 5m
       labels:
         severity: warning
+    - alert: KvraftScanOld
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftscanold
+        summary: '{{ $labels.instance }}: the state was last scanned {{ $value | humanizeDuration
+          }} ago.'
+      expr: kvraft_state_scan_age_seconds > 3 * (kvraft_state_scan_interval_seconds
+        > 0)
+      for: 10m
+      labels:
+        severity: warning
     - alert: KvraftBackupOld
       annotations:
         runbook: docs/operating/monitoring.md#kvraftbackupold

@@ -113,7 +113,7 @@ class MemoryReader:
         self._blocks = blocks
         self._is_closed = False
 
-    def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
         value: bytes | None = self._rows.get(key)
         return value
 
@@ -124,7 +124,7 @@ class MemoryReader:
             yield key, self._rows[key]
             assert not self._is_closed, "as in LMDB, a scan ends with its transaction"
 
-    stream = scan
+    stream = walk = scan
 
     def history(self, key: bytes) -> Iterator[bytes]:
         for each in self._blocks.islice(max(0, self._blocks.bisect_right(key) - 1)):

@@ -8,9 +8,10 @@ durable, and does not when it is to be lost. An append is all or nothing, as on 
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import groupby
 
-from kvraft.raft.types import Entry, HardState, Index, Term
+from kvraft.raft.types import Entry, HardState, Index, Standing, Term
 from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite, RecoveredLog
 
 
@@ -54,6 +55,8 @@ class MemoryLog:
         """Returns a log of its own that holds what this one holds now."""
         log = MemoryLog(self._identity)
         log._hard_state = self._hard_state
+        if log._hard_state.standing is Standing.DAMAGED:  # the log's format does not store it
+            log._hard_state = replace(log._hard_state, standing=Standing.MEMBER)
         log._installed_snapshot = self._installed_snapshot
         log._base_index, log._base_term = self._base_index, self._base_term
         log._entries = self._entries.copy()

@@ -16,7 +16,7 @@ from typing import Protocol
 
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, SnapshotMetadata
-from kvraft.storage.errors import ExhaustedError, StorageError
+from kvraft.storage.errors import DamagedStateError, ExhaustedError, StorageError
 from kvraft.storage.interfaces import (
     Applied,
     Cleaned,
@@ -57,6 +57,7 @@ class Process(Protocol):
     def stop(self, why: str) -> None: ...
 
     def note_write(self, latency_ms: int) -> None: ...
+    def find_damage(self, error: DamagedStateError) -> None: ...
 
     @property
     def life(self) -> int: ...
@@ -254,6 +255,8 @@ class SimulatedDisk:
             state.flush()
         except ExhaustedError:
             self.report.events["flush found no room"] += 1
+        except DamagedStateError as error:
+            self.process.find_damage(error)
         finally:
             engine.is_full = False
 

@@ -28,6 +28,7 @@ from kvraft.raft.ready import RoleChange, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.rpc.commands import forwarded_commands
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import (
     Cleaned,
     Identity,
@@ -154,6 +155,8 @@ class Host:
         """The Raft settings that differ from the world's."""
         self.life: int = 0
         self.replica: Replica | None = None
+        self.may_be_damaged, self.damage, self.damaged_term = False, "", 0
+        """Whether `damage.py` has struck; what the node has found, and in which term."""
         self.is_paused = False
         self.fuse: int | None = None
         """After so many effects the process dies."""
@@ -202,6 +205,9 @@ class Host:
         replica.raft = WatchedRaft(replica.raft, world.journal, world.invariants, world.holders)
         self.replica = replica
         monitor.start(self)
+        if self.damage:
+            replica.fence.close_damaged(self.damage)
+        replica.fence.on_damage = self._on_damage
         if world.agreement is not None:
             world.agreement.booted(self.node_id, replica)
         if world.report.is_traced:
@@ -235,6 +241,17 @@ class Host:
             replica.applying.timer = TurnTimer(count(step=0.002).__next__, count().__next__)
             replica.settings = replace(replica.settings, flush_replay_ms=200)
         return replica
+
+    def find_damage(self, error: DamagedStateError) -> None:
+        """As `Node.fail`."""
+        if self.replica is not None:
+            self.replica.fence.close_damaged(str(error))
+            self.wake()
+
+    def _on_damage(self, finding: str) -> None:
+        assert self.may_be_damaged, f"{self.name} has damage of another node or time: {finding}"
+        self.world.report.events["damage found"] += 1
+        self.damage, self.damaged_term = finding, self.replica.raft.term
 
     def is_too_old(self) -> None:
         """The program stops, and somebody starts the new one."""
@@ -348,6 +365,11 @@ class Host:
         except FeatureLevelError:
             self.is_too_old()
             return
+        except DamagedStateError as error:
+            if not replica.fence.survives(error):
+                raise
+            self.wake()
+            return
         work = self.world.settings.turn_work_max - replica.machine.allowance
         assert work <= self.world.settings.turn_work_max + self.world.command_work_max, (
             f"a turn was {work} units of work"
@@ -356,7 +378,7 @@ class Host:
         if self.node_id == 2 and self.world.settings.turn_work_max > 5:
             busy_us = min(busy_us, int(TURN_S * 1e6))  # its timer forfeits the rest of the allowance
         self._busy_until_us = self.world.timeline.now_us + busy_us
-        if self.world.agreement is not None:
+        if self.world.agreement is not None and not self.damage:
             self.world.agreement.observe(self.node_id, replica)
             ahead_ms = replica.machine.clock_ms - EPOCH_MS - self.world.timeline.now_us // 1000
             assert ahead_ms < CLOCKS_AHEAD_MS_MAX, f"{self.name}: replicated time is {ahead_ms} ms ahead"
@@ -481,6 +503,7 @@ class Host:
         return self.disk.is_tidy
 
     def open_state(self, generation: int) -> StateStore:
+        self.damage = ""
         return self.disk.open_state(generation)
 
     def discard_snapshot(self, generation: int) -> None:

@@ -65,6 +65,7 @@ from tests.fakes.memory_log import MemoryLog
 from tests.sim import slow_disk_mutants
 from tests.sim.catching_seeds import search
 from tests.sim.chat.mutants import CHAT_MUTANTS
+from tests.sim.damage_mutants import DAMAGE_MUTANTS
 from tests.sim.disk import SimulatedDisk
 from tests.sim.lease_read_mutants import SIMULATED
 from tests.sim.leases.mutants import LEASE_MUTANTS
@@ -589,6 +590,7 @@ MUTANTS = (
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in SIMULATED.items()),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in slow_disk_mutants.SIMULATED.items()),
+    *(Mutant(name, apply) for name, apply in DAMAGE_MUTANTS.items()),
 )
 
 
@@ -618,6 +620,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> C
 
 CHECKERS = {
     "checker.py": "mail",
+    "damage.py": "damage",
     "feature_probe.py": "feature levels",
     "chatter.py": "chat and the log",
     "chat_model.py": "history and push",

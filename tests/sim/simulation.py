@@ -29,7 +29,7 @@ from kvraft.raft.events import Unreachable
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId
 from kvraft.storage.interfaces import Identity
-from tests.sim import lease_reads, slow_disks, upgrades
+from tests.sim import damage, lease_reads, slow_disks, upgrades
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.clients import EVERYTHING, Call, Recorder
@@ -236,6 +236,8 @@ class Simulation:
                 lease_reads.LeaseFaults(
                     self.world, self.recorder, self._stream("lease faults"), self._healed_us
                 )
+            if damage.has_damage(self._seed):
+                damage.DamageFaults(self.world, self._stream("damage"), self._healed_us)
             self.timeline.run_until(self._healed_us)
             nemesis.heal()
             forger.stop()
@@ -252,6 +254,7 @@ class Simulation:
             self._fill_leader()
             self._workload.stop()
             self._settle()
+            damage.check_states(self.world)
             if upgrade is not None:
                 upgrade.check(self.journal)
         self._workload.check(self.journal)

@@ -41,6 +41,7 @@ QUICK_MUTANTS = (
     "a duplicate outbox entry is applied",
     "a retry gets a new shard key",
     "a sweep keeps its references",
+    "a move trusts its source's scan",
 )
 """The others run nightly."""
 

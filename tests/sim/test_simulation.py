@@ -26,6 +26,7 @@ def test_simulated_clusters_keep_their_invariants() -> None:
     assert {
         "leader elected",
         "crash of one",
+        "damage found",
         "log write",
         "watch event",
         "message delivered",

@@ -14,6 +14,7 @@ from kvraft.node.protocols import levels
 from kvraft.node.protocols.levels import FeatureLevelError
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.ready import SendSnapshot
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import StateView
 from tests.sim.timeline import MS_US
 
@@ -113,7 +114,12 @@ class Reception:
     def _read_chunk(self) -> None:
         if self._is_over:
             return
-        chunk = list(islice(self._unsent, self._rows_per_chunk))
+        try:
+            chunk = list(islice(self._unsent, self._rows_per_chunk))
+        except DamagedStateError as error:
+            self._sender.find_damage(error)
+            self._fail()
+            return
         self._rows.extend(chunk)
         self._later(self._next_chunk if chunk else self._finish)
 

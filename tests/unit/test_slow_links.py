@@ -50,7 +50,7 @@ def test_a_lagging_follower_gets_one_small_probe_and_catches_up_although_it_is_l
 def test_failing_snapshots_back_off_unless_the_follower_restarts(
     is_connected: bool, expected_s: list[int], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(snapshots, "send", lambda *_: asyncio.sleep(25, False))
+    monkeypatch.setattr(snapshots, "send", lambda *_, **__: asyncio.sleep(25, False))
     network = Mock(_links={2: Mock(wasted_s=0, append=SimpleNamespace(is_connected=is_connected))})
     taken_s = [seconds_of(PeerNetwork._send_snapshot(network, Mock(target=2), Mock())) for _ in expected_s]
     assert taken_s == pytest.approx(expected_s, abs=0.2)

@@ -54,6 +54,12 @@ def of_member(answers: Mapping[str, Status | KvraftError], member_id: int) -> tu
     raise unavailable_error(f"node {member_id} is not among the reachable endpoints; add it to --endpoints")
 
 
+def fencing_alarm(status: Status) -> str:
+    """Returns the message of the alarm with which a node reports its own state as damaged or diverged."""
+    own = (each for each in status.alarms if each.member_id == status.header.member_id)
+    return next((each.message for each in own if each.kind == "diverged"), "")
+
+
 def answered(
     value_of: Callable[[AnswerT], object], otherwise: Callable[[KvraftError], object] = lambda _: None
 ) -> Callable[[tuple[str, AnswerT | KvraftError]], object]:

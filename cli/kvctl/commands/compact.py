@@ -8,7 +8,8 @@ import click
 
 from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.connection import connect
-from kvctl.cluster.endpoints import authorized, of_member
+from kvctl.cluster.endpoints import authorized, fencing_alarm, of_member
+from kvctl.failure import refuse
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
@@ -38,6 +39,8 @@ def compact(settings: Settings, *, member_id: int) -> None:
             while (status := client.cluster.status(endpoint)).compacted_bytes is not None:
                 tell(status.compacted_bytes, "")
                 time.sleep(_LOOK_S)
+    if problem := fencing_alarm(status):
+        refuse(problem, "DIVERGED")
     answer = {
         "member_id": member_id,
         "previous_file_bytes": before.state_file_bytes,

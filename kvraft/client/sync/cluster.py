@@ -16,6 +16,7 @@ class SyncCluster(Blocking[Cluster]):
     status_of_all = blocking(Cluster.status_of_all)
     hash_log = blocking(Cluster.hash_log)
     largest_owners = blocking(Cluster.largest_owners)
+    scan_state = blocking(Cluster.scan_state)
     compact_state = blocking(Cluster.compact_state)
     alarms = blocking(Cluster.alarms)
     backup = blocking_stream(Cluster.backup)

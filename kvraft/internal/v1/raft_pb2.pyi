@@ -251,18 +251,20 @@ class AppendEntriesResponse(_message.Message):
 class InstallSnapshotRequest(_message.Message):
     __slots__ = ("header", "rows", "trailer")
     class Header(_message.Message):
-        __slots__ = ("envelope", "term", "last_included_index", "last_included_term", "configuration")
+        __slots__ = ("envelope", "term", "last_included_index", "last_included_term", "configuration", "state_bytes")
         ENVELOPE_FIELD_NUMBER: _ClassVar[int]
         TERM_FIELD_NUMBER: _ClassVar[int]
         LAST_INCLUDED_INDEX_FIELD_NUMBER: _ClassVar[int]
         LAST_INCLUDED_TERM_FIELD_NUMBER: _ClassVar[int]
         CONFIGURATION_FIELD_NUMBER: _ClassVar[int]
+        STATE_BYTES_FIELD_NUMBER: _ClassVar[int]
         envelope: Envelope
         term: int
         last_included_index: int
         last_included_term: int
         configuration: bytes
-        def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., term: _Optional[int] = ..., last_included_index: _Optional[int] = ..., last_included_term: _Optional[int] = ..., configuration: _Optional[bytes] = ...) -> None: ...
+        state_bytes: int
+        def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., term: _Optional[int] = ..., last_included_index: _Optional[int] = ..., last_included_term: _Optional[int] = ..., configuration: _Optional[bytes] = ..., state_bytes: _Optional[int] = ...) -> None: ...
     class Rows(_message.Message):
         __slots__ = ("keys", "values")
         KEYS_FIELD_NUMBER: _ClassVar[int]

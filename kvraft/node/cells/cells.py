@@ -52,7 +52,7 @@ from kvraft.node.protocols import levels
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.writes.proposals import OnAnswer, size_refusal
 from kvraft.raft.configuration import Configuration
-from kvraft.storage.errors import StorageError
+from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 from kvraft.v1.cluster_pb2 import FinalizeUpgradeRequest
@@ -263,6 +263,8 @@ class Cells:
             return error
         if isinstance(error, StorageError):
             self._node.fail(error)
+        if isinstance(error, DamagedStateError):
+            return errors.diverged().in_doubt()
         # The exception's message may contain user data.
         frames = [f"{each.filename}:{each.lineno} {each.name}" for each in extract_tb(error.__traceback__)]
         _log.error("routing failed unexpectedly", error=type(error).__name__, frames=frames)
@@ -375,12 +377,29 @@ class Cells:
     async def moment(self) -> StateView:
         return await self._node.moment()
 
-    async def track(self, moving: range) -> tuple[StateView, Tracker]:
+    async def digest_shards(self) -> bool:
+        digests = self._node.replica.store.shard_digests
+        if is_needed := digests is None or not digests.is_complete:
+            await self._node.digest_shards()
+        return is_needed
+
+    async def confirm_state(self) -> None:
+        await self._node.confirm_state()
+
+    async def track(self, moving: range) -> tuple[StateView, Tracker, list[int]]:
         """Opens a read snapshot and starts a tracker at the same log index, so that a move misses no
         change."""
-        trackers: list[Tracker] = []
-        view = await self._node.moment(lambda: trackers.append(self._node.replica.machine.track(moving)))
-        return view, trackers[0]
+        replica, begun = self._node.replica, list[tuple[Tracker, list[int]]]()
+
+        def begin() -> None:
+            if (digests := replica.store.shard_digests) is not None and digests.is_complete:
+                begun.append((replica.machine.track(moving), digests.of(moving)))
+
+        view = await self._node.moment(begin)
+        if not begun:
+            view.close()
+            raise RequestError.of(Reason.NO_LEADER, "a snapshot has replaced this node's state")
+        return view, *begun[0]
 
     def untrack(self, tracker: Tracker) -> bool:
         return self._node.replica.machine.untrack(tracker)

@@ -96,8 +96,17 @@ class Host(Protocol):
         """Returns the state at the end of a log entry, to be closed."""
         ...
 
-    async def track(self, moving: range) -> tuple[StateView, Tracker]:
-        """Like `moment`, and records every later change to these shards."""
+    async def digest_shards(self) -> bool:
+        """Scans the whole state for the digests that `track` needs, unless they are known. Returns whether it
+        did."""
+        ...
+
+    async def confirm_state(self) -> None:
+        """Waits until a majority of this cell's voters has reported the same digest as this leader."""
+        ...
+
+    async def track(self, moving: range) -> tuple[StateView, Tracker, list[int]]:
+        """Like `moment`, and records every later change to these shards. Also returns their digests."""
         ...
 
     def untrack(self, tracker: Tracker) -> bool:

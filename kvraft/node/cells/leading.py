@@ -16,6 +16,7 @@ from kvraft.node.cells import mover, references, rejoin, replicator
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.local_node import LocalNode
+from kvraft.storage.errors import DamagedStateError
 
 CHECK_S = 0.25
 IDLE_S, LEASES_S, MEMBERS_S, REOPEN_S = 0.5, 0.5, 2.0, 0.5
@@ -138,6 +139,9 @@ async def _repeat(
         changed = cells.changes if destination is None else cells.changes_for(destination)
         try:
             has_more = await step()
+        except DamagedStateError as error:
+            cells.report(error)
+            return
         except RequestError as error:
             if retry_s >= _RETRY_S_MAX and cells.now_s() - logged_s >= _LOGGED_S:
                 logged_s = cells.now_s()

@@ -5,6 +5,9 @@ the rest. The destination verifies the digest, and cell 0 commits. The changed k
 so an attempt that loses its driver is restarted under a new ID. Every other step follows from the cell's rows
 and the map, and any later leader completes it.
 
+Neither the source's disk nor its leader is trusted alone. The snapshot's rows must have the digests that the
+writes have maintained since a verified scan of the whole state, and a majority must confirm that state.
+
 A chunk names the shared bodies of its entries by their digests, and is sent again with those that the
 destination lacks. Each body therefore enters the destination's log once. A move is aborted before a chunk
 would fill the destination.
@@ -38,7 +41,9 @@ from kvraft.node.cells.replicator import Fingerprints
 from kvraft.node.cells.retry import TRANSIENT
 from kvraft.node.disk.erasures import cleanable_revision
 from kvraft.node.replica.leader_clock import SKEW_MS_MAX
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import StateReader
+from kvraft.storage.shard_digests import ShardDigests
 from kvraft.v1.cell_pb2 import MOVE_PHASE_CLEANING, MOVE_PHASE_VERIFIED, ShardMove
 
 CHUNK_ROWS, CHUNK_BYTES = 500, 256 << 10
@@ -87,7 +92,7 @@ async def send_shards(host: Host) -> bool:
         elif moves.has_begun(host.state, move):
             # A cell never takes part in the same attempt twice, so the move needs a new ID.
             await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
-        else:
+        elif not await host.digest_shards():  # after a scan, the map must be read again
             await _attempt(host, move)
     return bool(leaving)
 
@@ -142,7 +147,7 @@ async def _attempt(host: Host, move: ShardMove) -> None:
         await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
         raise
     await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE))
-    view, tracker = await host.track(directory.shards_of(move))
+    view, tracker, digests = await host.track(directory.shards_of(move))
     destination = examined.status
     level = min(source.feature_level, destination.feature_level)
     arrival_ms = destination.time.ToMilliseconds()
@@ -153,7 +158,8 @@ async def _attempt(host: Host, move: ShardMove) -> None:
         with closing(view):
             if move.retries:  # a lasting obstacle must not cost a whole copy for each attempt
                 await copy.check_destination()
-            await copy.send_snapshot(view)
+            await copy.send_snapshot(view, digests)
+        await host.confirm_state()
         await copy.catch_up()
         frozen_s = host.now_s()
         await copy.freeze(frozen_s + FREEZE_S_MAX)
@@ -216,16 +222,26 @@ class _Copy:
         """The snapshot's revision, if it has nothing left of an erased user."""
         self._fingerprints = Fingerprints(host, move.destination)
 
-    async def send_snapshot(self, view: StateReader) -> None:
-        """Sends the rows as they were when the tracker began."""
+    async def send_snapshot(self, view: StateReader, digests: list[int]) -> None:
+        """Sends the rows as they were when the tracker began. Raises DamagedStateError unless they have the
+        shards' `digests`."""
         revision, clock_ms = read_memory(view)
         if self._level >= features.MOVES_WITHOUT_REWRITE and cleanable_revision(view, revision) == revision:
             self._clean_at = revision
         # Stored results from before yesterday are no longer looked up, so they are not copied.
         generation = max(0, clock_ms // REMEMBERED_MS - 1)
-        ranges = shards.ranges(view, directory.shards_of(self._move), generation)
-        digest, seal = MoveDigest(), self._seal
-        await self._send(view, _counted(chain.from_iterable(view.scan(*each) for each in ranges), digest))
+        moving = directory.shards_of(self._move)
+        ranges = shards.ranges(view, moving, generation)
+        digest, scanned, seal = MoveDigest(), ShardDigests(), self._seal
+        rows = chain.from_iterable(view.scan(*each) for each in ranges)
+        await self._send(view, _counted(rows, digest, scanned))
+        omitted = (view.scan(*each) for each in shards.ranges(view, moving) if each not in ranges)
+        for count, (key, row) in enumerate(chain.from_iterable(omitted), 1):
+            scanned.replace(key, row, None)
+            if count % CHUNK_ROWS == 0:
+                await self._host.wait(0)
+        if scanned.of(moving) != digests:
+            raise DamagedStateError("the state", "the rows of the moving shards do not have their digests")
         seal.rows, seal.digest = digest.rows, digest.total(self._body_hashes.__getitem__)
         seal.sequence_floor = sequences.cell_floor(view)
 
@@ -379,8 +395,11 @@ class _Copy:
                 return
 
 
-def _counted(rows: Iterable[tuple[bytes, bytes]], digest: MoveDigest) -> Iterator[_Row]:
-    """Yields rows while adding them to a digest, so that the snapshot is scanned only once."""
+def _counted(
+    rows: Iterable[tuple[bytes, bytes]], digest: MoveDigest, scanned: ShardDigests
+) -> Iterator[_Row]:
+    """Yields rows while adding them to both digests, so that the snapshot is scanned only once."""
     for key, row in rows:
+        scanned.replace(key, row, None)
         digest.replace(key, row, None)
         yield key, row

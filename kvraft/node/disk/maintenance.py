@@ -23,6 +23,7 @@ from kvraft.node.ports import Disk
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Fullness, Index, NodeId, SnapshotMetadata
+from kvraft.storage.errors import CorruptionError
 from kvraft.storage.interfaces import Cleaned, DiskSpace, InstalledSnapshot, LogStorage
 from kvraft.storage.state.rewrite import COPY_BYTES_PER_FLUSH
 
@@ -67,6 +68,9 @@ class MaintenanceReplica(Core, Protocol):
 
     now_ms: int
     growth: WriteAdmission
+
+    @property
+    def damage(self) -> str: ...
 
     @property
     def is_amid_entry(self) -> bool: ...
@@ -130,7 +134,7 @@ class Maintenance:
             age_ms = now_ms - self._flushed_ms
             is_old = age_ms >= settings.flush_interval_ms and not self._may_postpone(age_ms)
             due = is_old or state.memory_bytes >= settings.table_bytes_max
-        if due and not self._replica.is_amid_entry:
+        if due and not self._replica.is_amid_entry and not self._replica.damage:
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)
@@ -243,6 +247,9 @@ class Maintenance:
         )
         self.jobs.measured(room, self._replica.now_ms)
         growth.measured = room.fullness(growth.measured)
+        if self._replica.damage and growth.measured >= Fullness.FULL:
+            # Its log cannot be compacted, and a full voter makes the whole cluster reject writes.
+            raise CorruptionError(self._replica.damage)
         state.history.limit_bytes(0 if self._lacks_disk else room.history_bytes_max)
         if room.log_retained_bytes < self._replica.settings.log_retained_bytes:
             self._compact()
@@ -292,6 +299,10 @@ class Maintenance:
         request. Waits if there is no space for a copy."""
         replica = self._replica
         if self._phase is not Phase.IDLE:
+            return
+        if replica.damage:
+            self._is_rewrite_wanted = False
+            self._disk.abandon_rewrite()
             return
         if (job := self._rewrite_job) is not None:
             if replica.store.rewrite is not None:
@@ -349,6 +360,7 @@ class Maintenance:
         return (
             rewrite is not None
             and rewrite.is_complete
+            and not self._replica.damage
             and self._replica.store.flushed.index <= self._replica.raft.compactable_index
             and self._replica.store.flushed.index <= self._catch_up_index()
             and not self._is_compacting

@@ -1,11 +1,15 @@
-"""Fences a diverged node: it neither leads nor serves until its state is replaced.
+"""Fences a diverged or damaged node: it neither leads nor serves until its state is replaced.
 
 The leader compares all members' digests at one index (`divergence`) and notifies those that differ from the
 majority. They record it in their log, so the fence survives restarts until they are reseeded.
+
+A node that finds damage in its state also stops applying and flushing, which could crash inside LMDB. It
+keeps its log and its vote, so damage costs no quorum.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Protocol
 
 from kvraft.api import errors
@@ -22,7 +26,8 @@ from kvraft.node.protocols.divergence import (
 )
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.events import StateDiverged, TransferLeadership
-from kvraft.raft.types import Index, NodeId, Term
+from kvraft.raft.types import Index, NodeId, Standing, Term
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import ReadableState
 
 
@@ -31,9 +36,12 @@ class FenceReplica(Core, Protocol):
 
     watches: WatchHub
     deliveries: DeliveryHub
+    is_amid_ready: bool
 
     @property
     def state(self) -> ReadableState: ...
+
+    def stop_applying(self) -> None: ...
 
     def reject_clients(self, refusal: RequestError, why: str) -> None: ...
 
@@ -47,6 +55,9 @@ class Fence:
         self.digests = DigestComparison(replica.settings.digests_kept)
         self.refusal: RequestError | None = None
         """The error for every request while this state has diverged, or None."""
+        self.damage = ""
+        """What was found, while this state is damaged."""
+        self.on_damage: Callable[[str], None] = lambda _: None
         self._owed_digest: tuple[NodeId, Index] | None = None
         """The leader and index of a request that waits for that index to be applied."""
         self._round_due_ms = now_ms
@@ -59,10 +70,29 @@ class Fence:
             self.refusal = errors.diverged()
             self._replica.reject_clients(self.refusal, "the state of this node differs from the majority's")
 
+    def close_damaged(self, finding: str) -> None:
+        """Like `close`, and also resigns and stops using the state. It must not be called during a turn."""
+        if not self.damage:
+            self.damage = finding or "unknown damage"
+            self.on_damage(self.damage)
+            self._replica.enqueue(StateDiverged(Standing.DAMAGED))
+            self._replica.stop_applying()
+            self.close()
+
+    def survives(self, error: Exception) -> bool:
+        """Handles the exception that has ended a turn, and returns whether the next one may run. It may after
+        the first finding of damage, unless Raft's effects were lost."""
+        may_continue = isinstance(error, DamagedStateError) and not (
+            self.damage or self._replica.is_amid_ready
+        )
+        if may_continue:
+            self.close_damaged(str(error))
+        return may_continue
+
     def open(self) -> None:
         """Serves clients again, after a snapshot has replaced the state."""
         if self.refusal is not None:
-            self.refusal = None
+            self.refusal, self.damage = None, ""
             self._replica.watches.reopen()
             self._replica.deliveries.reopen()
 
@@ -111,10 +141,10 @@ class Fence:
         applied = self._replica.state.applied
         return applied.digest if applied.index == index else self.digests.at(index)
 
-    def compare_if_due(self, now_ms: int) -> None:
+    def compare_if_due(self, now_ms: int, *, is_wanted: bool = False) -> None:
         """On the leader, periodically starts a round at its applied index."""
         replica = self._replica
-        if replica.leads and now_ms >= self._round_due_ms:
+        if replica.leads and (is_wanted or now_ms >= self._round_due_ms):
             self._round_due_ms = now_ms + replica.settings.digest_interval_ms
             self._transfer_if_outvoted()
             self._round_term = replica.raft.term

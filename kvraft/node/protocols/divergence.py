@@ -98,6 +98,10 @@ class DigestComparison:
         self._notified |= found
         return {other: DivergenceFound(answer.index, right) for other in sorted(found)}
 
+    def is_confirmed(self, leader: NodeId, configuration: Configuration) -> bool:
+        """Returns whether a majority of the voters has the leader's digest in the current round."""
+        return self._majority(configuration) == self._answers[leader]
+
     def outvoted_by(self, leader: NodeId, configuration: Configuration) -> NodeId | None:
         """Returns a voter of the largest group with equal digests, if that group is no majority but is larger
         than the leader's. Otherwise returns None."""

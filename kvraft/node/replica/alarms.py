@@ -14,7 +14,7 @@ from kvraft.machine.users.core import calendar_time
 from kvraft.node.health.progress import CAUSES
 from kvraft.node.replica.leader_clock import SKEW_MS_MAX
 from kvraft.node.replica.replica import Replica
-from kvraft.raft.types import Fault, Fullness, NodeId
+from kvraft.raft.types import Fault, Fullness, NodeId, Standing
 from kvraft.v1 import cluster_pb2
 
 _PATIENCE_MS = {
@@ -145,12 +145,8 @@ class Alarms:
             message = f"on node {own}, {'; '.join(failures)}"
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_JOB_FAILED, member_id=own, message=message)
         if replica.fence.refusal is not None:
-            yield _diverged(
-                own,
-                "the state of this node differs from the majority's, so it cannot lead or serve requests; "
-                f"stop it, move its data directory aside, run `kvctl member reseed {own}`, and start it "
-                "again",
-            )
+            problem = "is damaged" if replica.fence.damage else "differs from the majority's"
+            yield _fenced(replica, own, f"the state of this node {problem}")
         yield from _faults(replica)
         if replica.leader_id is None:
             yield cluster_pb2.Alarm(
@@ -230,14 +226,12 @@ def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:
 def _divergence(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
     """Yields the leader's alarms about members whose state differs. A fenced node reports itself in
     `_find`."""
-    for node_id, index in sorted(replica.fence.digests.wrong.items()):
-        if node_id != replica.node_id:
-            yield _diverged(
-                node_id,
-                f"the state of node {node_id} differs from the majority's at index {index}, so it cannot "
-                "lead or serve requests; stop it, move its data directory aside, run `kvctl member reseed "
-                f"{node_id}`, and start it again",
-            )
+    for node_id, progress in sorted(replica.raft.followers.items()):
+        if (index := replica.fence.digests.wrong.get(node_id)) is not None:
+            problem = f"the state of node {node_id} differs from the majority's at index {index}"
+            yield _fenced(replica, node_id, problem)
+        elif progress.standing is not Standing.MEMBER:
+            yield _fenced(replica, node_id, f"the state of node {node_id} is damaged or has diverged")
     for node_id, index in sorted(replica.fence.digests.undecided.items()):
         yield _diverged(
             node_id,
@@ -245,6 +239,15 @@ def _divergence(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
             f"{index}; no majority confirms either, so both keep serving; start the other nodes, or compare "
             "the data (`kvctl get --consistency stale`) and reseed the incorrect node",
         )
+
+
+def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alarm:
+    remedy = (
+        f"stop it, move its data directory aside, run `kvctl member reseed {node_id}`, and start it again"
+    )
+    if all(voter == node_id for voter in replica.raft.configuration.voters):
+        remedy = "there is no other voter, so restore a backup; see docs/operating/recovery.md#diverged-state"
+    return _diverged(node_id, f"{problem}, so it cannot lead or serve requests; {remedy}")
 
 
 def _diverged(node_id: NodeId, message: str) -> cluster_pb2.Alarm:

@@ -66,6 +66,8 @@ class Replica:
 
     _applies_after_write = False
     """Whether applying is deferred until the log write that has just begun is durable (`_handle_ready`)."""
+    is_amid_ready = False
+    """Whether a `Ready` has not reached the log yet. Raft cannot continue if an exception loses it."""
 
     def __init__(
         self,
@@ -256,9 +258,13 @@ class Replica:
     def close(self) -> bool:
         """Releases the read snapshot after the last turn. Returns whether the state may be flushed: a partly
         applied entry must not reach the disk, because the next start applies it again."""
-        is_whole = not self.is_amid_entry
+        is_whole = not self.is_amid_entry and not self.fence.damage
         self.applying.forget()
         return is_whole
+
+    def stop_applying(self) -> None:
+        """Drops the committed entries, because the state is damaged."""
+        self.applying.forget()
 
     def reject_clients(self, refusal: RequestError, why: str) -> None:
         """Ends all requests, watches and deliveries of this node's clients."""
@@ -332,7 +338,7 @@ class Replica:
     def has_memory(self) -> bool:
         """Whether more entries may be applied before the next flush ends. This bounds the unflushed rows when
         the disk is slow or full."""
-        return self.store.memory_bytes < self.settings.memory_bytes_max
+        return self.store.memory_bytes < self.settings.memory_bytes_max or bool(self.fence.damage)
 
     @property
     def awaited_write(self) -> object:
@@ -340,6 +346,11 @@ class Replica:
         else the log write in flight."""
         is_blocked = not self.has_memory and not self.applying and self.raft.has_unapplied
         return self.store.applied.index if is_blocked else self._current_write
+
+    @property
+    def damage(self) -> str:
+        """See `Fence.damage`."""
+        return self.fence.damage
 
     @property
     def is_amid_entry(self) -> bool:
@@ -468,6 +479,7 @@ class Replica:
 
     def _handle_ready(self, ready: Ready, now_ms: int) -> None:
         """Performs the effects of a `Ready`, in the order that `kvraft.raft.ready` prescribes."""
+        self.is_amid_ready = True
         if ready.role_change is not None:
             self._leaderless_since_ms = now_ms if ready.role_change.leader is None else None
             self._clock.forget_others()
@@ -490,12 +502,15 @@ class Replica:
         self._collect_write(ready)
         was_idle = self._current_write is None
         self._start_write()
+        self.is_amid_ready = False
         # Applying holds the GIL that the log's thread needs to start, and the leader waits for that write.
         has_waiters = self.leads or self.proposals.in_flight > 0 or self._follows_commits
         self._applies_after_write = was_idle and self._current_write is not None and not has_waiters
         if has_outcomes:
             self._leading.report_proposals(ready)
             self.membership.report(ready)
+        if self.fence.damage:
+            return
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
             # A snapshot must be the state at a log index, so it waits for the committed entries.

@@ -49,6 +49,8 @@ async def parts_of(
             row_count += len(keys)
             key_count += sum(key.startswith(KV) for key in keys)
             yield backup_pb2.BackupResponse(rows=backup_pb2.BackupRows(keys=keys, values=values))
+        if node.refusal is not None:  # the other nodes have outvoted this state meanwhile
+            raise node.refusal
         summary = backup_pb2.BackupSummary(
             row_count=row_count, key_count=key_count, state_digest=view.applied.digest
         )

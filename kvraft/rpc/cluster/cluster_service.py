@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import Mapping, Sequence
 
@@ -18,6 +19,7 @@ from kvraft.node.membership.changes import invited
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.protocols import levels
 from kvraft.node.replica.status import member_of
+from kvraft.node.scans import Scan
 from kvraft.node.serving import Serving
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
@@ -42,6 +44,7 @@ TRANSFER_S = 5.0
 """The timeout of a leadership transfer."""
 TRANSFER_POLL_S = 0.05
 LARGEST_OWNERS_DEFAULT = 10
+PROGRESS_S = 0.5
 
 
 class ClusterServicer:
@@ -124,6 +127,22 @@ class ClusterServicer:
             async for response in responses:
                 response.header.CopyFrom(self._header())
                 await send(context, response, self._reader_timeout_s)
+
+    async def ScanState(self, _request: cluster_pb2.ScanStateRequest, context: Context) -> None:
+        scan, total_bytes = Scan(), sum(self._node.status().bytes_by_kind.values())
+        running = asyncio.create_task(self._node.scans.run(scan))
+        try:
+            response = cluster_pb2.ScanStateResponse(header=self._header())
+            while not response.done:
+                await send(context, response, self._reader_timeout_s)
+                await asyncio.wait((running,), timeout=PROGRESS_S)
+                response.done, response.scanned_rows = running.done(), scan.rows
+                response.progress = min(1, scan.size_bytes / (total_bytes or math.inf))
+            await running
+            response.progress = 1
+            await send(context, response, self._reader_timeout_s)
+        finally:
+            running.cancel()
 
     async def CompactState(
         self, _request: cluster_pb2.CompactStateRequest, _context: Context

@@ -7,24 +7,24 @@ holds only the owners of one slot and the largest so far.
 
 from __future__ import annotations
 
-import asyncio
 import heapq
 import time
 from collections import Counter, defaultdict
 from collections.abc import AsyncGenerator
+from functools import partial
 
 from kvraft.api.shards import SLOTS_PER_SHARD
 from kvraft.machine import shards
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.keys import RowKind
 from kvraft.node.reads.views import Views
+from kvraft.node.scans import paced
 from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state.sizes import KINDS, kind_of
 from kvraft.v1 import cluster_pb2
 
 SLICE_ROWS, SLICE_BYTES = 500, 1 << 20
 """Limits of one step, which takes about a millisecond."""
-CPU_SHARE = 0.2
 SNAPSHOT_S = 0.5
 """The lifetime of a read snapshot, and the interval of progress reports."""
 
@@ -49,9 +49,9 @@ class LargestOwners:
         """Min-heaps of users and of groups."""
         self.is_done = False
 
-    def step(self, state: StateReader) -> float:
-        """Reads the next rows and returns the CPU time in seconds. Raises StorageError."""
-        began_s, read_bytes = time.thread_time(), 0
+    def step(self, state: StateReader) -> None:
+        """Reads the next rows. Raises StorageError."""
+        read_bytes = 0
         statuses = state.get(shards.TABLE)
         for number, (key, value) in enumerate(state.scan(self._position, self._end)):
             if number >= SLICE_ROWS or read_bytes >= SLICE_BYTES:
@@ -70,7 +70,6 @@ class LargestOwners:
         else:
             self._rank_slot()
             self.is_done = True
-        return time.thread_time() - began_s
 
     def response(self) -> cluster_pb2.ListLargestOwnersResponse:
         """Returns the progress, or the result."""
@@ -110,9 +109,7 @@ async def largest_owners(
         with views.open() as view:
             until_s = time.monotonic() + SNAPSHOT_S
             while True:
-                cpu_s = await asyncio.to_thread(scan.step, view)
-                # Sleeping in proportion to the CPU time keeps the scan to `CPU_SHARE`.
-                await asyncio.sleep(cpu_s * (1 / CPU_SHARE - 1))
+                await paced(partial(scan.step, view))
                 if scan.is_done or time.monotonic() >= until_s:
                     break
         response = scan.response()

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.storage.errors import StorageError
+from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.wire.status import unexpected
 
 
@@ -18,5 +19,7 @@ def request_error_of(
         return error
     if isinstance(error, StorageError):
         on_storage_error(error)
+        if isinstance(error, DamagedStateError):
+            return errors.diverged().in_doubt()  # a write may have preceded the read
         return RequestError.of(Reason.INTERNAL, "the node is shutting down after a disk failure")
     return unexpected(error, operation)

@@ -92,6 +92,7 @@ class KvServicer:
         header = self._headers.at(self._node.revision)
         limit = min(request.limit, sys.maxsize) if request.limit else None
         with self._node.views.open() as view:
+            view.verifies_pages = not request.limit  # as for an export
             rows = islice(kv.scan(view, *bounds, reverse=request.reverse), limit)
             is_first = True
             while (page := _next_slice(rows, keys_only=request.keys_only)) or is_first:

@@ -6,6 +6,7 @@ each user, queue or key: there are millions of them.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice
@@ -373,6 +374,19 @@ METRICS: tuple[Metric[NodeSample], ...] = (
         "kvraft_state_file_bytes",
         "Size of the state file, including reusable free pages.",
         lambda seen: seen.status.state_file_bytes,
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_scan_age_seconds",
+        "Age of the last scan that found no damage in the state. Before the first, it counts from the node's "
+        "first start.",
+        lambda seen: max(0, time.time() - seen.node.scans.verified_s),
+    ),
+    Metric(
+        GAUGE,
+        "kvraft_state_scan_interval_seconds",
+        "The `scan_interval_ms` setting, in seconds.",
+        lambda seen: seen.subject.config.scan_interval_ms / 1_000,
     ),
     Metric(
         GAUGE,

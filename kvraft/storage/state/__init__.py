@@ -9,16 +9,16 @@ LMDB at its flushed index is the Raft snapshot; there is no second copy. A read 
 chunks while writes continue.
 
 LMDB does not detect bit flips, so every value has a checksum. The sum of all row hashes is the state digest,
-which the nodes compare.
+which the nodes compare. Every scan of the whole state verifies the pages, the checksums and the digest.
 
 Modules:
 
     store                     reads, scans and flushes; start here
     views, lmdb_undo          read snapshots, and the old rows that they need
-    readahead                 requests the next pages of a long scan
     tables                    memory tables
     engine                    the storage engine interface
     lmdb_engine, lmdb_errors  its LMDB implementation
+    lmdb_pages                reads and verifies the pages of a long scan
     map_size                  the size of LMDB's memory map
     sizes                     bytes by kind of data and by shard
     meta_records              checksummed metadata

@@ -27,8 +27,16 @@ class Block(NamedTuple):
 class EngineReader(StateReader, Protocol):
     """A read transaction, which sees no later writes. One thread may use it at a time."""
 
+    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
+        """`verifies_miss` checks that damage has not hidden the row, which costs as much as four lookups."""
+        ...
+
     def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
         """Like an ascending `scan`, with readahead if it turns out to be long."""
+        ...
+
+    def walk(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+        """Like `stream`, but verifies each page first, so that damage cannot crash the process."""
         ...
 
     def history(self, key: bytes) -> Iterator[bytes]:

@@ -33,6 +33,9 @@ FIRST_GENERATION = 1
 COMMIT_BYTES = 8 << 20
 """The size of the transactions that load a snapshot, which bounds their memory."""
 
+DAMAGED = "DAMAGED"
+"""A file in a generation that was found to be damaged (`kvraft.server.scans`)."""
+
 _UNFINISHED = "new"
 _numbering_lock = threading.Lock()
 """Keeps a snapshot and a concurrent rewrite from choosing the same number."""
@@ -41,7 +44,7 @@ _numbering_lock = threading.Lock()
 def open_state(directory: Path, generation: int, *, configuration: Configuration = NOBODY) -> LayeredState:
     """Opens the generation that the log names at startup, and deletes the others. If there is none, the first
     is created with `configuration`. Raises DataDirectoryError, StorageError, CorruptionError."""
-    path = _path(directory, generation)
+    path = generation_path(directory, generation)
     with _errors_of(directory):
         create_directory(directory)
         if generation == FIRST_GENERATION and not _generations(directory):
@@ -49,20 +52,20 @@ def open_state(directory: Path, generation: int, *, configuration: Configuration
         for other in _generations(directory):
             # If the start is about to fail, another generation may be the only copy of the data.
             if other != generation and path.exists():
-                shutil.rmtree(_path(directory, other))
+                shutil.rmtree(generation_path(directory, other))
     return _open(path)
 
 
 def examine_state(directory: Path, generation: int) -> LayeredState:
     """Opens a generation read-only. No other process may be writing it, and a damaged file may crash this
     one. Raises DataDirectoryError, StorageError, CorruptionError."""
-    return _open(_path(directory, generation), read_only=True)
+    return _open(generation_path(directory, generation), read_only=True)
 
 
 def open_received(directory: Path, generation: int) -> LayeredState:
     """Opens an installed snapshot on a running node. It leaves the slow deletion of older generations to
     `discard_superseded`. Raises DataDirectoryError, StorageError, CorruptionError."""
-    return _open(_path(directory, generation))
+    return _open(generation_path(directory, generation))
 
 
 def discard_superseded(directory: Path, generation: int) -> None:
@@ -74,14 +77,14 @@ def discard_superseded(directory: Path, generation: int) -> None:
     with _errors_of(directory):
         for other in _generations(directory):
             if other < generation:
-                shutil.rmtree(_path(directory, other))
+                shutil.rmtree(generation_path(directory, other))
 
 
 def discard_state(directory: Path, generation: int) -> None:
     """Deletes an abandoned or replaced generation, if it exists. Open views remain valid. Call it in a
     background thread. Raises StorageError."""
     with _errors_of(directory), contextlib.suppress(FileNotFoundError):
-        shutil.rmtree(_path(directory, generation))
+        shutil.rmtree(generation_path(directory, generation))
 
 
 def receive_state(directory: Path) -> StateReceiver:
@@ -98,7 +101,7 @@ def create_rewrite_target(directory: Path) -> RewriteTarget:
 
     def sync_directories() -> None:
         with _errors_of(directory):
-            fsync_directory(_path(directory, generation))
+            fsync_directory(generation_path(directory, generation))
             fsync_directory(directory)
 
     return RewriteTarget(generation, engine, sync_directories)
@@ -114,7 +117,7 @@ class StateReceiver:
         """See `receive_state`."""
         self.generation = generation
         self._directory = directory
-        self._path = _path(directory, generation)
+        self._path = generation_path(directory, generation)
         self._engine = engine
         self._rows: list[tuple[bytes, bytes]] = []
         self._rows_bytes = 0
@@ -176,9 +179,11 @@ def _create_next(directory: Path, *, sync_commits: bool) -> tuple[int, LmdbEngin
     with _errors_of(directory), _numbering_lock:
         generation = max(_generations(directory), default=FIRST_GENERATION) + 1
         try:
-            return generation, LmdbEngine.create(_path(directory, generation), sync_commits=sync_commits)
+            return generation, LmdbEngine.create(
+                generation_path(directory, generation), sync_commits=sync_commits
+            )
         except (OSError, StorageError):
-            shutil.rmtree(_path(directory, generation), ignore_errors=True)
+            shutil.rmtree(generation_path(directory, generation), ignore_errors=True)
             raise
 
 
@@ -192,7 +197,7 @@ def _create_first(directory: Path, configuration: Configuration) -> None:
     engine.write((), Applied(index=Index(0), term=Term(0), configuration=configuration, digest=0))
     engine.close()
     fsync_directory(unfinished)
-    unfinished.rename(_path(directory, FIRST_GENERATION))
+    unfinished.rename(generation_path(directory, FIRST_GENERATION))
     fsync_directory(directory)
 
 
@@ -210,7 +215,8 @@ def _generations(directory: Path) -> list[int]:
     return [int(entry.name) for entry in directory.iterdir() if len(entry.name) == 8 and entry.name.isdigit()]
 
 
-def _path(directory: Path, generation: int) -> Path:
+def generation_path(directory: Path, generation: int) -> Path:
+    """Returns the directory of a generation."""
     return directory / f"{generation:08}"
 
 

@@ -11,7 +11,7 @@ LMDB is copy-on-write, so a transaction that finds the disk full damages no comm
 retried. The exception is a failed write of the meta page, after which LMDB rejects all transactions.
 
 The kernel's readahead is off. Rows are read at random, so in a state larger than memory each page fault would
-evict useful pages for hundreds of KiB of useless ones. Long scans use `readahead` instead.
+evict useful pages for hundreds of KiB of useless ones. Long scans use `lmdb_pages` instead.
 
 A flush competes with the event loop for the GIL. The binding releases it for each row, but too briefly for
 another thread to wake up. The event loop would wait for the 5 ms switch interval after each system call, so
@@ -46,17 +46,17 @@ from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
     RESEED,
     CorruptionError,
+    DamagedStateError,
     ExhaustedError,
     StorageError,
 )
 from kvraft.storage.interfaces import Applied, Cleaned, HistoryExtent, StateSizes, StateUsage
-from kvraft.storage.state import map_size
+from kvraft.storage.state import lmdb_pages, map_size
 from kvraft.storage.state.block_files import BLOCKS_DIRECTORY, BlockFiles, Location
 from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, HistoryWrite, Row
 from kvraft.storage.state.lmdb_errors import CHECK_DISK, errors_of, translated
 from kvraft.storage.state.lmdb_undo import LmdbUndo
 from kvraft.storage.state.meta_records import decode_applied, decode_record, encode_applied, encode_record
-from kvraft.storage.state.readahead import read_ahead
 from kvraft.storage.state.sizes import Tally
 
 KEY_BYTES_MAX = 511
@@ -66,6 +66,9 @@ _READERS_HEADER_BYTES, _READER_BYTES = 128, 64
 """The layout of the lock file. LMDB keeps an existing file that is large enough."""
 LONG_SCAN_BYTES = 64 << 10
 """A scan reads ahead once it has returned this much."""
+NEIGHBOR_BYTES, NEIGHBOR_BYTES_MAX = 8 << 10, 1 << 20
+"""Once a transaction has read the maximum to verify the neighbors of searches, it reads only the first amount
+for each on average."""
 _META_PAGES = 2
 _CHECKSUM_BYTES = CHECKSUM_BYTES
 
@@ -77,6 +80,7 @@ _META = b"meta"
 _APPLIED_KEY = b"applied"
 _EXTENT_KEY = b"history"
 _SIZES_KEY = b"sizes"
+_RECORDS = (_APPLIED_KEY, _EXTENT_KEY, _SIZES_KEY)
 _DATA_FILE = "data.mdb"
 _LOCK_FILE = "lock.mdb"
 _UNDO_FILE = "undo-{}.mdb"
@@ -120,7 +124,7 @@ class LmdbEngine:
         self._tally = Tally() if self._applied is None else self._read_tally(self._applied)
         self._block_files, self._oldest_file = self._open_block_files(read_only=read_only)
         self._descriptor = os.open(file, os.O_RDONLY | os.O_CLOEXEC)
-        """For readahead, which continues after a replaced state's file is unlinked."""
+        """For long scans, which continue after a replaced state's file is unlinked."""
 
     @classmethod
     def create(cls, path: Path, *, sync_commits: bool = True) -> LmdbEngine:
@@ -250,14 +254,26 @@ class LmdbEngine:
                 self._environment.begin(db=self._rows),
                 self._blocks,
                 self._block_files,
-                self._read_ahead,
+                self._walk if lmdb_pages.IS_SUPPORTED else None,
             )
 
-    def _read_ahead(self, transaction: lmdb.Transaction, start: bytes, end: bytes | None) -> Iterator[int]:
-        """Returns the readahead steps for a key range. LMDB's main database has the root page of `rows`."""
+    def _walk(
+        self, transaction: lmdb.Transaction, start: bytes, end: bytes | None
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yields stored rows from their pages. A walk from the first key also verifies the other tables."""
         with errors_of(self._file):
-            tree = bytes(transaction.get(_ROWS, db=self._main) or b"")
-            return read_ahead(self._descriptor, self._environment.stat()["psize"], tree, start, end)
+            pages = lmdb_pages.Pages(self._file, self._descriptor, self._environment.stat()["psize"])
+            if not start:
+                pages.verify_allocation(transaction.id())
+            rows, blocks, meta = (
+                bytes(transaction.get(name, db=self._main) or b"") for name in (_ROWS, _HISTORY, _META)
+            )
+            if not start:
+                for key, stored in pages.rows(blocks):
+                    _block_entry(self._file, key, stored)
+                for key, stored in pages.rows(meta):
+                    decode_record(self._file, stored if key in _RECORDS else b"", "state")
+            yield from pages.rows(rows, start, end)
 
     def new_undo(self) -> LmdbUndo:
         self._undo_files += 1  # the binding refuses to open a path twice
@@ -392,7 +408,7 @@ class LmdbEngine:
 class LmdbReader:
     """Implements `EngineReader`: one read transaction."""
 
-    __slots__ = ("_block_files", "_blocks", "_cursor", "_file", "_read_ahead", "_transaction")
+    __slots__ = ("_block_files", "_blocks", "_cursor", "_file", "_neighbor_bytes", "_transaction", "_walk")
 
     def __init__(
         self,
@@ -400,9 +416,10 @@ class LmdbReader:
         transaction: lmdb.Transaction,
         blocks: Any,
         block_files: BlockFiles,
-        read_ahead: Callable[[lmdb.Transaction, bytes, bytes | None], Iterable[int]] = lambda *_: (),
+        walk: Callable[[lmdb.Transaction, bytes, bytes | None], Iterator[tuple[bytes, bytes]]] | None = None,
     ) -> None:
-        self._read_ahead = read_ahead
+        self._walk = walk
+        self._neighbor_bytes = 0
         self._file = file
         self._transaction = transaction
         self._cursor: Any = transaction.cursor()
@@ -412,44 +429,84 @@ class LmdbReader:
         """The `history` database. The binding does not export its type."""
         self._block_files = block_files
 
-    def get(self, key: bytes) -> bytes | None:
+    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
+        cursor = self._cursor
         try:
-            stored: bytes | None = self._cursor.get(key)
+            stored: bytes | None = cursor.get(key)
+            if stored is not None:
+                return _checked(self._file, key, stored)
+            if verifies_miss:
+                if (has_next := cursor.set_range(key)) and self._neighbor(cursor) <= key:
+                    raise _misled(self._file, key)
+                self._seek_before(cursor, key, has_next)
         except lmdb.Error as error:  # `errors_of` would cost more than the lookup
             raise translated(error, self._file) from error
-        return None if stored is None else _checked(self._file, key, stored)
+        return None
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         try:
             with self._transaction.cursor() as cursor:
-                if reverse:
-                    found = cursor.last() if end is None or not cursor.set_range(end) else cursor.prev()
-                    for key, stored in _rows_of(cursor.iterprev()) if found else ():
-                        if key < start:
-                            return
-                        yield key, _checked(self._file, key, stored)
-                    return
-                for key, stored in _rows_of(cursor.iternext()) if cursor.set_range(start) else ():
-                    if end is not None and key >= end:
+                if not reverse:
+                    found = cursor.set_range(start)
+                    if self._seek_before(cursor, start, found) and found:
+                        cursor.next()
+                elif end is None:
+                    found = cursor.last()
+                else:
+                    if (found := cursor.set_range(end)) and self._neighbor(cursor) < end:
+                        raise _misled(self._file, end)
+                    found = self._seek_before(cursor, end, found)
+                for key, stored in (
+                    _rows_of(cursor.iterprev() if reverse else cursor.iternext()) if found else ()
+                ):
+                    value = _checked(self._file, key, stored)  # first, because damage may end the range
+                    if key < start and not reverse:
+                        raise _misled(self._file, start)
+                    if key < start or (end is not None and key >= end):
                         return
-                    yield key, _checked(self._file, key, stored)
+                    yield key, value
         except lmdb.Error as error:
             raise translated(error, self._file) from error
 
+    def _seek_before(self, cursor: Any, key: bytes, has_next: bool) -> bool:
+        """Steps back from the result of `set_range`, and returns whether a row precedes the key.
+
+        A damaged key or branch that misleads a search leaves the cursor beside that key, or beside a row on
+        the wrong side. Verifying both neighbors therefore shows that the search has missed no row."""
+        has_previous: bool = cursor.prev() if has_next else cursor.last()
+        if has_previous and self._neighbor(cursor) >= key:
+            raise _misled(self._file, key)
+        return has_previous
+
+    def _neighbor(self, cursor: Any) -> bytes:
+        """Returns the cursor's key. It verifies the row, unless large ones have used up the allowance."""
+        if self._neighbor_bytes > NEIGHBOR_BYTES_MAX:
+            self._neighbor_bytes -= NEIGHBOR_BYTES
+            return bytes(cursor.key())
+        row: tuple[bytes, bytes] = cursor.item()
+        key, stored = row
+        if len(stored) > NEIGHBOR_BYTES:
+            self._neighbor_bytes += len(stored)
+        _checked(self._file, key, stored)
+        return key
+
     def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-        rows, size_bytes = self.scan(start, end), 0
-        for key, value in rows:
+        size_bytes = 0
+        for key, value in self.scan(start, end):
             yield key, value
             size_bytes += len(key) + len(value)
             if size_bytes >= LONG_SCAN_BYTES:
-                requested = 0
-                for count in self._read_ahead(self._transaction, key, end):
-                    yield from islice(rows, requested)  # the previous batch, while the disk reads this one
-                    requested = count
-                break
-        yield from rows
+                yield from self.walk(key + b"\0", end)
+                return
+
+    def walk(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+        if self._walk is None:
+            yield from self.scan(start, end)
+            return
+        for key, stored in self._walk(self._transaction, start, end):
+            yield key, _checked(self._file, key, stored)
 
     def history(self, key: bytes) -> Iterator[bytes]:
         with errors_of(self._file), self._transaction.cursor(self._blocks) as cursor:
@@ -461,9 +518,10 @@ class LmdbReader:
                 location, checksum, _ = _block_entry(self._file, block_key, stored)
                 contents = self._block_files.read(location)
                 if row_checksum(block_key, contents) != checksum:
-                    raise CorruptionError(
+                    raise DamagedStateError(
+                        "the watch history",
                         f"{self._block_files.path(location)}, offset {location.offset}: checksum mismatch in "
-                        f"{location.size_bytes} bytes of history; {RESEED}"
+                        f"{location.size_bytes} bytes",
                     )
                 yield contents
 
@@ -496,8 +554,12 @@ def _checked(file: Path, key: bytes, stored: bytes) -> bytes:
     """Verifies and removes the checksum of a stored value. Raises CorruptionError."""
     value = stored[:-_CHECKSUM_BYTES]
     if len(stored) < _CHECKSUM_BYTES or binary.number_at(stored, len(value)) != row_hash(key, value):
-        raise CorruptionError(f"{file}: checksum mismatch in the value of key {key[:32].hex()}; {RESEED}")
+        raise DamagedStateError(file, f"checksum mismatch in the value of key {key[:32].hex()}")
     return value
+
+
+def _misled(file: Path, key: bytes) -> DamagedStateError:
+    return DamagedStateError(file, f"the search for key {key[:32].hex()} has ended in the wrong place")
 
 
 def _block_entry(file: Path, key: bytes, stored: bytes) -> tuple[Location, bytes, bytes]:

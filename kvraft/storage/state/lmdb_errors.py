@@ -12,8 +12,7 @@ import lmdb
 
 from kvraft.storage.direct_file import reserve
 from kvraft.storage.errors import (
-    RESEED,
-    CorruptionError,
+    DamagedStateError,
     ExhaustedError,
     StorageError,
     is_exhaustion,
@@ -28,7 +27,10 @@ _PROBE_BYTES = 1 << 20
 
 _CORRUPTION = (
     lmdb.BadChecksumError,
+    lmdb.BadTxnError,  # an earlier call in the transaction has met a damaged page
     lmdb.CorruptedError,
+    lmdb.CursorFullError,
+    lmdb.IncompatibleError,
     lmdb.InvalidError,
     lmdb.NotFoundError,
     lmdb.PageNotFoundError,
@@ -42,7 +44,7 @@ _EXHAUSTION = (lmdb.DiskError, lmdb.MapFullError, lmdb.TxnFullError, lmdb.Reader
 def translated(error: lmdb.Error, file: Path, advice: str = CHECK_DISK) -> StorageError:
     """Returns the StorageError for an LMDB error, with the remedy."""
     if isinstance(error, _CORRUPTION):
-        return CorruptionError(f"{file} is damaged: {error}; {RESEED}")
+        return DamagedStateError(file, str(error))
     if isinstance(error, _EXHAUSTION) or is_exhaustion(OSError(error.code, error.reason)):
         return ExhaustedError(f"{file}: {error}; {_FREE_SPACE}")
     if error.code == errno.EIO and not _has_ample_space(file):

@@ -11,7 +11,7 @@ from xxhash import xxh3_64_digest
 from kvraft.api.digest import CHECKSUM_BYTES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
-from kvraft.storage.errors import RESEED, CorruptionError, DataDirectoryError
+from kvraft.storage.errors import DamagedStateError, DataDirectoryError
 from kvraft.storage.interfaces import Applied, Cleaned
 
 FORMAT_VERSION = 1
@@ -27,7 +27,7 @@ def decode_record(file: Path, stored: bytes, name: str) -> dict[str, Any]:
     """Verifies and decodes a record. `file` and `name` are for the message of a CorruptionError."""
     record, checksum = stored[:-CHECKSUM_BYTES], stored[-CHECKSUM_BYTES:]
     if xxh3_64_digest(record) != checksum:
-        raise CorruptionError(f"{file}: the record of the {name} is damaged or missing; {RESEED}")
+        raise DamagedStateError(file, f"the record of the {name} is damaged or missing")
     fields: dict[str, Any] = json.loads(record)
     return fields
 

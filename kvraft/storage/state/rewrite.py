@@ -3,7 +3,7 @@
 LMDB leaves deleted rows in free pages, and never shrinks its file. Each flush advances the copy: it applies
 its changes to the key range that is already copied, and then copies the next rows in key order. So no long
 read transaction pins pages, and writes never pause. A read snapshot would not do, because the copy must equal
-the latest flushed state when it replaces it.
+the latest flushed state when it replaces it. The copy is complete only if it has that state's digest.
 
 The watch history is not copied, because it contains the previous values of rows.
 """
@@ -11,12 +11,15 @@ The watch history is not copied, because it contains the previous values of rows
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import takewhile
 
+from kvraft.api.digest import after_change
 from kvraft.storage.errors import ExhaustedError
 from kvraft.storage.interfaces import Applied, Cleaned
 from kvraft.storage.state.engine import Engine, Row
+from kvraft.storage.state.views import check_digest
 
 COPY_BYTES_PER_FLUSH = 32 << 20
 """Adds less than 1 s to a flush. With a flush every 2 s, 1 GB takes about a minute."""
@@ -43,8 +46,10 @@ class Rewrite:
     """
 
     __slots__ = (
+        "_digest",
         "_new_target",
         "_position",
+        "_rows",
         "_target",
         "cleaned",
         "copied_bytes",
@@ -60,6 +65,8 @@ class Rewrite:
         self._target: RewriteTarget | None = None
         self._position = b""
         """The last key that was copied."""
+        self._digest = self._rows = 0
+        """Of the copy, until it is complete."""
         self.copied_bytes = 0
         self.is_complete = False
         self.has_failed = False
@@ -93,17 +100,26 @@ class Rewrite:
             self._target = self._new_target()
             self._target.engine.cleaned = self.cleaned
         engine = self._target.engine
+        engine.grow()
         if self.is_complete:
             engine.write(flushed, applied)
             return
         # The scan will reach the later keys. Writing them now would break the key order of `append`.
-        engine.write(takewhile(lambda row: row[0] <= self._position, flushed), applied)
+        changes = list(takewhile(lambda row: row[0] <= self._position, flushed))
+        with closing(engine.reader()) as copied:
+            for key, value in changes:
+                previous = copied.get(key, False)
+                self._digest = after_change(self._digest, key, value, previous)
+                self._rows += (value is not None) - (previous is not None)
+        engine.write(changes, applied)
         reader = source.reader()
         try:
             for _ in range(COPY_BYTES_PER_FLUSH // COMMIT_BYTES):
                 before = self._position
-                engine.append(self._next_batch(reader.stream(before, None)))
+                engine.grow()
+                engine.append(self._next_batch(reader.walk(before, None)))
                 if self._position == before:
+                    check_digest(self._digest, self._rows, applied)
                     # Before `is_complete`, which allows the log to refer to this generation.
                     self._target.sync_directories()
                     self.is_complete = True
@@ -124,6 +140,7 @@ class Rewrite:
                 continue
             yield key, value
             self._position = key
+            self._digest, self._rows = after_change(self._digest, key, value, None), self._rows + 1
             size_bytes += len(key) + len(value)
             self.copied_bytes += len(key) + len(value)
             if size_bytes >= COMMIT_BYTES:

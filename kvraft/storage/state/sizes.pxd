@@ -1,12 +1,12 @@
 cimport cython
 
-cdef bytes _BY_SPACE, _BY_OWNER_KIND, _BY_USER_TAG, _BY_INBOX_TAG, _SLOT_AT
+from kvraft.storage.shard_digests cimport shard_of_row
+
+cdef bytes _BY_SPACE, _BY_OWNER_KIND, _BY_USER_TAG, _BY_INBOX_TAG
 cdef int _OWNERS, _USER, _INBOX
 
 @cython.locals(at=Py_ssize_t)
 cpdef int kind_of(bytes key) except -1
-@cython.locals(at=Py_ssize_t)
-cpdef shard_of_row(bytes key)
 
 @cython.final
 cdef class Tally:

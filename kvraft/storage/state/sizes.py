@@ -15,8 +15,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from kvraft.api.shards import SHARDS, SLOTS_PER_SHARD
+from kvraft.api.shards import SHARDS
 from kvraft.storage.interfaces import StateSizes
+from kvraft.storage.shard_digests import shard_of_row
 
 KINDS = (
     "history",
@@ -82,9 +83,6 @@ _BY_USER_TAG = _table(
 _BY_INBOX_TAG = _table("outbox", other=b"\xfc", push=b"\xfd", accounts=b"\xfe", queues=b"\xff")
 """Indexed by the byte after 0xff, with which no shard number begins."""
 _OWNERS, _USER, _INBOX = 0x04, 0x01, 0x06
-_SLOT_AT = bytes((0, 0, 0, 6, 1, 5, 1)).ljust(256, b"\0")
-"""The offset of the slot in a key, by key space; 0 if it has none. In space 03, only the keys that continue
-with 04 have one."""
 
 
 def kind_of(key: bytes) -> int:
@@ -98,14 +96,6 @@ def kind_of(key: bytes) -> int:
     elif key[3] == _INBOX and len(key) > 5 and key[4] == 0xFF:
         return _BY_INBOX_TAG[key[5]]
     return _BY_OWNER_KIND[key[3]]
-
-
-def shard_of_row(key: bytes) -> int | None:
-    """Returns the shard with which a row moves, or None."""
-    at = _SLOT_AT[key[0]]
-    if not at or len(key) < at + 2 or (key[0] == 3 and key[1] != 4):
-        return None
-    return (key[at] << 8 | key[at + 1]) // SLOTS_PER_SHARD
 
 
 class Tally:

@@ -3,15 +3,17 @@ from libc.stdint cimport uint64_t
 
 from kvraft.api.digest cimport after_change
 from kvraft.storage.row_access cimport RowAccess
+from kvraft.storage.shard_digests cimport ShardDigests
 from kvraft.storage.state.tables cimport ScanCost, Table
 
-cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK
+cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK, _USER_DATA
 cdef object _ABSENT
 
 cdef class LayeredState(RowAccess):
     cdef public object history, lacks_space
     cdef readonly object _applied, _shared, _flush, _flushed, _frozen_bytes, _is_closed
     cdef readonly object _reader, _rewrite
+    cdef public ShardDigests shard_digests
     cdef Table _active
     cdef readonly tuple _frozen
     cdef dict _cache

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from typing import Any
 
 from kvraft.api.digest import after_change
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
-from kvraft.storage.errors import CorruptionError, ExhaustedError, StorageError
+from kvraft.storage.errors import ExhaustedError, StorageError
 from kvraft.storage.interfaces import Applied, Change, Cleaned, StateSizes, StateUsage
 from kvraft.storage.row_access import RowAccess
+from kvraft.storage.shard_digests import ShardDigests
 from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
@@ -32,6 +34,8 @@ CACHED_ROW_BYTES_MAX = 256
 ABSENT_KEYS_MAX = 20_000
 """Misses that are cached. Each message looks for blocks and revocations, which most users do not have."""
 _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
+_USER_DATA = 0x03
+"""The first key space after those of the key-value pairs and leases."""
 _ABSENT: Any = object()
 
 
@@ -69,6 +73,7 @@ class LayeredState(RowAccess):
         )
         self._applied = self._flushed
         self._digest = self._flushed.digest
+        self.shard_digests: ShardDigests | None = None
         self._active = Table()
         self._frozen: tuple[Table, ...] = ()
         self._frozen_bytes = 0
@@ -80,7 +85,7 @@ class LayeredState(RowAccess):
         self._cache_bytes = self._misses = 0
         self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
-        self._is_closed = False
+        self._is_closed = self.is_applying = False
 
     # --- reads and writes -----------------------------------------------------------------------
 
@@ -95,7 +100,8 @@ class LayeredState(RowAccess):
         found = self._cache.get(key, _ABSENT)
         if found is not _ABSENT:
             return found
-        row = self._reader.get(key)
+        # Verifying the misses of each message would cost 7%. The digests show if a command has missed a row.
+        row = self._reader.get(key, not self.is_applying or key[0] < _USER_DATA)
         if row is None:
             if self._misses < ABSENT_KEYS_MAX and len(key) <= CACHED_ROW_BYTES_MAX:
                 self._cache[key] = None
@@ -120,10 +126,14 @@ class LayeredState(RowAccess):
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self._digest = after_change(self._digest, key, value, previous)
         self._active.put(key, value, previous)
+        if self.shard_digests is not None:
+            self.shard_digests.replace(key, value, previous)
 
     def delete(self, key: bytes, previous: bytes) -> None:
         self._digest = after_change(self._digest, key, None, previous)
         self._active.put(key, None, previous)
+        if self.shard_digests is not None:
+            self.shard_digests.replace(key, None, previous)
 
     def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
         return self.history.read(first, self._reader)
@@ -301,18 +311,10 @@ class LayeredState(RowAccess):
         self._shared.release()
 
     def verify(self) -> int:
-        """Checks every flushed row, and returns their number. The digest detects missing and stale rows,
-        which their own checksums cannot. Raises CorruptionError."""
-        digest = rows = 0
-        for key, value in self._reader.stream(b"", None):
-            digest = after_change(digest, key, value, None)
-            rows += 1
-        if digest != self._flushed.digest:
-            raise CorruptionError(
-                f"the digest of {rows} rows is {digest:016x}, not {self._flushed.digest:016x} as "
-                f"recorded at index {self._flushed.index}: rows were lost, added or replaced"
-            )
-        return rows
+        """Verifies the whole state between two entries, and returns its number of rows. Raises
+        DamagedStateError."""
+        with closing(self.view()) as view:
+            return sum(1 for _ in view.consume())
 
     def _renew_reader(self) -> None:
         """Moves the read transaction to the last commit, which lets LMDB reuse older pages, and clears its

@@ -20,7 +20,8 @@ import time
 from collections.abc import Iterator
 from itertools import islice
 
-from kvraft.storage.errors import StorageError
+from kvraft.api.digest import after_change
+from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import Applied
 from kvraft.storage.state import tables
 from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, Engine, Row, Undo
@@ -29,6 +30,17 @@ from kvraft.storage.state.tables import Table
 ADVANCING_MAX = 16
 """Each snapshot that advances lengthens the flush. Beyond this number, the newest are pinned."""
 _SAVE_BYTES_MAX = 1 << 20
+
+
+def check_digest(digest: int, rows: int, applied: Applied) -> None:
+    """Raises DamagedStateError unless the digest of a whole scan equals the one that the writes have
+    maintained. That detects missing and stale rows, which their own checksums cannot."""
+    if digest != applied.digest:
+        raise DamagedStateError(
+            "the state",
+            f"the digest of {rows} rows is {digest:016x}, not {applied.digest:016x} as recorded at index "
+            f"{applied.index}, so rows were lost, added or replaced",
+        )
 
 
 class SharedEngine:
@@ -127,14 +139,13 @@ class _Snapshot:
         saved = None if self.undo is None else self.undo.find(key)
         return self.reader.get(key) if saved is None else saved[1]
 
-    def rows(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[Row]:
+    def rows(self, start: bytes, end: bytes | None, *, reverse: bool, walks: bool) -> Iterator[Row]:
         """Returns rows and tombstones. The iterator is valid until `reader` is replaced."""
         layers = [rows for table in self.frozen if (rows := table.scan(start, end, reverse)) is not None]
         if self.undo is not None:
             layers.append(self.undo.scan(start, end, reverse=reverse))
-        layers.append(
-            self.reader.scan(start, end, reverse=True) if reverse else self.reader.stream(start, end)
-        )
+        forward = self.reader.walk if walks else self.reader.stream
+        layers.append(self.reader.scan(start, end, reverse=True) if reverse else forward(start, end))
         return tables.merge_layers(layers, reverse=reverse)
 
     def advance(self, flushed: tuple[Table, ...]) -> bool:
@@ -162,7 +173,7 @@ class _Snapshot:
         for key, _ in islice(changes, WRITE_CHUNK_ROWS):
             count += 1
             if key >= needed_from:
-                old_rows.append((key, value := self.reader.get(key)))
+                old_rows.append((key, value := self.reader.get(key, False)))
                 if (size_bytes := size_bytes + len(value or b"")) >= _SAVE_BYTES_MAX:
                     break
         if old_rows:
@@ -178,7 +189,7 @@ class LayeredView:
 
     def __init__(self, snapshot: _Snapshot, *, may_abort: bool = True) -> None:
         self._snapshot = snapshot
-        self.may_abort = may_abort
+        self.may_abort, self.verifies_pages = may_abort, False
         self.needed_from = b""
         """`consume` has passed the keys before this one."""
         self._error: Exception | None = None
@@ -208,7 +219,10 @@ class LayeredView:
                     self._check_readable(start)
                     if end is not None and start >= end:
                         return
-                    reader, rows = snapshot.reader, snapshot.rows(start, end, reverse=reverse)
+                    reader, rows = (
+                        snapshot.reader,
+                        snapshot.rows(start, end, reverse=reverse, walks=self.verifies_pages),
+                    )
                 row = next(rows, None)
             if row is None:
                 return
@@ -216,9 +230,12 @@ class LayeredView:
                 yield row[0], row[1]
 
     def consume(self) -> Iterator[tuple[bytes, bytes]]:
+        self.verifies_pages, digest, rows = True, 0, 0
         for row in self.scan(b"", None):
             self.needed_from = row[0]
+            digest, rows = after_change(digest, row[0], row[1], None), rows + 1
             yield row
+        check_digest(digest, rows, self.applied)
 
     def view(self) -> LayeredView:
         self._check_readable(b"")

@@ -101,7 +101,7 @@ def test_a_flipped_byte_in_the_log_stops_the_node_and_only_it(tmp_path: Path) ->
     asyncio.run(story())
 
 
-def test_a_flipped_byte_in_the_state_stops_the_node_that_reads_it(tmp_path: Path) -> None:
+def test_a_flipped_byte_in_the_state_fences_the_node_that_reads_it(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster, cluster.client() as client:
             await client.kv.put(b"needle", b"the value whose bytes are looked for in the state")
@@ -115,15 +115,13 @@ def test_a_flipped_byte_in_the_state_stops_the_node_that_reads_it(tmp_path: Path
 
             async def asked() -> bool:
                 async with cluster.client(victim, timeout_s=1.0) as reader:
-                    try:
-                        answer = await reader.kv.get(b"needle")
-                    except KvraftError:  # it starts still, or died while it answered
-                        return cluster.processes[victim].poll() is not None
-                    raise AssertionError(f"a damaged value was served: {answer}")
+                    with pytest.raises(KvraftError) as failed:
+                        await reader.kv.get(b"needle")
+                return failed.value.reason == "DIVERGED"  # or it is still starting
 
-            await eventually(asked, "the node that reads the damaged value ends")
-            assert await cluster.ended(victim) == exit_codes.CORRUPTION
-            assert "data.mdb" in cluster.log(victim)
+            await eventually(asked, "the node that reads the damaged value fails")
+            await _is_fenced(cluster, victim)
+            await cluster.said(victim, "data.mdb")
             await client.kv.put(b"the others", b"go on")
             assert (await client.kv.get(b"needle")).kv is not None
 

@@ -22,7 +22,10 @@ from kvraft.node.disk.erasures import Erasures
 from kvraft.node.replica.expiry import CHECK_INTERVAL_MS, Expiry
 from kvraft.node.writes.proposals import size_refusal
 from kvraft.raft.settings import SLOW_FACTOR
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import StateReader
+from kvraft.storage.shard_digests import ShardDigests
+from tests.sim.cells import damage
 from tests.sim.cells.links import Links
 from tests.unit.machine.plain_state import PlainState
 
@@ -41,15 +44,20 @@ class Rows(PlainState):
     def __init__(self) -> None:
         super().__init__()
         self.applied = SimpleNamespace(term=0)
+        self.shard_digests: ShardDigests | None = None
         self.on_write: Callable[[bytes, bytes | None, bytes | None], None] | None = None
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         super().put(key, value, previous)
+        if self.shard_digests:
+            self.shard_digests.replace(key, value, previous)
         if self.on_write:
             self.on_write(key, value, previous)
 
     def delete(self, key: bytes, previous: bytes) -> None:
         super().delete(key, previous)
+        if self.shard_digests:
+            self.shard_digests.replace(key, None, previous)
         if self.on_write:
             self.on_write(key, None, previous)
 
@@ -233,9 +241,14 @@ class SimulatedCells(Cells):
         return self._node.world.chance.randbytes(16)
 
     def report(self, error: Exception):
-        if not isinstance(error, errors.RequestError):
+        if not isinstance(error, errors.RequestError | DamagedStateError):
             self._node.world.fail(error)
         return super().report(error)
+
+    async def track(self, moving: range):
+        view, *rest = await super().track(moving)
+        damage.may_strike(self._node, view, moving)
+        return view, *rest
 
     def cancel(self) -> None:
         for task in sorted(self._tasks, key=lambda each: int(each.get_name().rpartition("-")[2])):
@@ -246,6 +259,7 @@ class Node:
     """What `kvraft.node.cells` uses of a node and of its replica."""
 
     refusal, stopping, is_stopping, room = None, False, False, None
+    was_damaged = False
 
     def __init__(self, cell: Cell, node_id: int) -> None:
         self.world, self.cell, self.node_id = cell.world, cell, node_id
@@ -321,7 +335,17 @@ class Node:
         return self.cell.time_ms()
 
     def fail(self, error: BaseException) -> None:
-        self.world.fail(error)
+        if not damage.is_repaired(self, error):
+            self.world.fail(error)
+
+    async def digest_shards(self) -> None:
+        self.store.shard_digests = digests = ShardDigests()
+        for key, row in self.store.rows.items():
+            digests.replace(key, row, None)
+        digests.is_complete = True
+
+    async def confirm_state(self) -> None:
+        """The nodes' states are equal by construction."""
 
     def gather(self, *, arrived: int = 1) -> None:
         """Proposals are not batched."""

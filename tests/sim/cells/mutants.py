@@ -91,6 +91,7 @@ def _not_copied(condition: str) -> tuple[Callable[[pytest.MonkeyPatch], None], .
 _NO_DIGEST = _edit(moves, "_verify", "(seal.rows, seal.digest) != (row.rows, row.digest)", "False")
 
 MUTANTS = (
+    _mutant("a move trusts its source's scan", _edit(mover._Copy, "send_snapshot", "!= digests", "is None")),
     _mutant(
         "ownership not checked at apply",
         _edit(

@@ -478,3 +478,22 @@ def test_a_new_node_with_another_cluster_name_learns_both_names(runner: asyncio.
                 await stub.Meet(raft_pb2.MeetRequest(envelope=envelope, cluster_name="typo"))
 
     runner.run(story())
+
+
+def test_a_snapshot_is_charged_at_the_size_of_the_senders_state(runner: asyncio.Runner, disk: Disk) -> None:
+    disk.writing.may_end.clear()
+    node, header = Node(), raft_pb2.InstallSnapshotRequest()
+    header.CopyFrom(HEADER)
+    header.header.state_bytes = 10**9
+
+    async def receive() -> None:
+        async with Service(node, disk) as stub:
+            call = stub.InstallSnapshot(parts_of(header, ROWS, trailer()), timeout=10)
+            await disk.writing.begun()
+            charged_bytes = node.jobs.copies_bytes
+            disk.writing.may_end.set()
+            await call
+            assert 10**9 <= charged_bytes < 1.5 * 10**9
+            assert node.jobs.copies_bytes == 0
+
+    runner.run(receive())

@@ -221,6 +221,13 @@ class FakeNode:
         status.CopyFrom(self.told)
         return status
 
+    @property
+    def scans(self) -> SimpleNamespace:
+        async def run(_scan: object) -> None:
+            self._refuse()
+
+        return SimpleNamespace(run=run)
+
     def compact_state(self) -> None:
         """Done at once."""
         self._refuse()

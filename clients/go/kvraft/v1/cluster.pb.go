@@ -94,9 +94,9 @@ const (
 	// The member's free disk space is below its reserve, or its state exceeds its quota, so writes
 	// that grow the state are rejected. If its disk is completely full, it accepts no writes.
 	AlarmKind_ALARM_KIND_NO_SPACE AlarmKind = 1
-	// The member's state differs from the majority's at the same index. It neither leads nor serves
-	// requests until it is reseeded. If no majority agrees, the alarm marks a difference from the
-	// leader, and both keep serving.
+	// The member's state is damaged, or differs from the majority's at the same index. It neither
+	// leads nor serves requests until it is reseeded. If no majority agrees, the alarm marks a
+	// difference from the leader, and both keep serving.
 	AlarmKind_ALARM_KIND_DIVERGED AlarmKind = 2
 	// In the last 10 minutes, the responding node rejected an invalid peer message from this member
 	// or from a sender using its identity.
@@ -560,6 +560,116 @@ func (x *OwnerSize) GetBytesByKind() map[string]uint64 {
 	return nil
 }
 
+// Request for ScanState.
+type ScanStateRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScanStateRequest) Reset() {
+	*x = ScanStateRequest{}
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScanStateRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScanStateRequest) ProtoMessage() {}
+
+func (x *ScanStateRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScanStateRequest.ProtoReflect.Descriptor instead.
+func (*ScanStateRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+// Response from ScanState.
+type ScanStateResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Identifies the responding node.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The completed part of the scan, from 0 to 1.
+	Progress float64 `protobuf:"fixed64,2,opt,name=progress,proto3" json:"progress,omitempty"`
+	// Number of rows read so far.
+	ScannedRows uint64 `protobuf:"varint,3,opt,name=scanned_rows,json=scannedRows,proto3" json:"scanned_rows,omitempty"`
+	// Whether this is the last response, which means that no damage was found.
+	Done          bool `protobuf:"varint,4,opt,name=done,proto3" json:"done,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScanStateResponse) Reset() {
+	*x = ScanStateResponse{}
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScanStateResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScanStateResponse) ProtoMessage() {}
+
+func (x *ScanStateResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScanStateResponse.ProtoReflect.Descriptor instead.
+func (*ScanStateResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ScanStateResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ScanStateResponse) GetProgress() float64 {
+	if x != nil {
+		return x.Progress
+	}
+	return 0
+}
+
+func (x *ScanStateResponse) GetScannedRows() uint64 {
+	if x != nil {
+		return x.ScannedRows
+	}
+	return 0
+}
+
+func (x *ScanStateResponse) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
 // Request for CompactState.
 type CompactStateRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -569,7 +679,7 @@ type CompactStateRequest struct {
 
 func (x *CompactStateRequest) Reset() {
 	*x = CompactStateRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -581,7 +691,7 @@ func (x *CompactStateRequest) String() string {
 func (*CompactStateRequest) ProtoMessage() {}
 
 func (x *CompactStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[5]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -594,7 +704,7 @@ func (x *CompactStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactStateRequest.ProtoReflect.Descriptor instead.
 func (*CompactStateRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 // Response from CompactState.
@@ -608,7 +718,7 @@ type CompactStateResponse struct {
 
 func (x *CompactStateResponse) Reset() {
 	*x = CompactStateResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -620,7 +730,7 @@ func (x *CompactStateResponse) String() string {
 func (*CompactStateResponse) ProtoMessage() {}
 
 func (x *CompactStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[6]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -633,7 +743,7 @@ func (x *CompactStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompactStateResponse.ProtoReflect.Descriptor instead.
 func (*CompactStateResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CompactStateResponse) GetHeader() *ResponseHeader {
@@ -662,7 +772,7 @@ type AddMemberRequest struct {
 
 func (x *AddMemberRequest) Reset() {
 	*x = AddMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +784,7 @@ func (x *AddMemberRequest) String() string {
 func (*AddMemberRequest) ProtoMessage() {}
 
 func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[7]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +797,7 @@ func (x *AddMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberRequest.ProtoReflect.Descriptor instead.
 func (*AddMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AddMemberRequest) GetClientAddress() string {
@@ -736,7 +846,7 @@ type AddMemberResponse struct {
 
 func (x *AddMemberResponse) Reset() {
 	*x = AddMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -748,7 +858,7 @@ func (x *AddMemberResponse) String() string {
 func (*AddMemberResponse) ProtoMessage() {}
 
 func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[8]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -761,7 +871,7 @@ func (x *AddMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddMemberResponse.ProtoReflect.Descriptor instead.
 func (*AddMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AddMemberResponse) GetHeader() *ResponseHeader {
@@ -811,7 +921,7 @@ type UpdateMemberRequest struct {
 
 func (x *UpdateMemberRequest) Reset() {
 	*x = UpdateMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +933,7 @@ func (x *UpdateMemberRequest) String() string {
 func (*UpdateMemberRequest) ProtoMessage() {}
 
 func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[9]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +946,7 @@ func (x *UpdateMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMemberRequest.ProtoReflect.Descriptor instead.
 func (*UpdateMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UpdateMemberRequest) GetMemberId() uint64 {
@@ -887,7 +997,7 @@ type UpdateMemberResponse struct {
 
 func (x *UpdateMemberResponse) Reset() {
 	*x = UpdateMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -899,7 +1009,7 @@ func (x *UpdateMemberResponse) String() string {
 func (*UpdateMemberResponse) ProtoMessage() {}
 
 func (x *UpdateMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[10]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -912,7 +1022,7 @@ func (x *UpdateMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMemberResponse.ProtoReflect.Descriptor instead.
 func (*UpdateMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UpdateMemberResponse) GetHeader() *ResponseHeader {
@@ -940,7 +1050,7 @@ type PromoteMemberRequest struct {
 
 func (x *PromoteMemberRequest) Reset() {
 	*x = PromoteMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -952,7 +1062,7 @@ func (x *PromoteMemberRequest) String() string {
 func (*PromoteMemberRequest) ProtoMessage() {}
 
 func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[11]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -965,7 +1075,7 @@ func (x *PromoteMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberRequest.ProtoReflect.Descriptor instead.
 func (*PromoteMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PromoteMemberRequest) GetMemberId() uint64 {
@@ -986,7 +1096,7 @@ type PromoteMemberResponse struct {
 
 func (x *PromoteMemberResponse) Reset() {
 	*x = PromoteMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -998,7 +1108,7 @@ func (x *PromoteMemberResponse) String() string {
 func (*PromoteMemberResponse) ProtoMessage() {}
 
 func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[12]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1011,7 +1121,7 @@ func (x *PromoteMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteMemberResponse.ProtoReflect.Descriptor instead.
 func (*PromoteMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PromoteMemberResponse) GetHeader() *ResponseHeader {
@@ -1032,7 +1142,7 @@ type ReseedMemberRequest struct {
 
 func (x *ReseedMemberRequest) Reset() {
 	*x = ReseedMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1044,7 +1154,7 @@ func (x *ReseedMemberRequest) String() string {
 func (*ReseedMemberRequest) ProtoMessage() {}
 
 func (x *ReseedMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[13]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1057,7 +1167,7 @@ func (x *ReseedMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReseedMemberRequest.ProtoReflect.Descriptor instead.
 func (*ReseedMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReseedMemberRequest) GetMemberId() uint64 {
@@ -1078,7 +1188,7 @@ type ReseedMemberResponse struct {
 
 func (x *ReseedMemberResponse) Reset() {
 	*x = ReseedMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1090,7 +1200,7 @@ func (x *ReseedMemberResponse) String() string {
 func (*ReseedMemberResponse) ProtoMessage() {}
 
 func (x *ReseedMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[14]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1103,7 +1213,7 @@ func (x *ReseedMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReseedMemberResponse.ProtoReflect.Descriptor instead.
 func (*ReseedMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReseedMemberResponse) GetHeader() *ResponseHeader {
@@ -1124,7 +1234,7 @@ type RemoveMemberRequest struct {
 
 func (x *RemoveMemberRequest) Reset() {
 	*x = RemoveMemberRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1246,7 @@ func (x *RemoveMemberRequest) String() string {
 func (*RemoveMemberRequest) ProtoMessage() {}
 
 func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[15]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1259,7 @@ func (x *RemoveMemberRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberRequest.ProtoReflect.Descriptor instead.
 func (*RemoveMemberRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RemoveMemberRequest) GetMemberId() uint64 {
@@ -1170,7 +1280,7 @@ type RemoveMemberResponse struct {
 
 func (x *RemoveMemberResponse) Reset() {
 	*x = RemoveMemberResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1292,7 @@ func (x *RemoveMemberResponse) String() string {
 func (*RemoveMemberResponse) ProtoMessage() {}
 
 func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[16]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1195,7 +1305,7 @@ func (x *RemoveMemberResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveMemberResponse.ProtoReflect.Descriptor instead.
 func (*RemoveMemberResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RemoveMemberResponse) GetHeader() *ResponseHeader {
@@ -1216,7 +1326,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1228,7 +1338,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[17]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1241,7 +1351,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TransferLeadershipRequest) GetMemberId() uint64 {
@@ -1262,7 +1372,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1274,7 +1384,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[18]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1287,7 +1397,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TransferLeadershipResponse) GetHeader() *ResponseHeader {
@@ -1308,7 +1418,7 @@ type FinalizeUpgradeRequest struct {
 
 func (x *FinalizeUpgradeRequest) Reset() {
 	*x = FinalizeUpgradeRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1320,7 +1430,7 @@ func (x *FinalizeUpgradeRequest) String() string {
 func (*FinalizeUpgradeRequest) ProtoMessage() {}
 
 func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[19]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1333,7 +1443,7 @@ func (x *FinalizeUpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeRequest.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *FinalizeUpgradeRequest) GetDryRun() bool {
@@ -1359,7 +1469,7 @@ type FinalizeUpgradeResponse struct {
 
 func (x *FinalizeUpgradeResponse) Reset() {
 	*x = FinalizeUpgradeResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1371,7 +1481,7 @@ func (x *FinalizeUpgradeResponse) String() string {
 func (*FinalizeUpgradeResponse) ProtoMessage() {}
 
 func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[20]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1384,7 +1494,7 @@ func (x *FinalizeUpgradeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinalizeUpgradeResponse.ProtoReflect.Descriptor instead.
 func (*FinalizeUpgradeResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *FinalizeUpgradeResponse) GetHeader() *ResponseHeader {
@@ -1419,7 +1529,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +1541,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[21]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +1554,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *StatusRequest) GetWithLoad() bool {
@@ -1478,7 +1588,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1490,7 +1600,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[22]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1503,7 +1613,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Load) GetOperations() uint64 {
@@ -1619,7 +1729,7 @@ type StatusResponse struct {
 
 func (x *StatusResponse) Reset() {
 	*x = StatusResponse{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1741,7 @@ func (x *StatusResponse) String() string {
 func (*StatusResponse) ProtoMessage() {}
 
 func (x *StatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[23]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1754,7 @@ func (x *StatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusResponse.ProtoReflect.Descriptor instead.
 func (*StatusResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *StatusResponse) GetHeader() *ResponseHeader {
@@ -1883,7 +1993,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1895,7 +2005,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[24]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1908,7 +2018,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Member) GetId() uint64 {
@@ -2012,7 +2122,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2024,7 +2134,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_cluster_proto_msgTypes[25]
+	mi := &file_kvraft_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2037,7 +2147,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Alarm) GetKind() AlarmKind {
@@ -2102,7 +2212,13 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rbytes_by_kind\x18\x03 \x03(\v2%.kvraft.v1.OwnerSize.BytesByKindEntryR\vbytesByKind\x1a>\n" +
 	"\x10BytesByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x15\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x12\n" +
+	"\x10ScanStateRequest\"\x99\x01\n" +
+	"\x11ScanStateResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
+	"\bprogress\x18\x02 \x01(\x01R\bprogress\x12!\n" +
+	"\fscanned_rows\x18\x03 \x01(\x04R\vscannedRows\x12\x12\n" +
+	"\x04done\x18\x04 \x01(\bR\x04done\"\x15\n" +
 	"\x13CompactStateRequest\"I\n" +
 	"\x14CompactStateResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xf2\x01\n" +
@@ -2262,12 +2378,13 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x17ALARM_KIND_DISK_STALLED\x10\x13\x12!\n" +
 	"\x1dALARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n" +
 	"\x18ALARM_KIND_MEMBER_BEHIND\x10\x15\x12&\n" +
-	"\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x162\xfd\b\n" +
+	"\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x162\xd4\t\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +
 	"\x06Backup\x12\x18.kvraft.v1.BackupRequest\x1a\x19.kvraft.v1.BackupResponse\"\v\xaa\xbb\x18\x04\x10\x05\x18\x01\x90\x02\x010\x01\x12m\n" +
-	"\x11ListLargestOwners\x12#.kvraft.v1.ListLargestOwnersRequest\x1a$.kvraft.v1.ListLargestOwnersResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12^\n" +
+	"\x11ListLargestOwners\x12#.kvraft.v1.ListLargestOwnersRequest\x1a$.kvraft.v1.ListLargestOwnersResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12U\n" +
+	"\tScanState\x12\x1b.kvraft.v1.ScanStateRequest\x1a\x1c.kvraft.v1.ScanStateResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12^\n" +
 	"\fCompactState\x12\x1e.kvraft.v1.CompactStateRequest\x1a\x1f.kvraft.v1.CompactStateResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12U\n" +
 	"\tAddMember\x12\x1b.kvraft.v1.AddMemberRequest\x1a\x1c.kvraft.v1.AddMemberResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12^\n" +
 	"\fUpdateMember\x12\x1e.kvraft.v1.UpdateMemberRequest\x1a\x1f.kvraft.v1.UpdateMemberResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12a\n" +
@@ -2291,7 +2408,7 @@ func file_kvraft_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_kvraft_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: kvraft.v1.Role
 	(AlarmKind)(0),                     // 1: kvraft.v1.AlarmKind
@@ -2300,96 +2417,101 @@ var file_kvraft_v1_cluster_proto_goTypes = []any{
 	(*ListLargestOwnersRequest)(nil),   // 4: kvraft.v1.ListLargestOwnersRequest
 	(*ListLargestOwnersResponse)(nil),  // 5: kvraft.v1.ListLargestOwnersResponse
 	(*OwnerSize)(nil),                  // 6: kvraft.v1.OwnerSize
-	(*CompactStateRequest)(nil),        // 7: kvraft.v1.CompactStateRequest
-	(*CompactStateResponse)(nil),       // 8: kvraft.v1.CompactStateResponse
-	(*AddMemberRequest)(nil),           // 9: kvraft.v1.AddMemberRequest
-	(*AddMemberResponse)(nil),          // 10: kvraft.v1.AddMemberResponse
-	(*UpdateMemberRequest)(nil),        // 11: kvraft.v1.UpdateMemberRequest
-	(*UpdateMemberResponse)(nil),       // 12: kvraft.v1.UpdateMemberResponse
-	(*PromoteMemberRequest)(nil),       // 13: kvraft.v1.PromoteMemberRequest
-	(*PromoteMemberResponse)(nil),      // 14: kvraft.v1.PromoteMemberResponse
-	(*ReseedMemberRequest)(nil),        // 15: kvraft.v1.ReseedMemberRequest
-	(*ReseedMemberResponse)(nil),       // 16: kvraft.v1.ReseedMemberResponse
-	(*RemoveMemberRequest)(nil),        // 17: kvraft.v1.RemoveMemberRequest
-	(*RemoveMemberResponse)(nil),       // 18: kvraft.v1.RemoveMemberResponse
-	(*TransferLeadershipRequest)(nil),  // 19: kvraft.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 20: kvraft.v1.TransferLeadershipResponse
-	(*FinalizeUpgradeRequest)(nil),     // 21: kvraft.v1.FinalizeUpgradeRequest
-	(*FinalizeUpgradeResponse)(nil),    // 22: kvraft.v1.FinalizeUpgradeResponse
-	(*StatusRequest)(nil),              // 23: kvraft.v1.StatusRequest
-	(*Load)(nil),                       // 24: kvraft.v1.Load
-	(*StatusResponse)(nil),             // 25: kvraft.v1.StatusResponse
-	(*Member)(nil),                     // 26: kvraft.v1.Member
-	(*Alarm)(nil),                      // 27: kvraft.v1.Alarm
-	nil,                                // 28: kvraft.v1.OwnerSize.BytesByKindEntry
-	nil,                                // 29: kvraft.v1.AddMemberRequest.LabelsEntry
-	nil,                                // 30: kvraft.v1.UpdateMemberRequest.LabelsEntry
-	nil,                                // 31: kvraft.v1.StatusResponse.BytesByKindEntry
-	nil,                                // 32: kvraft.v1.StatusResponse.RecommendedSettingsEntry
-	nil,                                // 33: kvraft.v1.Member.LabelsEntry
-	(*ResponseHeader)(nil),             // 34: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil),      // 35: google.protobuf.Timestamp
-	(*BackupRequest)(nil),              // 36: kvraft.v1.BackupRequest
-	(*BackupResponse)(nil),             // 37: kvraft.v1.BackupResponse
+	(*ScanStateRequest)(nil),           // 7: kvraft.v1.ScanStateRequest
+	(*ScanStateResponse)(nil),          // 8: kvraft.v1.ScanStateResponse
+	(*CompactStateRequest)(nil),        // 9: kvraft.v1.CompactStateRequest
+	(*CompactStateResponse)(nil),       // 10: kvraft.v1.CompactStateResponse
+	(*AddMemberRequest)(nil),           // 11: kvraft.v1.AddMemberRequest
+	(*AddMemberResponse)(nil),          // 12: kvraft.v1.AddMemberResponse
+	(*UpdateMemberRequest)(nil),        // 13: kvraft.v1.UpdateMemberRequest
+	(*UpdateMemberResponse)(nil),       // 14: kvraft.v1.UpdateMemberResponse
+	(*PromoteMemberRequest)(nil),       // 15: kvraft.v1.PromoteMemberRequest
+	(*PromoteMemberResponse)(nil),      // 16: kvraft.v1.PromoteMemberResponse
+	(*ReseedMemberRequest)(nil),        // 17: kvraft.v1.ReseedMemberRequest
+	(*ReseedMemberResponse)(nil),       // 18: kvraft.v1.ReseedMemberResponse
+	(*RemoveMemberRequest)(nil),        // 19: kvraft.v1.RemoveMemberRequest
+	(*RemoveMemberResponse)(nil),       // 20: kvraft.v1.RemoveMemberResponse
+	(*TransferLeadershipRequest)(nil),  // 21: kvraft.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 22: kvraft.v1.TransferLeadershipResponse
+	(*FinalizeUpgradeRequest)(nil),     // 23: kvraft.v1.FinalizeUpgradeRequest
+	(*FinalizeUpgradeResponse)(nil),    // 24: kvraft.v1.FinalizeUpgradeResponse
+	(*StatusRequest)(nil),              // 25: kvraft.v1.StatusRequest
+	(*Load)(nil),                       // 26: kvraft.v1.Load
+	(*StatusResponse)(nil),             // 27: kvraft.v1.StatusResponse
+	(*Member)(nil),                     // 28: kvraft.v1.Member
+	(*Alarm)(nil),                      // 29: kvraft.v1.Alarm
+	nil,                                // 30: kvraft.v1.OwnerSize.BytesByKindEntry
+	nil,                                // 31: kvraft.v1.AddMemberRequest.LabelsEntry
+	nil,                                // 32: kvraft.v1.UpdateMemberRequest.LabelsEntry
+	nil,                                // 33: kvraft.v1.StatusResponse.BytesByKindEntry
+	nil,                                // 34: kvraft.v1.StatusResponse.RecommendedSettingsEntry
+	nil,                                // 35: kvraft.v1.Member.LabelsEntry
+	(*ResponseHeader)(nil),             // 36: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
+	(*BackupRequest)(nil),              // 38: kvraft.v1.BackupRequest
+	(*BackupResponse)(nil),             // 39: kvraft.v1.BackupResponse
 }
 var file_kvraft_v1_cluster_proto_depIdxs = []int32{
-	34, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	6,  // 2: kvraft.v1.ListLargestOwnersResponse.users:type_name -> kvraft.v1.OwnerSize
 	6,  // 3: kvraft.v1.ListLargestOwnersResponse.groups:type_name -> kvraft.v1.OwnerSize
-	28, // 4: kvraft.v1.OwnerSize.bytes_by_kind:type_name -> kvraft.v1.OwnerSize.BytesByKindEntry
-	34, // 5: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 6: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
-	34, // 7: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 8: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
-	30, // 9: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
-	34, // 10: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	26, // 11: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
-	34, // 12: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 13: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 14: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 15: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 16: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 17: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 18: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
-	26, // 19: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
-	27, // 20: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
-	24, // 21: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
-	31, // 22: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
-	27, // 23: kvraft.v1.StatusResponse.advisory_alarms:type_name -> kvraft.v1.Alarm
-	32, // 24: kvraft.v1.StatusResponse.recommended_settings:type_name -> kvraft.v1.StatusResponse.RecommendedSettingsEntry
-	33, // 25: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
-	1,  // 26: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
-	35, // 27: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	23, // 28: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
-	2,  // 29: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
-	36, // 30: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
-	4,  // 31: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
-	7,  // 32: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
-	9,  // 33: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
-	11, // 34: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
-	13, // 35: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
-	15, // 36: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
-	17, // 37: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
-	19, // 38: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
-	21, // 39: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
-	25, // 40: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
-	3,  // 41: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
-	37, // 42: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
-	5,  // 43: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
-	8,  // 44: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
-	10, // 45: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
-	12, // 46: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
-	14, // 47: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
-	16, // 48: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
-	18, // 49: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
-	20, // 50: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
-	22, // 51: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
-	40, // [40:52] is the sub-list for method output_type
-	28, // [28:40] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	30, // 4: kvraft.v1.OwnerSize.bytes_by_kind:type_name -> kvraft.v1.OwnerSize.BytesByKindEntry
+	36, // 5: kvraft.v1.ScanStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 6: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31, // 7: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
+	36, // 8: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 9: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
+	32, // 10: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
+	36, // 11: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 12: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
+	36, // 13: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 14: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 15: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 16: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 17: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 18: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 19: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
+	28, // 20: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
+	29, // 21: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
+	26, // 22: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
+	33, // 23: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
+	29, // 24: kvraft.v1.StatusResponse.advisory_alarms:type_name -> kvraft.v1.Alarm
+	34, // 25: kvraft.v1.StatusResponse.recommended_settings:type_name -> kvraft.v1.StatusResponse.RecommendedSettingsEntry
+	35, // 26: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
+	1,  // 27: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
+	37, // 28: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	25, // 29: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
+	2,  // 30: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
+	38, // 31: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
+	4,  // 32: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
+	7,  // 33: kvraft.v1.ClusterService.ScanState:input_type -> kvraft.v1.ScanStateRequest
+	9,  // 34: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
+	11, // 35: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
+	13, // 36: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
+	15, // 37: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
+	17, // 38: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
+	19, // 39: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
+	21, // 40: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
+	23, // 41: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
+	27, // 42: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
+	3,  // 43: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
+	39, // 44: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
+	5,  // 45: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
+	8,  // 46: kvraft.v1.ClusterService.ScanState:output_type -> kvraft.v1.ScanStateResponse
+	10, // 47: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
+	12, // 48: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
+	14, // 49: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
+	16, // 50: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
+	18, // 51: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
+	20, // 52: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
+	22, // 53: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
+	24, // 54: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
+	42, // [42:55] is the sub-list for method output_type
+	29, // [29:42] is the sub-list for method input_type
+	29, // [29:29] is the sub-list for extension type_name
+	29, // [29:29] is the sub-list for extension extendee
+	0,  // [0:29] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cluster_proto_init() }
@@ -2401,14 +2523,14 @@ func file_kvraft_v1_cluster_proto_init() {
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
 	file_kvraft_v1_cluster_proto_msgTypes[1].OneofWrappers = []any{}
-	file_kvraft_v1_cluster_proto_msgTypes[23].OneofWrappers = []any{}
+	file_kvraft_v1_cluster_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cluster_proto_rawDesc), len(file_kvraft_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   32,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

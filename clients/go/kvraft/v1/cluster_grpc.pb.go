@@ -25,6 +25,7 @@ const (
 	ClusterService_HashLog_FullMethodName            = "/kvraft.v1.ClusterService/HashLog"
 	ClusterService_Backup_FullMethodName             = "/kvraft.v1.ClusterService/Backup"
 	ClusterService_ListLargestOwners_FullMethodName  = "/kvraft.v1.ClusterService/ListLargestOwners"
+	ClusterService_ScanState_FullMethodName          = "/kvraft.v1.ClusterService/ScanState"
 	ClusterService_CompactState_FullMethodName       = "/kvraft.v1.ClusterService/CompactState"
 	ClusterService_AddMember_FullMethodName          = "/kvraft.v1.ClusterService/AddMember"
 	ClusterService_UpdateMember_FullMethodName       = "/kvraft.v1.ClusterService/UpdateMember"
@@ -54,6 +55,10 @@ type ClusterServiceClient interface {
 	// last response, which has the result. In a sharded cluster it covers only this node's cell. The
 	// scan is throttled and is not atomic.
 	ListLargestOwners(ctx context.Context, in *ListLargestOwnersRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ListLargestOwnersResponse], error)
+	// Scans this node's state for damage: its pages, checksums and digest, and its watch history.
+	// Reports progress until the last response. The scan is throttled. A node that finds damage stops
+	// leading and serving, and the call fails with reason DIVERGED.
+	ScanState(ctx context.Context, in *ScanStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanStateResponse], error)
 	// Starts compacting this node's state file to reclaim free pages. The node keeps serving, and
 	// Status reports progress in `compacted_bytes`. Has no effect if a compaction is running. Fails
 	// with reason NO_SPACE if the disk cannot hold the copy.
@@ -146,6 +151,25 @@ func (c *clusterServiceClient) ListLargestOwners(ctx context.Context, in *ListLa
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_ListLargestOwnersClient = grpc.ServerStreamingClient[ListLargestOwnersResponse]
+
+func (c *clusterServiceClient) ScanState(ctx context.Context, in *ScanStateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ScanStateResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &ClusterService_ServiceDesc.Streams[2], ClusterService_ScanState_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ScanStateRequest, ScanStateResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_ScanStateClient = grpc.ServerStreamingClient[ScanStateResponse]
 
 func (c *clusterServiceClient) CompactState(ctx context.Context, in *CompactStateRequest, opts ...grpc.CallOption) (*CompactStateResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
@@ -246,6 +270,10 @@ type ClusterServiceServer interface {
 	// last response, which has the result. In a sharded cluster it covers only this node's cell. The
 	// scan is throttled and is not atomic.
 	ListLargestOwners(*ListLargestOwnersRequest, grpc.ServerStreamingServer[ListLargestOwnersResponse]) error
+	// Scans this node's state for damage: its pages, checksums and digest, and its watch history.
+	// Reports progress until the last response. The scan is throttled. A node that finds damage stops
+	// leading and serving, and the call fails with reason DIVERGED.
+	ScanState(*ScanStateRequest, grpc.ServerStreamingServer[ScanStateResponse]) error
 	// Starts compacting this node's state file to reclaim free pages. The node keeps serving, and
 	// Status reports progress in `compacted_bytes`. Has no effect if a compaction is running. Fails
 	// with reason NO_SPACE if the disk cannot hold the copy.
@@ -292,6 +320,9 @@ func (UnimplementedClusterServiceServer) Backup(*BackupRequest, grpc.ServerStrea
 }
 func (UnimplementedClusterServiceServer) ListLargestOwners(*ListLargestOwnersRequest, grpc.ServerStreamingServer[ListLargestOwnersResponse]) error {
 	return status.Error(codes.Unimplemented, "method ListLargestOwners not implemented")
+}
+func (UnimplementedClusterServiceServer) ScanState(*ScanStateRequest, grpc.ServerStreamingServer[ScanStateResponse]) error {
+	return status.Error(codes.Unimplemented, "method ScanState not implemented")
 }
 func (UnimplementedClusterServiceServer) CompactState(context.Context, *CompactStateRequest) (*CompactStateResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CompactState not implemented")
@@ -395,6 +426,17 @@ func _ClusterService_ListLargestOwners_Handler(srv interface{}, stream grpc.Serv
 
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type ClusterService_ListLargestOwnersServer = grpc.ServerStreamingServer[ListLargestOwnersResponse]
+
+func _ClusterService_ScanState_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ScanStateRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ClusterServiceServer).ScanState(m, &grpc.GenericServerStream[ScanStateRequest, ScanStateResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type ClusterService_ScanStateServer = grpc.ServerStreamingServer[ScanStateResponse]
 
 func _ClusterService_CompactState_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(CompactStateRequest)
@@ -597,6 +639,11 @@ var ClusterService_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "ListLargestOwners",
 			Handler:       _ClusterService_ListLargestOwners_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ScanState",
+			Handler:       _ClusterService_ScanState_Handler,
 			ServerStreams: true,
 		},
 	},

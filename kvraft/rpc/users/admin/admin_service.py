@@ -75,6 +75,7 @@ class AdminServicer(UserService):
             check_served(self._node)
             header = self._header()
             with closing(take_view()) as view:
+                view.verifies_pages = True
                 async for piece in self._export(view, request.user_id):
                     response = admin_pb2.ExportUserResponse(header=header, lines=piece)
                     await send(context, response, self._reader_timeout_s)

@@ -16,6 +16,7 @@ from kvraft.node.disk.maintenance import Maintenance
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness
+from kvraft.storage.errors import CorruptionError
 from kvraft.storage.interfaces import DiskSpace
 from kvraft.storage.state import LayeredState, RewriteTarget, rewrite
 from tests.fakes.memory_engine import MemoryEngine
@@ -38,7 +39,7 @@ class Site:
         )
         self.store = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
         self.machine, self.growth = Machine(self.store), SimpleNamespace(measured=Fullness.ROOMY)
-        self.raft = SimpleNamespace(followers={}, first_log_index=1)
+        self.raft, self.damage = SimpleNamespace(followers={}, first_log_index=1), ""
         self.flushes = self.attempts = self.rewrites = self.dropped_index = 0
         self.maintenance, self.fullest = Maintenance(self, self, self, 0), Fullness.ROOMY
         self.put(range(400))
@@ -242,3 +243,14 @@ def test_a_running_job_is_stopped_before_writes_are_refused(fields: dict) -> Non
         setattr(job, name, value)
     with pytest.raises(RequestError, match="writes need the remaining disk space"):
         asyncio.run(fill_disk())
+
+
+def test_a_damaged_node_writes_no_state_and_exits_before_it_stops_the_writes_of_others() -> None:
+    site = Site(800)
+    site.erase()
+    site.damage = "page 7 is invalid"
+    site.run(20)
+    assert (site.flushes, site.attempts) == (0, 0)
+    site.free_bytes = RESERVE // 2
+    with pytest.raises(CorruptionError, match="page 7"):
+        site.run(1)

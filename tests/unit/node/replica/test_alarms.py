@@ -15,7 +15,7 @@ from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.replica.alarms import Alarms
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
-from kvraft.raft.types import Fullness, Index, NodeId
+from kvraft.raft.types import Fullness, Index, NodeId, Standing
 from kvraft.v1 import cluster_pb2
 
 OWN, OTHER, THIRD = NodeId(1), NodeId(2), NodeId(3)
@@ -32,7 +32,7 @@ class Asked:
             node_id=OWN,
             settings=NodeSettings(),
             raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
-            fence=SimpleNamespace(refusal=None, digests=DigestComparison(16)),
+            fence=SimpleNamespace(refusal=None, damage="", digests=DigestComparison(16)),
             health=SimpleNamespace(faults=dict),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
@@ -55,8 +55,8 @@ class Asked:
         """It heard node 2 just now, and node 3 a while ago."""
         self.replica.leads, self.replica.leader_id = True, OWN
         self.replica.raft.followers = {
-            OTHER: SimpleNamespace(last_heard_ms=1 << 60),
-            THIRD: SimpleNamespace(last_heard_ms=self.now_ms),
+            OTHER: SimpleNamespace(last_heard_ms=1 << 60, standing=Standing.MEMBER),
+            THIRD: SimpleNamespace(last_heard_ms=self.now_ms, standing=Standing.MEMBER),
         }
 
     def alarms(self, after_ms: int = 0) -> list[cluster_pb2.Alarm]:

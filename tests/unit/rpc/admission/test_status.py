@@ -38,6 +38,7 @@ def every_call(service: Service):
         "Status": (cluster.Status, cluster_pb2.StatusRequest()),
         "Backup": (cluster.Backup, backup_pb2.BackupRequest()),
         "ListLargestOwners": (cluster.ListLargestOwners, cluster_pb2.ListLargestOwnersRequest()),
+        "ScanState": (cluster.ScanState, cluster_pb2.ScanStateRequest()),
         "CompactState": (cluster.CompactState, cluster_pb2.CompactStateRequest()),
         "HashLog": (cluster.HashLog, cluster_pb2.HashLogRequest(first_index=1, last_index=2)),
         "AddMember": (

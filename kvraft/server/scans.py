@@ -1,0 +1,136 @@
+"""Schedules a node's scans for damage, and keeps their results across restarts, in three files:
+
+    SCANNED                     its modification time is the start of the last scan that found no damage
+    CRASHES                     a traceback for each fatal signal since the last scan
+    state/<generation>/DAMAGED  what was found; the node stays fenced for as long as it has that state
+
+A damaged page can crash the process inside LMDB, but not a scan. After one crash, the node therefore scans at
+once. After another, it scans before it uses its state.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import faulthandler
+import os
+import time
+from pathlib import Path
+
+import structlog
+
+from kvraft.api.errors import RequestError
+from kvraft.config.settings import ServerConfig
+from kvraft.node.disk_threads import ThreadedDisk
+from kvraft.node.node import Node
+from kvraft.node.scans import Scan
+from kvraft.process.supervisor import Supervisor
+from kvraft.storage.chunks import chunks
+from kvraft.storage.data_directory import write_atomically
+from kvraft.storage.errors import CorruptionError, DamagedStateError
+from kvraft.storage.interfaces import StateStore
+from kvraft.storage.state.generations import DAMAGED
+
+CHECK_S = 1.0
+DELAY_S_MAX = 600.0
+"""After a start or a failure, the members resume their overdue scans this far apart."""
+SCAN = "scanning the state"
+
+logger = structlog.get_logger(__name__)
+
+
+class ScanSchedule:
+    """The scheduled scans of one node."""
+
+    def __init__(
+        self, data_directory: Path, disk: ThreadedDisk, state: StateStore, supervisor: Supervisor
+    ) -> None:
+        """Runs before the state is used. Raises CorruptionError if the node has crashed even while fenced."""
+        self._disk, self._descriptor = disk, -1
+        self._scanned, self._crashes = data_directory / "SCANNED", data_directory / "CRASHES"
+        self._crash_count = _read(self._crashes).count("Fatal Python error")
+        self._finding = _read(disk.state_path / DAMAGED)
+        with contextlib.suppress(OSError):
+            self._descriptor = os.open(self._crashes, os.O_WRONLY | os.O_CREAT, 0o600)
+            os.lseek(self._descriptor, 0, os.SEEK_END)
+            faulthandler.enable(self._descriptor)
+        if self._finding and self._crash_count:
+            raise CorruptionError(self._finding)
+        if self._finding:
+            self._record_damage(self._finding)
+        elif self._crash_count:
+            logger.warning("this node has crashed, so it scans its state", tracebacks=_read(self._crashes))
+        if self._crash_count > 1:
+            try:
+                with contextlib.closing(state.view()) as view:
+                    for _ in chunks(view.consume()):
+                        supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
+            except DamagedStateError as error:
+                self._record_damage(str(error))
+
+    def attach(self, node: Node) -> None:
+        """Fences the node if its state is known to be damaged, so it must precede the first turn."""
+        with contextlib.suppress(FileNotFoundError):
+            node.scans.verified_s = self._scanned.stat().st_mtime
+        if self._finding:
+            node.replica.fence.close_damaged(self._finding)
+        node.replica.fence.on_damage = self._record_damage
+
+    def _record_damage(self, finding: str) -> None:
+        """Logs a finding, and stores it if the disk allows."""
+        logger.critical("stored data is corrupt; this node neither leads nor serves", error=finding)
+        with contextlib.suppress(OSError):
+            write_atomically(self._disk.state_path / DAMAGED, finding.encode())
+            self._forget_crashes()
+        self._finding, self._crash_count = finding, 0
+
+    def _forget_crashes(self) -> None:
+        with contextlib.suppress(OSError):
+            os.ftruncate(self._descriptor, os.lseek(self._descriptor, 0, os.SEEK_SET))
+
+    async def run(self, node: Node, config: ServerConfig, cluster_id: int) -> None:
+        """Runs until it is canceled. With an interval of 0, it scans only after a crash."""
+        # Multiples of the golden ratio spread any number of cells evenly.
+        interval_s, offset = config.scan_interval_ms / 1_000, cluster_id % 1_000 / 1_000 + 1.618 * config.cell
+        recorded_s, waits_from_s, has_crashed = node.scans.verified_s, time.monotonic(), self._crash_count > 0
+        if not self._scanned.exists():
+            await asyncio.to_thread(self._record_scan, recorded_s)
+        while True:
+            if node.refusal is None and (has_crashed or _is_due(node, interval_s, offset, waits_from_s)):
+                try:
+                    await node.scans.run(scan := Scan())
+                    logger.info("state scanned", rows=scan.rows, size_bytes=scan.size_bytes)
+                except RequestError as error:
+                    waits_from_s = time.monotonic()
+                    if node.refusal is None:
+                        node.jobs.report(SCAN, error)
+                has_crashed = False
+            if node.scans.verified_s != recorded_s:
+                recorded_s = node.scans.verified_s
+                node.jobs.resolve(SCAN)
+                await asyncio.to_thread(self._record_scan, recorded_s)
+                self._forget_crashes()
+            await asyncio.sleep(CHECK_S)
+
+    def _record_scan(self, time_s: float) -> None:
+        with contextlib.suppress(OSError):  # losing it only shifts a scan
+            self._scanned.touch(mode=0o600)
+            os.utime(self._scanned, (time_s, time_s))
+
+
+def _is_due(node: Node, interval_s: float, offset: float, waits_from_s: float) -> bool:
+    """The members of a cell take turns at equal distances. `offset`, in intervals, sets the cells apart."""
+    if not interval_s:
+        return False
+    node_ids, now_s = sorted({node.node_id, *node.members.members}), time.time()
+    position = node_ids.index(node.node_id)
+    slot_s = now_s - (now_s - (offset + position / len(node_ids)) * interval_s) % interval_s
+    delay_s = (1 + position) * min(DELAY_S_MAX, interval_s / len(node_ids))
+    return not slot_s <= node.scans.verified_s <= now_s and time.monotonic() >= waits_from_s + delay_s
+
+
+def _read(file: Path) -> str:
+    try:
+        return file.read_text(errors="replace")
+    except FileNotFoundError:
+        return ""

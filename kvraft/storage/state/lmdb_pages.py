@@ -1,0 +1,196 @@
+"""Reads LMDB's B+ trees page by page, with readahead, and verifies their structure.
+
+LMDB trusts its pages. A damaged header or branch can hide rows from a lookup, or crash the process. Long
+scans therefore parse the pages here, where any damage is an exception.
+
+The kernel's readahead follows the file, but copy-on-write scatters neighboring rows all over it. In a state
+larger than memory, it would read and evict dozens of pages for each useful one. This module instead finds the
+next pages in their parents, and requests a batch at once, so that the disk reads them in parallel.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+import sys
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
+from itertools import islice, pairwise
+from pathlib import Path
+
+from kvraft.storage.errors import DamagedStateError
+
+IS_SUPPORTED = sys.byteorder == "little" and struct.calcsize("P") == 8
+"""The formats below are those of LMDB 0.9 on 64-bit little-endian machines."""
+BATCH_PAGES = 64
+"""Takes about 20 ms at 3,000 IOPS, for which other reads of the node may have to wait."""
+_BRANCH_BATCH_PAGES = 8
+
+_META = struct.Struct("<40x48s48sQQ")
+"""A meta page: the trees of the free list and of the named tables, the last page and the transaction."""
+_TREE = struct.Struct("<4xHH3Q8xQ")
+"""`MDB_db`: flags, depth, the numbers of branch, leaf and overflow pages, and the root page."""
+_PAGE = struct.Struct("<Q2xHHH")
+"""`MDB_page`: its number, its type, and the bounds of the free space between node offsets and nodes."""
+_OVERFLOW_PAGE = struct.Struct("<Q2xHI")
+"""The same header for a large value, with its number of pages."""
+_NODE = struct.Struct("<IHH")
+"""`MDB_node`: the value's size, flags and the key's size. In a branch, the first two are the child's
+number."""
+_BRANCH, _LEAF, _OVERFLOW = 1, 2, 4
+_IS_LARGE, _IS_TREE = 1, 2
+_INTEGER_KEYS, _DEPTH_MAX = 8, 32
+
+_Child = tuple[int, bytes, bytes | None]
+"""A page, and the range of keys that its parents assign to it."""
+_Node = tuple[bytes, bytes | tuple[range, int]]
+"""A key, and its value or the pages and size of a large one. In a branch, the child's number."""
+
+
+class Pages:
+    """The pages of an open data file. A transaction must keep the trees that are read. The methods raise
+    DamagedStateError and OSError."""
+
+    def __init__(self, file: Path, descriptor: int, page_bytes: int) -> None:
+        self._file, self._descriptor, self._page_bytes = file, descriptor, page_bytes
+        self._size_bytes = os.fstat(descriptor).st_size
+        if hasattr(os, "posix_fadvise"):
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_RANDOM)
+
+    def rows(
+        self, tree: bytes, start: bytes = b"", end: bytes | None = None, *, flags: int = 0
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yields the keys and stored values of a range. `tree` is the table's record, and `flags` are those
+        of its nodes."""
+        if len(tree) != _TREE.size or (fields := _TREE.unpack(tree))[1] > _DEPTH_MAX:
+            raise DamagedStateError(self._file, "the record of a table is invalid")
+        is_free_list, depth = bool(fields[0] & _INTEGER_KEYS), fields[1]
+        level: Iterator[_Child] = iter([(fields[-1], b"", None)] if depth else [])
+        for _ in range(depth - 1):
+            level = self._children(level, start, end, is_free_list)
+        batch, large = list[_Node](), list[int]()
+        for count, child in enumerate(self._requested(level, BATCH_PAGES), 1):
+            for node in self._nodes(child, _LEAF, is_free_list, flags):
+                if node[0] >= start and (end is None or node[0] < end):
+                    batch.append(node)
+                    if type(node[1]) is tuple:
+                        large += node[1][0]
+                        if len(large) >= BATCH_PAGES:
+                            yield from self._values(batch, large, is_free_list)
+            if not large or count % BATCH_PAGES == 0:
+                yield from self._values(batch, large, is_free_list)
+        yield from self._values(batch, large, is_free_list)
+
+    def verify_allocation(self, transaction_id: int) -> None:
+        """Verifies the free list and the records of the tables, on which every write depends."""
+        meta = os.pread(self._descriptor, _META.size, transaction_id % 2 * self._page_bytes)
+        free_tree, main_tree, last_page, found_id = _META.unpack(meta.ljust(_META.size, b"\0"))
+        if found_id != transaction_id:
+            return  # two later commits have replaced the meta page
+        trees = [main_tree, *(tree for _, tree in self.rows(main_tree, flags=_IS_TREE))]
+        is_valid = all(len(tree) == _TREE.size and not _TREE.unpack(tree)[0] for tree in trees)
+        pages = sum(sum(_TREE.unpack(tree)[2:5]) for tree in (free_tree, *trees)) if is_valid else 0
+        for _, record in self.rows(free_tree):
+            numbers = memoryview(record[: len(record) // 8 * 8]).cast("Q").tolist() or [1]
+            free = [last_page + 1, *numbers[1 : 1 + numbers[0]], 1]
+            is_valid = is_valid and numbers[0] < len(numbers) and all(a > b for a, b in pairwise(free))
+            pages += numbers[0]
+        if not is_valid or pages > last_page - 1:
+            raise DamagedStateError(self._file, "the free list or the record of a table is invalid")
+
+    def _children(
+        self, branches: Iterator[_Child], start: bytes, end: bytes | None, is_free_list: bool
+    ) -> Iterator[_Child]:
+        """Yields the pages below these branches that hold a range. It adds one on either side, whose keys
+        confirm the bounds."""
+        for child in self._requested(branches, _BRANCH_BATCH_PAGES):
+            nodes = self._nodes(child, _BRANCH, is_free_list, 0)
+            lows = [child[1], *(key for key, _ in nodes[1:])]
+            first = max(0, bisect_right(lows, start) - 2)
+            last = len(lows) if end is None else bisect_right(lows, end) + 1
+            ranges = zip(nodes, lows, (*lows[1:], child[2]), strict=True)
+            for (_, number), low, high in islice(ranges, first, last):
+                assert isinstance(number, bytes)
+                yield int.from_bytes(number, "little"), low, high
+
+    def _nodes(self, child: _Child, kind: int, is_free_list: bool, flags: int) -> list[_Node]:
+        """Reads a page. Its nodes must fill it without gaps, and its keys must ascend within its range."""
+        number, low, high = child
+        page = self._read(number, self._page_bytes)
+        found, found_kind, lower, upper = _PAGE.unpack_from(page)
+        nodes = list[_Node]()
+        with contextlib.suppress(struct.error):
+            for offset in struct.unpack_from(f"<{(lower - _PAGE.size) // 2}H", page, _PAGE.size):
+                size, node_flags, key_bytes = _NODE.unpack_from(page, offset)
+                at = offset + _NODE.size + key_bytes
+                key = page[offset + _NODE.size : at]
+                if kind == _BRANCH:
+                    nodes.append((key, page[offset : offset + 6]))
+                    size = 0
+                elif node_flags == flags:
+                    nodes.append((key, page[at : at + size]))
+                elif node_flags == _IS_LARGE and size < self._size_bytes:
+                    first = int.from_bytes(page[at : at + 8], "little")
+                    count = 1 + (_PAGE.size - 1 + size) // self._page_bytes
+                    nodes.append((key, (range(first, first + count), size)))
+                    size = 8
+                upper += (_NODE.size + key_bytes + size + 1) & ~1
+        if is_free_list:  # its keys are little-endian numbers
+            nodes = [(key[::-1], value) for key, value in nodes]
+        keys = [key for key, _ in nodes[kind == _BRANCH :]]  # LMDB ignores the first key of a branch
+        if (
+            (found, found_kind, lower, upper) != (number, kind, _PAGE.size + 2 * len(nodes), self._page_bytes)
+            or not nodes
+            or keys != sorted(set(keys))
+            or (keys and (keys[0] < low or (high is not None and keys[-1] >= high)))
+        ):
+            raise DamagedStateError(self._file, f"page {number} is invalid")
+        return nodes
+
+    def _values(
+        self, batch: list[_Node], large: list[int], is_free_list: bool
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Requests the pages of a batch's large values, yields its rows, and empties both lists."""
+        self._request(large)
+        for key, value in batch:
+            if isinstance(value, bytes):
+                yield key, value
+                continue
+            pages, size = value
+            data = self._read(pages.start, _PAGE.size + size)
+            found, kind, count = _OVERFLOW_PAGE.unpack_from(data)
+            # Only the free list shrinks a value within a transaction, which keeps its pages.
+            count = min(count, len(pages)) if is_free_list else count
+            if (found, kind, count) != (pages.start, _OVERFLOW, len(pages)):
+                raise DamagedStateError(self._file, f"overflow page {pages.start} is invalid")
+            yield key, data[_PAGE.size :]
+        batch.clear()
+        large.clear()
+
+    def _read(self, number: int, size_bytes: int) -> bytes:
+        offset = number * self._page_bytes
+        if offset + size_bytes > self._size_bytes:
+            raise DamagedStateError(self._file, f"page {number} is beyond the end of the file")
+        return os.pread(self._descriptor, size_bytes, offset)
+
+    def _requested(self, children: Iterator[_Child], batch_pages: int) -> Iterator[_Child]:
+        """Yields pages in batches, each after the next one has been requested."""
+        batch = list(islice(children, batch_pages))
+        self._request(child[0] for child in batch)
+        while batch:
+            current, batch = batch, list(islice(children, batch_pages))
+            self._request(child[0] for child in batch)
+            yield from current
+
+    def _request(self, numbers: Iterable[int]) -> None:
+        """Starts reading pages into the cache. Adjacent pages share one request."""
+        runs: list[range] = []
+        for number in sorted(numbers) if hasattr(os, "posix_fadvise") else ():
+            # Linux truncates a request to the device's readahead size, which is 32 pages by default.
+            is_adjacent = runs and runs[-1].stop == number and len(runs[-1]) < 32
+            runs.append(range(runs.pop().start if is_adjacent else number, number + 1))
+        for run in runs:
+            offset, size_bytes = run.start * self._page_bytes, len(run) * self._page_bytes
+            with contextlib.suppress(OSError, OverflowError):  # only a hint
+                os.posix_fadvise(self._descriptor, offset, size_bytes, os.POSIX_FADV_WILLNEED)
