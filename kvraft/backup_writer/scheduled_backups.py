@@ -154,8 +154,8 @@ class ScheduledBackups:
     async def run_once(self) -> None:
         """Does what is due. A failure is logged and retried, and blocks nothing else; only a failure of the
         node's disk stops the node."""
-        # An empty or outdated cell must not replace good backups with its own.
-        if not self._node.leader_id or self._node.cells.identity.refusal is not None:
+        # A fenced node, or an empty or outdated cell, must not replace good backups with its own.
+        if not self._node.leader_id or self._node.refusal or self._node.cells.identity.refusal is not None:
             return
         for duty, do in (
             ("updating the erasure list", self._note_erasures),

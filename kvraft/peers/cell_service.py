@@ -30,6 +30,7 @@ from kvraft.peers.cell_relay import Relay
 from kvraft.peers.streams import FrameQueue
 from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Term
+from kvraft.storage.errors import StorageError
 from kvraft.tls.peer_names import matches_host
 from kvraft.v1 import message_pb2
 
@@ -266,10 +267,10 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
                     else RequestError.of(Reason.NO_LEADER, problem)
                 )
             response = await call()
-        except RequestError as error:
+        except (RequestError, StorageError) as error:
             response = empty()
             response.reply.superseded_by = superseded_by
-            answers.fill_error(response.reply, error)
+            answers.fill_error(response.reply, self._node.cells.report(error))
         response.reply.leader_address = self._node.cells.endpoint.leader_address
         return response
 

@@ -20,7 +20,7 @@ from tests.cluster.operations.test_ops import get
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually
 from tests.cluster.support.offline import put_offline
-from tests.unit.storage.damage import flip, hide_last_row, key_offset, live_bytes
+from tests.unit.storage.damage import PAGE_BYTES, flip, hide_last_row, key_offset, live_bytes
 
 FLAGS = ["--flush-interval-ms=100"]
 SMALL_LOG = ["--segment-bytes=65536", "--log-retained-bytes=65536"]
@@ -129,6 +129,26 @@ def test_a_move_waits_until_a_majority_confirms_the_source(tmp_path: Path) -> No
             await eventually(is_copied, "the destination has the rows")
             await asyncio.sleep(1)
             assert await cells.owner("ann") == 0
+
+    asyncio.run(story())
+
+
+def test_a_scheduled_backup_fences_the_damaged_node_of_another_cell(tmp_path: Path) -> None:
+    async def story() -> None:
+        (tmp_path / "backups").mkdir()
+        async with Cells(tmp_path, flags=FLAGS) as cells, cells.client() as client:
+            await cells.move("ann", 1)
+            await client.sessions.register_device("ann", "phone")
+            await flushed(cells[1])
+            file = data_file(cells[1], 1)
+            flip(file, key_offset(file, b"ann\0") // PAGE_BYTES * PAGE_BYTES + 14, 1)  # only a scan notices
+            await cells[0].kill(1)
+            cells[0].own_flags[1] = [
+                f"--backup-directory={tmp_path / 'backups'}",
+                "--backup-interval-ms=1000",
+            ]
+            cells[0].start(1)
+            await alarm_of(cells[1], 1)
 
     asyncio.run(story())
 
