@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 
 import pytest
 
-from kvraft.client import Client, ClientClosed, KeyRange, KvraftError, OutcomeUnknown, SyncClient
+from kvraft.client import Client, ClientClosed, KvraftError, OutcomeUnknown, SyncClient
 from tests.fakes.kv_server import FakeServer, dead_endpoint
 
 
@@ -43,22 +45,29 @@ def test_call_during_close_raises_client_closed(server: FakeServer) -> None:
     asyncio.run(run())
 
 
-def test_a_client_leaves_nothing_for_the_next_event_loop(
-    server: FakeServer, caplog: pytest.LogCaptureFixture
-) -> None:
-    """What gRPC has to say of a stream that was left. It was every fourth time, and is one in hundreds."""
+LEAVE_AND_RETURN = """
+import asyncio, sys
+from kvraft.client import Client, KeyRange
+
+async def leave_a_stream():
+    async with Client(sys.argv[1]) as client:
+        async for _ in client.kv.stream_range(KeyRange()):
+            break
+
+async def read():
+    async with Client(sys.argv[1]) as client:
+        await client.kv.get(b"k")
+
+for _ in range(20):
+    asyncio.run(leave_a_stream())
+    asyncio.run(read())
+"""
+
+
+def test_a_client_leaves_nothing_for_the_next_event_loop(server: FakeServer) -> None:
+    """gRPC complains if a call ends after its event loop. It ends calls in several threads, so about one in
+    1,000 still does. In this process, the calls of earlier tests would count too."""
     server.node.put(b"k", b"v")
-
-    async def leave_a_stream() -> None:
-        async with Client(server.endpoint) as client:
-            async for _ in client.kv.stream_range(KeyRange()):
-                break
-
-    async def read() -> None:
-        async with Client(server.endpoint) as client:
-            await client.kv.get(b"k")
-
-    for _ in range(20):
-        asyncio.run(leave_a_stream())
-        asyncio.run(read())
-    assert len([each for each in caplog.records if each.name == "asyncio"]) <= 2
+    command = [sys.executable, "-c", LEAVE_AND_RETURN, server.endpoint]
+    errors = subprocess.run(command, capture_output=True, text=True, check=True).stderr
+    assert errors.count("Traceback") <= 2, errors
