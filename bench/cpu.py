@@ -26,7 +26,7 @@ from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.settings import NodeSettings
-from kvraft.node.writes.proposals import OnAnswer
+from kvraft.node.writes.waiter import OnAnswer
 from kvraft.process.heap import collect_rarely
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term

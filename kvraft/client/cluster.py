@@ -166,6 +166,8 @@ class AlarmKind(StrEnum):
     """The voter does not keep up with the leader's commits."""
     CELL_LEADER_UNREACHABLE = "cell-leader-unreachable"
     """The member cannot reach the leader of another cell, and calls it through a follower."""
+    OVERLOADED = "overloaded"
+    """The member refuses writes, because more arrive than the cell can apply in time."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

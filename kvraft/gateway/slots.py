@@ -22,6 +22,7 @@ from functools import partial
 from typing import TypeVar
 
 from kvraft.api.limits import GATEWAY_HOLD_S_MAX
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.attempts import is_retried
 from kvraft.proxy.admission import RETRY_S_MIN, Admission, Kind
@@ -201,7 +202,10 @@ class Slot:
                 slots._stalled_callers.pop(hash(self._token), None)
         elif latency_s > max(STALL_S_MIN, STALL_FACTOR * slots._latency_s):
             _remember(slots._stalled_callers, hash(self._token), None)
-        self.release()
+        # A node's refusal must not raise the limit.
+        self.release(
+            is_completed=not isinstance(error, KvraftError) or error.reason != Reason.OVERLOADED.name
+        )
 
     def try_acquire(self, token: str) -> bool:
         """Takes a slot if one is free."""
@@ -231,7 +235,7 @@ class Slot:
         self._take(token)
         return None if timeout_s is None else max(0.001, began_s + timeout_s - self.started_s)
 
-    def release(self) -> None:
+    def release(self, *, is_completed: bool = True) -> None:
         """Releases the slot early, for a stream or long poll that is open. It may be called again."""
         if self._token is None:
             return
@@ -239,7 +243,7 @@ class Slot:
         _decrement(slots._outstanding, token)
         if self in slots._taken:
             del slots._taken[self]
-            slots.admission.release()
+            slots.admission.release(is_completed=is_completed)
 
     def _take(self, token: str) -> None:
         self._token, self.started_s = token, self._slots.admission.clock()

@@ -30,6 +30,10 @@ class Credentials(Protocol):
 CREDENTIALS: ContextVar[Credentials | None] = ContextVar("credentials", default=None)
 """The credentials of `CALLER`."""
 
+DEADLINE: ContextVar[tuple[object, int]] = ContextVar("deadline", default=(None, 0))
+"""The task that serves a call, and the call's deadline on the monotonic clock, in milliseconds. Other tasks
+inherit the variable, but may outlive the call."""
+
 
 class ConnectionLimit:
     """How much of one limit each connection holds."""

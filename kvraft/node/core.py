@@ -9,7 +9,7 @@ from typing import Protocol
 
 from kvraft.machine.machine import Machine
 from kvraft.node.settings import NodeSettings
-from kvraft.node.writes.proposals import OnAnswer
+from kvraft.node.writes.waiter import OnAnswer
 from kvraft.raft.events import Event
 from kvraft.raft.raft import Raft
 from kvraft.raft.types import NodeId

@@ -31,7 +31,7 @@ from kvraft.node.admission.dispatch import Dispatcher
 from kvraft.node.admission.submissions import AT_ONCE, Stages, Submission, Submissions
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
-from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS
+from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS, DEADLINE
 from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ChangeRequest
@@ -175,7 +175,7 @@ class Node:
         self, command: bytes, *, grows_state: bool, work: int = 0, options: ListOptions = DEFAULT_OPTIONS
     ) -> Answer:
         """Proposes a command and returns its result. Raises RequestError, also if the command itself fails;
-        the error says whether it was applied. Cancellation withdraws only a write that `fairness` holds.
+        the error says whether it was applied. Cancellation withdraws a write only while it is queued.
         `work` is the estimated cost, or 0 to have it estimated."""
         done: asyncio.Future[Answer] = self._loop.create_future()
         stages: Stages = {}
@@ -194,6 +194,10 @@ class Node:
 
         write = _Awaited(CONNECTION.get(), CALLER.get(), TRACES.get(), on_ended)
         write.done, write.credentials = done, CREDENTIALS.get()
+        owner, deadline_ms = DEADLINE.get()
+        # A cancelled call writes only to clean up.
+        if (task := asyncio.current_task()) is not None and task is owner and not task.cancelling():
+            write.deadline_ms = deadline_ms
         # `fairness` needs an end user's estimate before the write is proposed.
         if not work and write.caller.name.startswith(END_USER):
             work = estimate(self.state, command)
@@ -344,12 +348,19 @@ class Node:
         return self.replica.fence.refusal
 
     @property
+    def is_full(self) -> bool:
+        return self.replica.proposals.is_full
+
+    @property
     def is_stopping(self) -> bool:
         return self.replica.stopping
 
     @property
     def slack_s(self) -> float:
         return self.replica.health.latency.slack_ms / 1000
+
+    def note_refusals(self, count: int) -> None:
+        self.replica.proposals.backlog.refused += count
 
     def compact_state(self) -> None:
         self.replica.maintenance.want_rewrite()

@@ -164,6 +164,10 @@ class Serving(Protocol):
         """The extension of a timeout that spans a commit or an election, which grows on a slow disk."""
         ...
 
+    def note_refusals(self, count: int) -> None:
+        """Counts writes that were refused before they reached the node, for its overload alarm."""
+        ...
+
     def compact_state(self) -> None:
         """Begins to copy the state into a smaller file. Raises RequestError."""
         ...

@@ -28,9 +28,10 @@ class NodeSettings:
     """The limits on accepted commands that have no outcome yet."""
     batch_bytes_max: int = 1 << 20
     """The limit on the commands of one log entry. A single larger command is still proposed, alone."""
-    heavy_work_max: int = 50_000
-    """The limit on the estimated work of this node's expensive commands in flight, about 150 ms. A single
-    larger command is still proposed, alone."""
+    window_ms: int = 150
+    """How long this node's proposed commands may take to apply (`kvraft.node.writes.window`)."""
+    backlog_ms: int = 8_000
+    """How long a command may wait for room in that window, unless its deadline is earlier."""
     pace_writes: bool = False
     """Whether an end user's expensive writes wait their turn (`fairness`)."""
     avoid_slow_nodes: bool = False

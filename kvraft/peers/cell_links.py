@@ -72,9 +72,11 @@ class CellLinks:
         self._closing: set[asyncio.Task[None]] = set()
 
     async def propose(
-        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...]
+        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...], timeout_ms: int = 0
     ) -> Answer:
-        request = cell_peer_pb2.ProposeRequest(command=command, grows_state=grows_state, trace_parents=traces)
+        request = cell_peer_pb2.ProposeRequest(
+            command=command, grows_state=grows_state, trace_parents=traces, timeout_ms=timeout_ms
+        )
         return answers.decode(await self.call(cell_id, "Propose", request, changes_state=True))
 
     async def propose_all(self, cell_id: int, request: cell_peer_pb2.ProposeAllRequest) -> list[Proposed]:

@@ -24,6 +24,7 @@ from kvraft.node import ephemeral
 from kvraft.node.cells import answers
 from kvraft.node.cells.frames import Stream
 from kvraft.node.serving import Serving
+from kvraft.node.writes.waiter import remote_requester
 from kvraft.peers import cell_frames, cell_stream
 from kvraft.peers.cell_links import BACKUP_PART_S, CellLinks
 from kvraft.peers.cell_relay import Relay
@@ -66,7 +67,10 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
                 if not first or first[0].cell.join.cell_id != self._node.cells.cell_id:
                     raise RequestError.of(Reason.NO_LEADER, "this node has not joined the cluster yet")
             answer = await self._node.cells.endpoint.propose(
-                request.command, grows_state=request.grows_state, traces=tuple(request.trace_parents)
+                request.command,
+                grows_state=request.grows_state,
+                traces=tuple(request.trace_parents),
+                requester=remote_requester(request.timeout_ms, self._node.now_ms()),
             )
             return answers.encode(answer)
 

@@ -158,7 +158,7 @@ def streamed_to_proto(message: StreamedRequest) -> raft_pb2.AppendEntriesRequest
             heartbeat = frame.heartbeat
             heartbeat.commit_index, heartbeat.round = message.commit_index, message.round
             heartbeat.delay_ms, heartbeat.disk_ms = message.delay_ms, message.disk_ms
-            heartbeat.fastest_disk_ms = message.fastest_disk_ms
+            heartbeat.fastest_disk_ms, heartbeat.lag_ms = message.fastest_disk_ms, message.lag_ms
         case TimeoutNow():
             frame.timeout_now.SetInParent()
     return frame
@@ -189,6 +189,7 @@ def streamed_from_proto(
                 delay_ms=request.heartbeat.delay_ms,
                 disk_ms=request.heartbeat.disk_ms,
                 fastest_disk_ms=request.heartbeat.fastest_disk_ms,
+                lag_ms=request.heartbeat.lag_ms,
                 round=request.heartbeat.round,
             )
         case "timeout_now":

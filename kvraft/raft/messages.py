@@ -94,6 +94,8 @@ class Heartbeat:
     disk_ms: int = 0
     fastest_disk_ms: int = 0
     """The lowest `disk_ms` among the voters."""
+    lag_ms: int = 0
+    """How long committed entries have waited for the leader to apply them."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -8,6 +8,8 @@ import inspect
 import traceback
 from collections.abc import Iterable, Mapping
 from contextlib import aclosing
+from math import inf
+from time import monotonic
 from typing import Any, NoReturn
 
 import grpc
@@ -179,6 +181,9 @@ class ServerCall(Messages):
 
     def invocation_metadata(self) -> Metadata:
         return self._head.invocation_metadata
+
+    def time_remaining(self) -> float | None:
+        return None if self._stream.deadline_s == inf else max(0.0, self._stream.deadline_s - monotonic())
 
     async def read(self) -> Any:
         message = EOF if self._stream.is_finished else await self._read()

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 from typing import Protocol
 
 import grpc
 
 from kvraft.transport import fields
 from kvraft.transport.fields import OK_TRAILERS, RESPONSE_HEADERS
-from kvraft.transport.nghttp2 import Stream
+from kvraft.transport.nghttp2 import Fields, Stream
 from kvraft.transport.request_head import RequestHead
 
 
@@ -50,7 +51,7 @@ class UnaryGroup:
     def fail(self, stream: Stream, status: grpc.Status) -> bool:
         if stream.is_finished:
             return False
-        stream.finish(fields.status_only(status.code, status.details, status.trailing_metadata))
+        stream.finish(_encoded(status))
         return True
 
     def when_sent(self, stream: Stream, callback: Callable[[], None]) -> None:
@@ -65,6 +66,11 @@ class UnaryGroup:
 
     def flush(self) -> None:
         self._origin.flush_responses()
+
+
+@lru_cache(maxsize=1)  # under overload, most calls fail alike
+def _encoded(status: grpc.Status) -> Fields:
+    return fields.status_only(status.code, status.details, status.trailing_metadata)
 
 
 class _UntilSent:

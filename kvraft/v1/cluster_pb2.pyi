@@ -46,6 +46,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_LEADER_UNREACHABLE: _ClassVar[AlarmKind]
     ALARM_KIND_MEMBER_BEHIND: _ClassVar[AlarmKind]
     ALARM_KIND_CELL_LEADER_UNREACHABLE: _ClassVar[AlarmKind]
+    ALARM_KIND_OVERLOADED: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -74,6 +75,7 @@ ALARM_KIND_DISK_STALLED: AlarmKind
 ALARM_KIND_LEADER_UNREACHABLE: AlarmKind
 ALARM_KIND_MEMBER_BEHIND: AlarmKind
 ALARM_KIND_CELL_LEADER_UNREACHABLE: AlarmKind
+ALARM_KIND_OVERLOADED: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")

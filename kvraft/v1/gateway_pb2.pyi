@@ -11,7 +11,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class MultiplexRequest(_message.Message):
     __slots__ = ("gateway_key", "commands")
     class Command(_message.Message):
-        __slots__ = ("handle", "open", "call", "acknowledge_through_seq", "refresh_token", "watch_presence", "close", "background")
+        __slots__ = ("handle", "open", "call", "acknowledge_through_seq", "refresh_token", "watch_presence", "close", "background", "timeout_ms")
         HANDLE_FIELD_NUMBER: _ClassVar[int]
         OPEN_FIELD_NUMBER: _ClassVar[int]
         CALL_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class MultiplexRequest(_message.Message):
         WATCH_PRESENCE_FIELD_NUMBER: _ClassVar[int]
         CLOSE_FIELD_NUMBER: _ClassVar[int]
         BACKGROUND_FIELD_NUMBER: _ClassVar[int]
+        TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
         handle: int
         open: MultiplexRequest.Open
         call: _device_pb2.ConnectDeviceRequest.Call
@@ -28,7 +29,8 @@ class MultiplexRequest(_message.Message):
         watch_presence: _device_pb2.ConnectDeviceRequest.Subscription
         close: MultiplexRequest.Close
         background: bool
-        def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ..., background: _Optional[bool] = ...) -> None: ...
+        timeout_ms: int
+        def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ..., background: _Optional[bool] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
     class Open(_message.Message):
         __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register", "is_reader")
         HELLO_FIELD_NUMBER: _ClassVar[int]

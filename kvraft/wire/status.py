@@ -8,6 +8,7 @@ INTERNAL. Its text may hold keys or values, so neither the client nor the log se
 from __future__ import annotations
 
 import traceback
+from functools import lru_cache
 from typing import cast
 
 import grpc
@@ -18,7 +19,7 @@ from google.rpc import error_details_pb2, status_pb2
 from grpc_status import rpc_status
 
 from kvraft.api.errors import RequestError
-from kvraft.api.reasons import DOMAIN, Reason
+from kvraft.api.reasons import DOMAIN, Applied, Reason
 
 DETAILS_TRAILER = "grpc-status-details-bin"
 """Holds the whole status, a `google.rpc.Status`."""
@@ -79,11 +80,24 @@ def _status_of(error: RequestError) -> status_pb2.Status:
 
 def encode_status(error: RequestError) -> bytes:
     """Returns the value of `DETAILS_TRAILER` for a failed request."""
-    return bytes(_status_of(error).SerializeToString())
+    return cast(bytes, dict(to_status(error).trailing_metadata)[DETAILS_TRAILER])
 
 
 def to_status(error: RequestError) -> grpc.Status:
     """Returns the gRPC status of a failed request, with its details."""
+    if error.reason is Reason.OVERLOADED and not error.metadata and error.field is None:
+        return _overloaded(str(error), error.applied, error.retry_after_ms)
+    return _to_status(error)
+
+
+@lru_cache(maxsize=128)  # building a status costs as much as serving a small write
+def _overloaded(message: str, applied: Applied, retry_after_ms: int | None) -> grpc.Status:
+    return _to_status(
+        RequestError(Reason.OVERLOADED, message, applied=applied, retry_after_ms=retry_after_ms)
+    )
+
+
+def _to_status(error: RequestError) -> grpc.Status:
     status = rpc_status.to_status(_status_of(error))
     if error.retry_after_ms:
         # gRPC's own retries do not read RetryInfo, but this.

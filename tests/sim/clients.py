@@ -15,6 +15,7 @@ from kvraft.api.errors import RequestError
 from kvraft.machine import kv
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import Answer, Failed, RegisterClientResult, TxnResult
+from kvraft.node.writes.waiter import Requester
 from tests.sim.checkers.ledger import encode
 from tests.sim.history import (
     Batch,
@@ -71,7 +72,7 @@ class Recorder:
 class Call:
     """One call at one node, until it is answered or given up."""
 
-    __slots__ = ("_host", "_is_over", "_life", "_on_end", "_recorder", "_world", "operation")
+    __slots__ = ("_host", "_is_over", "_life", "_on_end", "_recorder", "_timeout_ms", "_world", "operation")
 
     def __init__(
         self,
@@ -89,6 +90,7 @@ class Call:
         self.operation = operation
         self._on_end = on_end
         self._is_over = False
+        self._timeout_ms = timeout_us // MS_US
         host.on_death.append(self._give_up)
         world.timeline.after(timeout_us, self._give_up)
         if world.report.is_traced:
@@ -103,7 +105,10 @@ class Call:
         if not isinstance(request, Read):
             grows_state = not isinstance(request, Delete | DeleteRange)
             command = encode(request, self.operation.number, self.operation.request_id)
-            replica.submit(command, grows_state=grows_state, now_ms=now_ms, on_answer=self._answered)
+            requester = Requester(str(self.operation.client), now_ms + self._timeout_ms)
+            replica.submit(
+                command, grows_state=grows_state, now_ms=now_ms, on_answer=self._answered, requester=requester
+            )
         elif request.freshness is Freshness.LINEARIZABLE:
             if replica.raft.lease_reads and replica.is_fresh(host.boot_ms()):
                 self._world.report.events["lease read"] += 1

@@ -175,6 +175,8 @@ class Host:
         self._turn_due_us = NEVER_US
         self._busy_until_us = 0
         """A turn has taken so long, by the work it did."""
+        self.slowdown = 1
+        """How many times as long as `World.work_us` this node takes."""
         world.network.receivers[self.node_id] = self._receive
 
     # --- the process --------------------------------------------------------------------------
@@ -357,6 +359,7 @@ class Host:
         replica = self.replica
         assert replica is not None
         replica.raft.set_boot_clock(self.boot_ms())
+        replica.machine.allowance = self.world.settings.turn_work_max  # a turn may apply nothing
         try:
             replica.turn(self.now_ms(), self.wall_ms())
         except Killed:
@@ -374,7 +377,7 @@ class Host:
         assert work <= self.world.settings.turn_work_max + self.world.command_work_max, (
             f"a turn was {work} units of work"
         )
-        busy_us = work * self.world.work_us
+        busy_us = work * self.world.work_us * self.slowdown
         if self.node_id == 2 and self.world.settings.turn_work_max > 5:
             busy_us = min(busy_us, int(TURN_S * 1e6))  # its timer forfeits the rest of the allowance
         self._busy_until_us = self.world.timeline.now_us + busy_us

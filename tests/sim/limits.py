@@ -13,7 +13,6 @@ from kvraft.machine.users.messages import acknowledgements
 from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.watches import watching
-from kvraft.node.writes import proposals
 from kvraft.storage.state import history
 from tests.sim.chat.packing import pack_eagerly
 
@@ -37,7 +36,6 @@ def small_limits() -> Iterator[None]:
         patch.setattr(acknowledgements, "STEP_MESSAGES_MAX", 2)
         patch.setattr(dead_letters, "ATTEMPTS_MAX", 3)
         patch.setattr(dead_letters, "KEPT_MAX", 20)
-        patch.setattr(proposals, "HEAVY_WORK_MIN", 100)
         patch.setattr(delivery_stream, "STREAM_BYTES_MAX", 1_500)
         pack_eagerly(patch)
         yield

@@ -72,6 +72,7 @@ from tests.sim.leases.mutants import LEASE_MUTANTS
 from tests.sim.mail.mutants import MAIL_MUTANTS
 from tests.sim.membership_mutants import MEMBERSHIP_MUTANTS
 from tests.sim.network import Network
+from tests.sim.overload_mutants import SIMULATED as OVERLOAD_MUTANTS
 from tests.sim.simulation import Kind, Result, kind_of, run
 
 Patch = pytest.MonkeyPatch
@@ -588,7 +589,7 @@ MUTANTS = (
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
     *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),
-    *(Mutant(name, apply, Kind.KEYS) for name, apply in SIMULATED.items()),
+    *(Mutant(name, apply, Kind.KEYS) for name, apply in (SIMULATED | OVERLOAD_MUTANTS).items()),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in slow_disk_mutants.SIMULATED.items()),
     *(Mutant(name, apply) for name, apply in DAMAGE_MUTANTS.items()),
 )
@@ -619,6 +620,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> C
 
 
 CHECKERS = {
+    "overload.py": "deadlines",
     "checker.py": "mail",
     "damage.py": "damage",
     "feature_probe.py": "feature levels",

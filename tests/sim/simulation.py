@@ -42,6 +42,7 @@ from tests.sim.mail.workload import MailWorkload
 from tests.sim.membership import SHARE, SPARES, Operator
 from tests.sim.nemesis import Nemesis
 from tests.sim.network import Network
+from tests.sim.overload import add_floods
 from tests.sim.raft_safety import Journal
 from tests.sim.report import Report
 from tests.sim.timeline import MS_US, SECOND_US, Timeline
@@ -238,6 +239,8 @@ class Simulation:
                 )
             if damage.has_damage(self._seed):
                 damage.DamageFaults(self.world, self._stream("damage"), self._healed_us)
+            if kind_of(self._seed) is Kind.KEYS:
+                add_floods(self.world, self._stream("floods"), self._healed_us)
             self.timeline.run_until(self._healed_us)
             nemesis.heal()
             forger.stop()
@@ -361,7 +364,7 @@ def _node_settings(
         waiting_commands_max=2 if crowded else 100,
         waiting_bytes_max=300 if crowded else 10_000,
         batch_bytes_max=chance.choice((60, 400)),
-        heavy_work_max=turn_chance.choice((1, 1_000)),
+        window_ms=turn_chance.choice((1, 150)),
         turn_work_max=turn_chance.choice((1, 5, 50)),
         flush_interval_ms=chance.choice((100, 500, 2_000)),
         flush_bytes=chance.choice((500, 5_000)),

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer
+from kvraft.node.settings import NodeSettings
 from tests.sim.checkers.ledger import NO_OPERATION, mark
 from tests.sim.hostile import HEAVY_WORK, HeavyCaller, submit
 from tests.sim.limits import small_limits
@@ -51,6 +54,7 @@ def test_a_small_command_waits_for_a_few_large_ones_at_most() -> None:
     simulation = Simulation(SEED, duration_s=60)
     world, timeline = simulation.world, simulation.timeline
     world.work_us = WORK_US
+    world.settings = replace(world.settings, outcome_timeout_ms=NodeSettings().outcome_timeout_ms)
     took_us: list[int] = []
     with small_limits():
         for host in world.hosts.values():
@@ -69,5 +73,5 @@ def test_a_small_command_waits_for_a_few_large_ones_at_most() -> None:
         put = command_pb2.Command(put={"key": b"key", "value": b""})
         submit(world, chance, mark(put, NO_OPERATION), on_answer)
         timeline.run_until(15 * SECOND_US)
-    one_of_each_node_us = len(world.hosts) * HEAVY_WORK * WORK_US
-    assert took_us[0] < one_of_each_node_us + SECOND_US, "not for all twenty"
+    # A window admits a command while it is not full, so one node has room for two.
+    assert took_us[0] < (len(world.hosts) + 1) * HEAVY_WORK * WORK_US + SECOND_US, "not for all twenty"

@@ -46,6 +46,7 @@ _GUIDES = {
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
     "ISSUERS_OVERLAP": "../guides/jwts.md",
     "CELL_LEADER_UNREACHABLE": "sharding.md#failures",
+    "OVERLOADED": "capacity.md#overload",
     "MEDIA_STORE_UNUSABLE": "media-store.md#errors",
     "JOB_FAILED": "capacity.md#background-jobs",
     "ARCHIVE_STALLED": "backups.md",

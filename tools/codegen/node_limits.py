@@ -46,6 +46,11 @@ def _nodes() -> list[Row]:
             "`OVERLOADED`, also for further calls on the connection; `ANSWER_TOO_LARGE` (outcome unknown) "
             "for a write in flight",
         ),
+        (
+            "A write's [wait to be proposed](../operating/capacity.md#overload)",
+            f"{node.backlog_ms // 1000} s, or its deadline",
+            _OVERLOADED,
+        ),
         ("Pending commands", f"{node.waiting_commands_max:,}", _OVERLOADED),
         ("Their size, plus 1 KiB each", _size(node.waiting_bytes_max), _OVERLOADED),
         ("Uncommitted log, on the leader", _size(Settings().uncommitted_bytes_max), _OVERLOADED),

@@ -461,6 +461,8 @@ class Connection(Handle):
         if (call := self.calls.get(failure.id)) is not None:
             method, call.is_sent = call.method, False
             error = failures.from_node(failure.status, method.name, writes=method.operation.changes_state)
+            if error.reason == Reason.OVERLOADED.name and self.cell is not None:
+                self.cell.release(call, is_completed=False)  # a refusal must not raise the limit
             if failure.is_interrupted:
                 call.is_in_doubt |= error.applied != "no"
             elif (

@@ -45,6 +45,7 @@ RETRY_S = (0.02, 0.5)
 LOOKUP_CONNECTIONS_MAX = 10
 """Established devices whose tokens one lookup of the leader tries."""
 REQUEST_BYTES = 256 << 10
+_TIMEOUT_MS_MAX = (1 << 32) - 1
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
 _REPORTED = (Reason.JWKS_UNAVAILABLE.name, Reason.AUTH_DISABLED.name)
 """Retryable refusals of a hello that another leader would repeat."""
@@ -60,6 +61,9 @@ class Owner(Protocol):
 
     key: bytes
     detached: dict[Handle, float]
+
+    @property
+    def timeout_s(self) -> float: ...
 
     def relocate(self, connection: Handle) -> None: ...
 
@@ -183,8 +187,10 @@ class CellStream:
             self._owner.refuse(call.connection.token, retry_after_s, call.fail)
 
     def _send(self, call: PendingCall) -> None:
-        call.slot, call.is_sent, self._slots[call] = self, True, time.monotonic()
-        sent = self.command(call.connection.handle, len(call.request)).call
+        call.slot, call.is_sent, self._slots[call] = self, True, (now_s := time.monotonic())
+        command = self.command(call.connection.handle, len(call.request))
+        left_ms = 1000 * (call.began_s + self._owner.timeout_s - now_s)
+        command.timeout_ms, sent = int(min(max(1, left_ms), _TIMEOUT_MS_MAX)), command.call
         sent.id, sent.method, sent.request = call.call_id, call.method.name, call.request
 
     def release(self, holder: PendingCall | Handle, *, is_completed: bool = True) -> None:

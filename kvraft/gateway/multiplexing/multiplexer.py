@@ -57,6 +57,10 @@ class Multiplexer:
         """The connections that were closed for lack of a leader."""
 
     @property
+    def timeout_s(self) -> float:
+        return self._backend.timeout_s
+
+    @property
     def detached_devices(self) -> int:
         """The number of devices that have waited `DETACHED_S` for a leader."""
         now_s = time.monotonic()
@@ -127,7 +131,7 @@ class Multiplexer:
                 owner.add(connection)
 
     def _tick(self) -> None:
-        now_s, timeout_s = time.monotonic(), self._backend.timeout_s
+        now_s, timeout_s = time.monotonic(), self.timeout_s
         for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
             reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
             call.fail(RequestError.of(reason, "the cluster did not respond in time"))

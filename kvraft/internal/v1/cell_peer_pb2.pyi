@@ -48,16 +48,18 @@ class CellReply(_message.Message):
     def __init__(self, error: _Optional[_Union[CellError, _Mapping]] = ..., leader_address: _Optional[str] = ..., superseded_by: _Optional[int] = ...) -> None: ...
 
 class ProposeRequest(_message.Message):
-    __slots__ = ("envelope", "command", "grows_state", "trace_parents")
+    __slots__ = ("envelope", "command", "grows_state", "trace_parents", "timeout_ms")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     COMMAND_FIELD_NUMBER: _ClassVar[int]
     GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
     TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
     command: bytes
     grows_state: bool
     trace_parents: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ...) -> None: ...
+    timeout_ms: int
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
 class ProposeResponse(_message.Message):
     __slots__ = ("reply", "answer", "details")
@@ -83,18 +85,20 @@ class ProposeResponse(_message.Message):
 class ProposeAllRequest(_message.Message):
     __slots__ = ("envelope", "proposals")
     class Proposal(_message.Message):
-        __slots__ = ("command", "grows_state", "trace_parents", "source", "destination")
+        __slots__ = ("command", "grows_state", "trace_parents", "source", "destination", "timeout_ms")
         COMMAND_FIELD_NUMBER: _ClassVar[int]
         GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
         TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
         SOURCE_FIELD_NUMBER: _ClassVar[int]
         DESTINATION_FIELD_NUMBER: _ClassVar[int]
+        TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
         command: bytes
         grows_state: bool
         trace_parents: _containers.RepeatedScalarFieldContainer[str]
         source: int
         destination: int
-        def __init__(self, command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ...) -> None: ...
+        timeout_ms: int
+        def __init__(self, command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., trace_parents: _Optional[_Iterable[str]] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     PROPOSALS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
@@ -161,7 +165,7 @@ class ReadRowsResponse(_message.Message):
 class Frame(_message.Message):
     __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired", "slack_ms")
     class Write(_message.Message):
-        __slots__ = ("number", "command", "grows_state", "work", "trace_parents", "source", "destination", "after_seq")
+        __slots__ = ("number", "command", "grows_state", "work", "trace_parents", "source", "destination", "after_seq", "timeout_ms")
         NUMBER_FIELD_NUMBER: _ClassVar[int]
         COMMAND_FIELD_NUMBER: _ClassVar[int]
         GROWS_STATE_FIELD_NUMBER: _ClassVar[int]
@@ -170,6 +174,7 @@ class Frame(_message.Message):
         SOURCE_FIELD_NUMBER: _ClassVar[int]
         DESTINATION_FIELD_NUMBER: _ClassVar[int]
         AFTER_SEQ_FIELD_NUMBER: _ClassVar[int]
+        TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
         number: int
         command: bytes
         grows_state: bool
@@ -178,7 +183,8 @@ class Frame(_message.Message):
         source: int
         destination: int
         after_seq: int
-        def __init__(self, number: _Optional[int] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., work: _Optional[int] = ..., trace_parents: _Optional[_Iterable[str]] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ..., after_seq: _Optional[int] = ...) -> None: ...
+        timeout_ms: int
+        def __init__(self, number: _Optional[int] = ..., command: _Optional[bytes] = ..., grows_state: _Optional[bool] = ..., work: _Optional[int] = ..., trace_parents: _Optional[_Iterable[str]] = ..., source: _Optional[int] = ..., destination: _Optional[int] = ..., after_seq: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
     class Result(_message.Message):
         __slots__ = ("number", "result")
         NUMBER_FIELD_NUMBER: _ClassVar[int]

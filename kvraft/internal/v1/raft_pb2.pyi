@@ -149,18 +149,20 @@ class AppendEntriesRequest(_message.Message):
         parent: str
         def __init__(self, index: _Optional[int] = ..., parent: _Optional[str] = ...) -> None: ...
     class Heartbeat(_message.Message):
-        __slots__ = ("commit_index", "round", "delay_ms", "disk_ms", "fastest_disk_ms")
+        __slots__ = ("commit_index", "round", "delay_ms", "disk_ms", "fastest_disk_ms", "lag_ms")
         COMMIT_INDEX_FIELD_NUMBER: _ClassVar[int]
         ROUND_FIELD_NUMBER: _ClassVar[int]
         DELAY_MS_FIELD_NUMBER: _ClassVar[int]
         DISK_MS_FIELD_NUMBER: _ClassVar[int]
         FASTEST_DISK_MS_FIELD_NUMBER: _ClassVar[int]
+        LAG_MS_FIELD_NUMBER: _ClassVar[int]
         commit_index: int
         round: int
         delay_ms: int
         disk_ms: int
         fastest_disk_ms: int
-        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ..., delay_ms: _Optional[int] = ..., disk_ms: _Optional[int] = ..., fastest_disk_ms: _Optional[int] = ...) -> None: ...
+        lag_ms: int
+        def __init__(self, commit_index: _Optional[int] = ..., round: _Optional[int] = ..., delay_ms: _Optional[int] = ..., disk_ms: _Optional[int] = ..., fastest_disk_ms: _Optional[int] = ..., lag_ms: _Optional[int] = ...) -> None: ...
     class TimeoutNow(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...

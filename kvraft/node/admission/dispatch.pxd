@@ -12,7 +12,7 @@ cdef class Dispatcher:
 @cython.final
 cdef class _Command:
     cdef public Dispatcher dispatcher
-    cdef public object command, grows_state, work, traces, options, on_outcome
+    cdef public object command, grows_state, work, traces, options, requester, on_outcome
     cdef public int64_t accepted_ns
     cdef public bint is_routed
 

@@ -17,6 +17,7 @@ from kvraft.node.cells.parts import ListOptions, Outcome
 from kvraft.node.cells.router import is_numbered_and_moved
 from kvraft.node.replica.replica import Replica
 from kvraft.node.writes.stages import of_write
+from kvraft.node.writes.waiter import Requester
 
 
 @lru_cache(maxsize=8_192)
@@ -46,12 +47,15 @@ class Dispatcher:
         work: int,
         traces: tuple[str, ...],
         options: ListOptions,
+        requester: Requester,
         on_outcome: Callable[[Outcome, Stages], None],
     ) -> None:
         """Routes a command to its cell. The callback runs once, possibly at once."""
         if caller.name or caller.rights_revision:
             command += _signature(caller)
-        sent = _Command(self, command, grows_state, work, traces, options, on_outcome, monotonic_ns())
+        sent = _Command(
+            self, command, grows_state, work, traces, options, requester, on_outcome, monotonic_ns()
+        )
         if self.replica.machine.shards is not None:
             sent.route()
             return
@@ -63,6 +67,7 @@ class Dispatcher:
             work=work,
             traces=traces,
             stream=options.order,
+            requester=requester,
         )
 
 
@@ -76,6 +81,7 @@ class _Command:
     work: int
     traces: tuple[str, ...]
     options: ListOptions
+    requester: Requester
     on_outcome: Callable[[Outcome, Stages], None]
     accepted_ns: int
     is_routed: bool = False
@@ -89,6 +95,7 @@ class _Command:
             work=self.work,
             traces=self.traces,
             options=self.options,
+            requester=self.requester,
             on_answer=self,
         )
 

@@ -27,9 +27,10 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.caller import Caller
 from kvraft.machine.cells import routing
 from kvraft.node.cells.parts import ListOptions
-from kvraft.node.writes.proposals import HEAVY_WORK_MIN
 from kvraft.v1.user_data_pb2 import UserDataCommand
 
+EXPENSIVE_WORK_MIN = 2_000
+"""About 6 ms: a message to a group of 125."""
 SHARE = 1 / 4
 BURST_S = 1.0
 """How far a user may be ahead of that share, as when forwarding a few messages."""
@@ -92,7 +93,7 @@ class Lanes(Generic[W]):
         """Returns whether a write may be proposed now, or else holds it. `ended` must follow."""
         user, stream = write.caller.name, write.options.order
         lane, now_s = self.by_user.setdefault(user, _Lane()), asyncio.get_running_loop().time()
-        work = write.work if write.work >= HEAVY_WORK_MIN else 0
+        work = write.work if write.work >= EXPENSIVE_WORK_MIN else 0
         if not work and lane.remote_work and _sends_to_group(write.command):
             work = lane.remote_work
         is_behind = stream is not None and any(
@@ -112,9 +113,9 @@ class Lanes(Generic[W]):
         nothing. `work` is taken from its result."""
         user = write.caller.name
         lane, now_s = self.by_user.setdefault(user, _Lane()), asyncio.get_running_loop().time()
-        if write.work < HEAVY_WORK_MIN <= work:
+        if write.work < EXPENSIVE_WORK_MIN <= work:
             lane.remote_work = work
-        is_expensive = write in lane.charged or work >= HEAVY_WORK_MIN
+        is_expensive = write in lane.charged or work >= EXPENSIVE_WORK_MIN
         used_s = max(work, write.work) * _WORK_S if revision else 0.0
         if write in lane.charged:
             charged, began_s = lane.charged.pop(write)

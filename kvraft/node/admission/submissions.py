@@ -8,7 +8,7 @@ In a sharded cluster each of them ends as soon as its own cell has applied it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -20,17 +20,17 @@ from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
-from kvraft.node.admission.fairness import Lanes
+from kvraft.node.admission.fairness import EXPENSIVE_WORK_MIN, Lanes
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.connection_limits import ConnectionLimit, Credentials
-from kvraft.node.writes.proposals import HEAVY_WORK_MIN
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester
 
 COMMAND_OVERHEAD_BYTES = 1_024
 """The approximate memory of a pending command, apart from its bytes."""
 LIST_BYTES_MAX = 256 << 10
+LIST_WORK_MAX = 2_000
 LIGHT_WORK_MAX = 200
-"""A write with more work is never merged. A list stays below `HEAVY_WORK_MIN`, so none waits for a heavy
-write of another connection."""
+"""A write with more work is never merged."""
 
 AT_ONCE, NEXT_TURN, MERGED = range(3)
 """How a write is proposed. `Submissions.schedule` must follow the last two."""
@@ -54,6 +54,7 @@ class Proposer(Protocol):
         work: int,
         traces: tuple[str, ...],
         options: ListOptions,
+        requester: Requester,
         on_outcome: Callable[[Outcome, Stages], None],
     ) -> None:
         """Routes a command to its cell. The callback runs once, possibly at once."""
@@ -63,24 +64,22 @@ class Proposer(Protocol):
 
     def gather(self) -> None: ...
 
+    @staticmethod
+    def now_ms() -> int: ...
 
-class Submission:
+    @property
+    def is_full(self) -> bool:
+        """Whether new commands wait in the backlog."""
+        ...
+
+
+class Submission(Requester):
     """A client's write. A route adds what it needs for the response."""
 
-    __slots__ = (
-        "caller",
-        "command",
-        "connection",
-        "credentials",
-        "grows_state",
-        "on_ended",
-        "options",
-        "traces",
-        "work",
-    )
+    __slots__ = ("caller", "command", "credentials", "grows_state", "on_ended", "options", "traces", "work")
 
     def __init__(self, connection: str, caller: Caller, traces: tuple[str, ...], on_ended: OnEnded) -> None:
-        self.connection = connection
+        self.connection, self.deadline_ms = connection, NO_DEADLINE_MS
         self.caller = caller
         self.traces = traces
         self.on_ended = on_ended
@@ -89,9 +88,17 @@ class Submission:
         self.credentials: Credentials | None = None
         """Checked again if `fairness` holds the write."""
 
+
+class _Merged(Requester):
+    """The callers of a list. It has the earliest of their deadlines."""
+
+    __slots__ = ("writes",)
+
+    def __init__(self, writes: list[Submission], deadline_ms: int) -> None:
+        self.connection, self.deadline_ms, self.writes = writes[0].connection, deadline_ms, writes
+
     def is_cancelled(self) -> bool:
-        """Returns whether its caller has stopped waiting."""
-        return False
+        return all([write.is_cancelled() for write in self.writes])  # noqa: C419 - Cython needs a list
 
 
 class Submissions:
@@ -104,8 +111,7 @@ class Submissions:
         self._paces = paces
         self.pending_bytes = ConnectionLimit(bytes_max)
         self._single: list[Submission] = []
-        self._merged: dict[tuple[Caller, bool], list[Submission]] = {}
-        """By caller, and by whether a full disk forbids them."""
+        self._merged: list[Submission] = []
         self._arrived = 0
         self._lanes = Lanes(self._propose_held)
 
@@ -119,8 +125,7 @@ class Submissions:
             return
         self._arrived += 1
         if mode == MERGED and write.work <= LIGHT_WORK_MAX:
-            # A list has one principal, and a full disk rejects it as a whole if it grows the state.
-            self._merged.setdefault((write.caller, write.grows_state), []).append(write)
+            self._merged.append(write)
         else:
             self._single.append(write)
 
@@ -132,11 +137,23 @@ class Submissions:
             self._node.collect(self._propose_collected, arrived=arrived, callers=callers)
 
     def _propose_collected(self) -> None:
-        merged, single, self._merged, self._single = self._merged, self._single, {}, []
+        merged, single, self._merged, self._single = self._merged, self._single, [], []
         for write in single:
             self._propose_lists([write])
-        for writes in merged.values():
-            self._propose_lists(writes)
+        if merged:
+            for writes in self._mergeable(merged):
+                self._propose_lists(writes)
+
+    def _mergeable(self, writes: list[Submission]) -> Iterable[list[Submission]]:
+        """Groups the writes that may share a list. It has one principal, and is refused as a whole: by a full
+        disk if it grows the state, or by the backlog, for its connection and deadline."""
+        now_ms, is_full = self._node.now_ms(), self._node.is_full
+        groups: dict[object, list[Submission]] = {}
+        for write in writes:
+            urgency = max(0, write.deadline_ms - now_ms).bit_length()
+            kind = write.caller, write.grows_state, urgency, write.connection if is_full else ""
+            groups.setdefault(kind, []).append(write)
+        return groups.values()
 
     def _propose_lists(self, writes: list[Submission]) -> None:
         """Proposes one caller's writes in as few lists as the limits on count, bytes and work allow."""
@@ -149,7 +166,7 @@ class Submissions:
             if not self._may_propose(write):
                 continue
             is_full = len(taken) == BATCH_COMMANDS_MAX or size_bytes >= LIST_BYTES_MAX
-            if taken and (is_full or work + write.work >= HEAVY_WORK_MIN):
+            if taken and (is_full or work + write.work >= LIST_WORK_MAX):
                 self._route(taken, work)
                 taken, work, size_bytes = [], 0, 0
             taken.append(write)
@@ -161,7 +178,7 @@ class Submissions:
     def _may_propose(self, write: Submission) -> bool:
         """Returns False if `fairness` holds the write. A cheap write of a user with a lane is checked too,
         because it must not overtake a held write of its stream."""
-        if write.work < HEAVY_WORK_MIN and write.caller.name not in self._lanes.by_user:
+        if write.work < EXPENSIVE_WORK_MIN and write.caller.name not in self._lanes.by_user:
             return True
         return not self._is_paced(write) or self._lanes.admit(write)
 
@@ -183,14 +200,17 @@ class Submissions:
         """Proposes one write as it is, or several as a list. The list is built from their encoded bytes,
         which avoids parsing them."""
         first = writes[0]
+        requester: Requester = first
         if len(writes) == 1:
             command, traces, options = first.command, first.traces, first.options
             on_outcome = partial(self._on_outcome, writes)
         else:
-            writer, traces = Writer(), ()
+            writer, traces, deadline_ms = Writer(), (), NO_DEADLINE_MS
             for write in writes:
                 writer.data(fields.CommandList_commands, write.command)
                 traces += write.traces
+                deadline_ms = min(deadline_ms, write.deadline_ms)
+            requester = _Merged(writes, deadline_ms)
             commands = writer.take()
             writer.data(fields.Command_list, commands)
             command = writer.take()
@@ -204,6 +224,7 @@ class Submissions:
             work=work,
             traces=traces,
             options=options,
+            requester=requester,
             on_outcome=on_outcome,
         )
 
@@ -246,7 +267,9 @@ class Submissions:
             self.pending_bytes.give_back(write.connection, len(write.command) + COMMAND_OVERHEAD_BYTES)
             outcome = outcomes[position]
             work = _work_of(outcome) if isinstance(outcome, Answer) else 0
-            if write.caller.name in self._lanes.by_user or (work >= HEAVY_WORK_MIN and self._is_paced(write)):
+            if write.caller.name in self._lanes.by_user or (
+                work >= EXPENSIVE_WORK_MIN and self._is_paced(write)
+            ):
                 self._lanes.ended(write, outcome.revision if isinstance(outcome, Answer) else 0, work)
                 if isinstance(outcome, errors.RequestError):
                     followers += self._lanes.take_followers(write)

@@ -50,7 +50,8 @@ from kvraft.node.cells.usage import Usage
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.protocols import levels
 from kvraft.node.reads.read_turns import ReadTurns
-from kvraft.node.writes.proposals import OnAnswer, size_refusal
+from kvraft.node.writes.proposals import size_refusal
+from kvraft.node.writes.waiter import OnAnswer, Requester, timeout_ms_of
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import StateReader, StateView
@@ -252,11 +253,13 @@ class Cells:
         work: int,
         traces: tuple[str, ...] = (),
         options: ListOptions = DEFAULT_OPTIONS,
+        requester: Requester | None = None,
         on_answer: OnAnswer,
     ) -> None:
         """Applies a client's command in the cells that own its parts. As in an unsharded cluster, the
         caller schedules a turn for what reaches this node's replica at once."""
-        routed_write.Write(self._router, command, grows_state, work, traces, options, on_answer).start()
+        write = routed_write.Write(self._router, command, grows_state, work, traces, options, on_answer)
+        write.start(requester)
 
     def report(self, error: Exception) -> RequestError:
         if isinstance(error, RequestError):
@@ -316,16 +319,28 @@ class Cells:
         return self._node.revision
 
     async def propose(
-        self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+        self,
+        cell_id: int,
+        command: bytes,
+        *,
+        grows_state: bool,
+        work: int = 0,
+        traces: tuple[str, ...] = (),
+        requester: Requester | None = None,
     ) -> Answer:
         if cell_id == self.cell_id:
-            return await self.endpoint.propose(command, grows_state=grows_state, work=work, traces=traces)
+            return await self.endpoint.propose(
+                command, grows_state=grows_state, work=work, traces=traces, requester=requester
+            )
         if (refusal := size_refusal(command)) is not None:  # the link would fail as if the cell were down
             raise refusal
+        timeout_ms = timeout_ms_of(requester, self._node.now_ms())
         return await self._transfer(
             cell_id,
             len(command),
-            lambda: self.links.propose(cell_id, command, grows_state=grows_state, traces=traces),
+            lambda: self.links.propose(
+                cell_id, command, grows_state=grows_state, traces=traces, timeout_ms=timeout_ms
+            ),
         )
 
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[host.Proposed]:

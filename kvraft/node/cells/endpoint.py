@@ -25,6 +25,7 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.replica.status import member_of
+from kvraft.node.writes.waiter import Requester, remote_requester
 
 CHANNELS_COUNTED_MAX = 10_000
 """Bounds the work of `describe`. With more waiting channels, `outbox_entries` is too low."""
@@ -57,7 +58,13 @@ class Endpoint:
         return "" if leader is None else self.address_book.addresses_of(leader).peer_address
 
     async def propose(
-        self, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+        self,
+        command: bytes,
+        *,
+        grows_state: bool,
+        work: int = 0,
+        traces: tuple[str, ...] = (),
+        requester: Requester | None = None,
     ) -> Answer:
         """Proposes a command in this cell, without routing it."""
         done: asyncio.Future[Answer | RequestError] = asyncio.get_running_loop().create_future()
@@ -74,6 +81,7 @@ class Endpoint:
             on_answer=on_answer,
             work=work,
             traces=traces,
+            requester=requester,
         )
         node.gather()
         if isinstance(answer := await done, RequestError):
@@ -100,6 +108,7 @@ class Endpoint:
                 now_ms=now_ms,
                 on_answer=partial(on_answer, position),
                 traces=tuple(each.trace_parents),
+                requester=remote_requester(each.timeout_ms, now_ms),
             )
         node.gather(arrived=len(proposals))
         await done.wait()

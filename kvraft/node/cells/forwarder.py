@@ -7,12 +7,14 @@ larger the calls are.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest
 from kvraft.machine import shards
 from kvraft.node.cells.frames import OnResult
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.parts import Part
+from kvraft.node.writes.waiter import Requester, timeout_ms_of
 
 COMMANDS_MAX = 1_000
 """In one call."""
@@ -21,17 +23,24 @@ COMMANDS_MAX = 1_000
 class Forwarder:
     """The calls of one node."""
 
-    def __init__(self, host: RoutingHost) -> None:
-        self._host = host
-        self._queues: dict[int, deque[tuple[Part, tuple[str, ...], OnResult]]] = {}
+    def __init__(self, host: RoutingHost, now_ms: Callable[[], int]) -> None:
+        self._host, self._now_ms = host, now_ms
+        self._queues: dict[int, deque[tuple[Part, tuple[str, ...], Requester | None, OnResult]]] = {}
         """The waiting sends, for each cell that has a call in flight."""
 
-    def add(self, cell_id: int, part: Part, traces: tuple[str, ...], on_result: OnResult) -> None:
+    def add(
+        self,
+        cell_id: int,
+        part: Part,
+        traces: tuple[str, ...],
+        requester: Requester | None,
+        on_result: OnResult,
+    ) -> None:
         """Queues one attempt of a send for the next call to its cell."""
         if cell_id not in self._queues:
             self._queues[cell_id] = deque()
             self._host.spawn(self._forward(cell_id))
-        self._queues[cell_id].append((part, traces, on_result))
+        self._queues[cell_id].append((part, traces, requester, on_result))
 
     async def _forward(self, cell_id: int) -> None:
         """Makes one call at a time until the cell's queue is empty. Sends that arrive meanwhile form the next
@@ -41,7 +50,7 @@ class Forwarder:
             request, callbacks, size_bytes = ProposeAllRequest(), list[OnResult](), 0
             add, bytes_max = request.proposals.add, host.batch_limit(cell_id).size_bytes
             while queue and len(callbacks) < COMMANDS_MAX and size_bytes < bytes_max:
-                part, traces, on_result = queue.popleft()
+                part, traces, requester, on_result = queue.popleft()
                 callbacks.append(on_result)
                 size_bytes += len(part.encoded)
                 add(
@@ -50,6 +59,7 @@ class Forwarder:
                     trace_parents=traces or None,
                     source=part.shard,
                     destination=shards.of_owner(part.sender_id),
+                    timeout_ms=timeout_ms_of(requester, self._now_ms()),
                 )
             host.proxied["write"] += len(callbacks)
             started_s = host.now_s()

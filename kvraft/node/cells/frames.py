@@ -40,6 +40,7 @@ from kvraft.node.cells.courier import BYTES_MAX, ENTRIES_MAX
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.links import Links
 from kvraft.node.cells.local_node import LocalNode
+from kvraft.node.writes.waiter import remote_requester
 from kvraft.raft.types import Term
 
 WINDOW_ITEMS, WINDOW_BYTES = ENTRIES_MAX, BYTES_MAX
@@ -374,13 +375,15 @@ class Frames:
                 stream.respond(write.number, Proposed(errors.not_applied(), None))
             return
         self._count_writes(1)
+        now_ms = node.now_ms()
         node.replica.submit(
             command,
             grows_state=write.grows_state,
-            now_ms=node.now_ms(),
+            now_ms=now_ms,
             on_answer=partial(self._on_proposed, stream, write),
             work=write.work,
             traces=tuple(write.trace_parents),
+            requester=remote_requester(min(write.timeout_ms, int(1000 * LATE_S) + self.slack_ms), now_ms),
         )
         node.gather()
 

@@ -25,6 +25,7 @@ from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.retry import RetryHost
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.writes.refusals import request_error
+from kvraft.node.writes.waiter import Requester
 from kvraft.storage.interfaces import StateReader, StateView
 from kvraft.v1.cell_pb2 import CellStatus, ShardMap
 
@@ -59,7 +60,14 @@ class Host(Protocol):
         ...
 
     async def propose(
-        self, cell_id: int, command: bytes, *, grows_state: bool, work: int = 0, traces: tuple[str, ...] = ()
+        self,
+        cell_id: int,
+        command: bytes,
+        *,
+        grows_state: bool,
+        work: int = 0,
+        traces: tuple[str, ...] = (),
+        requester: Requester | None = None,
     ) -> Answer:
         """Returns the result of a command, even a failure. This node's state includes one of its own cell."""
         ...

@@ -25,7 +25,7 @@ class Links(Protocol):
     """Calls to other cells. Each makes one attempt, and raises RequestError."""
 
     async def propose(
-        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...]
+        self, cell_id: int, command: bytes, *, grows_state: bool, traces: tuple[str, ...], timeout_ms: int = 0
     ) -> Answer: ...
 
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[Proposed]: ...

@@ -29,6 +29,7 @@ from kvraft.node.cells import foreign_rows, request_ids, urgent
 from kvraft.node.cells.parts import Outcome, Part, Stage, is_send, lone_part
 from kvraft.node.cells.retry import STALL_S, TRANSIENT
 from kvraft.node.cells.router import RoutedParts, answers_of, has_moved, no_step, reason_of
+from kvraft.node.writes.waiter import Requester
 
 _PREREQUISITES = ("register_device", "block_user", "unblock_user")
 """These write rows that later commands of other owners may read."""
@@ -37,7 +38,8 @@ _PREREQUISITES = ("register_device", "block_user", "unblock_user")
 class Write(RoutedParts):
     """An encoded `Command` in a sharded cluster. After `start`, `on_answer` is called exactly once."""
 
-    def start(self) -> None:
+    def start(self, requester: Requester | None) -> None:
+        self._requester = requester
         self._step(self._start)
         self._is_starting = False
 

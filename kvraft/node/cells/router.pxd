@@ -13,7 +13,7 @@ cdef class Router:
 cdef class RoutedParts:
     cdef Router _router
     cdef Order _order
-    cdef object _host, _parsed, _traces, _options, _on_answer, _started_s, _answered_s
+    cdef object _host, _parsed, _traces, _options, _on_answer, _requester, _started_s, _answered_s
     cdef bytes _data
     cdef list _parts, _open, _at_home, _timers
     cdef set _busy_cells

@@ -34,8 +34,8 @@ from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error
 from kvraft.node.cells.retry import TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
-from kvraft.node.writes.proposals import OnAnswer
 from kvraft.node.writes.refusals import request_error
+from kvraft.node.writes.waiter import OnAnswer, Requester, timeout_ms_of
 
 LIST_BYTES_MAX = 1 << 20
 """The limit on one proposal's commands with their foreign rows. A larger command is proposed alone."""
@@ -70,7 +70,7 @@ class Router:
         self.node = node
         self.frames = frames
         self.senders = SenderRows(host, node, frames)
-        self.forwarder = Forwarder(host)
+        self.forwarder = Forwarder(host, node.now_ms)
         self.arrivals = Arrivals(host)
 
 
@@ -96,6 +96,7 @@ class RoutedParts:
         self._grows_state, self._work, self._traces = grows_state, work, traces
         self._options, self._order = options, options.order or Order()
         self._on_answer: OnAnswer | None = on_answer
+        self._requester: Requester | None = None
         self._started_s = self._host.now_s()
         self._is_starting = True  # within `start`, whose caller schedules the turn
         self._parts: list[Part] = []
@@ -246,12 +247,13 @@ class RoutedParts:
                 work=self._work * len(parts) // len(self._parts),
                 traces=self._traces,
                 stream=self._options.order,
+                requester=self._requester,
             )
             if not self._is_starting:
                 node.gather()
         elif first.sender_id:  # a send without a frame shares a call with others
             on_result = partial(self._step, self._on_forwarded, cell_id, first)
-            self._router.forwarder.add(cell_id, first, self._traces, on_result)
+            self._router.forwarder.add(cell_id, first, self._traces, self._requester, on_result)
         else:
             first.drop_encoding()
             self._spawn(partial(self._in_cell, cell_id, parts))
@@ -273,6 +275,7 @@ class RoutedParts:
             source=part.shard,
             destination=shards.of_owner(part.sender_id) if part.sender_id else 0,
             after_seq=part.after_seq,
+            timeout_ms=timeout_ms_of(self._requester, self._router.node.now_ms()),
         )
         return True
 
@@ -314,7 +317,12 @@ class RoutedParts:
         host, work = self._host, self._work * commands // len(self._parts)
         host.proxied["write"] += cell_id != host.cell_id
         return await host.propose(
-            cell_id, data, grows_state=self._grows_state, work=work, traces=self._traces
+            cell_id,
+            data,
+            grows_state=self._grows_state,
+            work=work,
+            traces=self._traces,
+            requester=self._requester,
         )
 
     def _retry(self, cell_id: int, parts: list[Part], error: RequestError) -> None:
@@ -454,6 +462,7 @@ class RoutedParts:
             for part in self._open:
                 self._settle(part, outcome)
             on_answer(outcome)
+            self._requester = None  # it refers to its call, which can refer to this write
 
     # --- tasks ----------------------------------------------------------------------------------
 

@@ -22,6 +22,7 @@ _PATIENCE_MS = {
     cluster_pb2.ALARM_KIND_NO_LEADER: 5_000,
     cluster_pb2.ALARM_KIND_LEADER_UNREACHABLE: 5_000,
     cluster_pb2.ALARM_KIND_MEMBER_BEHIND: 10_000,
+    cluster_pb2.ALARM_KIND_OVERLOADED: 5_000,
 }
 """How long a condition must last: a restart or an election needs no operator."""
 
@@ -36,6 +37,7 @@ ADVISORY = frozenset(
         cluster_pb2.ALARM_KIND_ARCHIVE_STALLED,
         cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP,
         cluster_pb2.ALARM_KIND_JOB_FAILED,
+        cluster_pb2.ALARM_KIND_OVERLOADED,
     }
 )
 """Kinds that do not make maintenance unsafe. They have a field of their own in the status, because released
@@ -147,6 +149,14 @@ class Alarms:
         if replica.fence.refusal is not None:
             problem = "is damaged" if replica.fence.damage else "differs from the majority's"
             yield _fenced(replica, own, f"the state of this node {problem}")
+        if replica.proposals.backlog.is_overloaded:
+            yield cluster_pb2.Alarm(
+                kind=cluster_pb2.ALARM_KIND_OVERLOADED,
+                member_id=own,
+                message=f"node {own} refuses writes, because more arrive than can be applied before their "
+                "deadlines; reduce the load, limit its source with `kvctl principal set "
+                "--operations-per-second`, or add a cell",
+            )
         yield from _faults(replica)
         if replica.leader_id is None:
             yield cluster_pb2.Alarm(
@@ -190,6 +200,8 @@ class Alarms:
 def _faults(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
     """Yields the alarms about nodes that run but make no progress. A learner is expected to be behind."""
     for node_id, fault in replica.health.faults().items():
+        if fault is Fault.BEHIND and replica.proposals.backlog.is_overloaded:
+            continue  # a member that is slightly slower cannot keep up with a saturated one
         if fault in _FAULTS and (fault is Fault.DISK_STALLED or node_id in replica.raft.configuration.voters):
             kind, remedy = _FAULTS[fault]
             message = f"node {node_id} {CAUSES[fault]}; {remedy}"

@@ -64,6 +64,10 @@ class Applying:
         """`watches.revocations` when the state was last hidden."""
         self.committed_ms = 0
         """When this node learned of the commit of the current or last entries."""
+        self._withheld_ms: int | None = None
+        """Since when Raft has had committed entries that are not queued here."""
+        self.applied_ms = 0
+        """When `apply_some` last ended."""
 
     def __bool__(self) -> bool:
         """Returns whether any entry waits to be applied."""
@@ -78,8 +82,12 @@ class Applying:
         """Queues committed entries. The replica takes none from Raft while earlier ones are queued."""
         if committed:
             self._entries.extend(committed)
-            self.committed_ms = now_ms
+            self.committed_ms, self._withheld_ms = self._withheld_ms or now_ms, None
             self.on_committed(committed)
+
+    def withhold(self, now_ms: int) -> None:
+        """Notes that committed entries wait for the queued ones, or for a flush."""
+        self._withheld_ms = self._withheld_ms or now_ms
 
     def when_applied(self, on_view: Callable[[StateView], None], *, survives_snapshot: bool = True) -> None:
         """Calls back with a read snapshot once all queued entries are applied, in this turn or a later one.
@@ -102,7 +110,9 @@ class Applying:
             if was_half_applied and not self.is_amid_entry:
                 # A flush needs an entry boundary, and under load every turn may end within an entry.
                 replica.maintenance.flush_if_due(now_ms)
-        replica.maintenance.replay_s += self.timer.elapsed_s
+        elapsed_s = self.timer.elapsed_s
+        replica.maintenance.replay_s += elapsed_s
+        self.applied_ms = now_ms + int(1000 * elapsed_s)
         if not self._entries:
             waiting, self._on_views = self._on_views, []
             for on_view, _ in waiting:
@@ -114,7 +124,7 @@ class Applying:
         self._on_views = [
             (on_view, True) for on_view, survives_snapshot in self._on_views if survives_snapshot
         ]
-        self._steps = None
+        self._steps = self._withheld_ms = None
         self._unhide_state()
 
     def _apply(self, entry: Entry) -> None:

@@ -41,7 +41,8 @@ from kvraft.node.settings import NodeSettings
 from kvraft.node.watches.watching import WatchHub
 from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.node.writes.estimate import estimate
-from kvraft.node.writes.proposals import OnAnswer, Proposals, Waiter, size_refusal
+from kvraft.node.writes.proposals import Proposals, size_refusal
+from kvraft.node.writes.waiter import OnAnswer, Requester, Waiter
 from kvraft.raft.events import (
     ChangeMembership,
     Event,
@@ -68,6 +69,9 @@ class Replica:
     """Whether applying is deferred until the log write that has just begun is durable (`_handle_ready`)."""
     is_amid_ready = False
     """Whether a `Ready` has not reached the log yet. Raft cannot continue if an exception loses it."""
+    _has_released = False
+    """Whether the last turn has released commands from the backlog, which the next one proposes."""
+    _leader_lag_ms = 0
 
     def __init__(
         self,
@@ -142,9 +146,10 @@ class Replica:
         work: int = 0,
         traces: tuple[str, ...] = (),
         stream: object = None,
+        requester: Requester | None = None,
     ) -> None:
         """Accepts a client's write. `on_answer` is called once, now or in a later turn. `work` is its
-        estimated cost, or 0 to estimate it here. `traces`, `stream`: see `Waiter`."""
+        estimated cost, or 0 to estimate it here. See `Waiter` for the others."""
         if self.stopping:
             on_answer(errors.shutting_down())
         elif self.fence.refusal is not None:
@@ -154,8 +159,10 @@ class Replica:
         else:
             if not self.proposals.in_flight:  # otherwise timeouts are checked often already
                 self._expect_requests(now_ms)
-            work = work or estimate(self.state, command)
-            self.proposals.accept(Waiter(command, grows_state, now_ms, on_answer, work, traces, stream))
+            work = work or estimate(self.state, command) or 1
+            self.proposals.accept(
+                Waiter(command, grows_state, now_ms, on_answer, work, traces, stream, requester)
+            )
 
     def read(self, *, now_ms: int, on_fresh: OnFresh) -> None:
         """Accepts a linearizable read. `on_fresh(None)` is called when the state may be read."""
@@ -204,6 +211,7 @@ class Replica:
         elif isinstance(message, Heartbeat):
             self.leader_transfers.leader_delay_ms = message.delay_ms
             self.health.latency.note_heartbeat(message)
+            self._leader_lag_ms = message.lag_ms
         self._inbox.append(Received(message))
 
     def receive_snapshot(self, message: InstallSnapshot, generation: int, on_installed: OnInstalled) -> None:
@@ -326,7 +334,7 @@ class Replica:
     def has_work(self) -> bool:
         """Whether another turn is due at once."""
         may_apply = bool(self.applying) or (self.raft.has_unapplied and self.has_memory)
-        return bool(self._inbox) or (may_apply and not self._applies_after_write)
+        return bool(self._inbox) or self._has_released or (may_apply and not self._applies_after_write)
 
     @property
     def _follows_commits(self) -> bool:
@@ -407,8 +415,13 @@ class Replica:
         self.deliveries.tick(now_ms, has_proposals=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
             self._dispatch_requests(now_ms, wall_ms)
-        had_held = self.proposals.has_held
-        self._handle_ready(raft.take_ready(may_apply=not self.applying and self.has_memory), now_ms)
+        had_held, may_apply = self.proposals.has_held, not self.applying and self.has_memory
+        if not may_apply and raft.has_unapplied:
+            self.applying.withhold(now_ms)
+        self._handle_ready(raft.take_ready(may_apply=may_apply), now_ms)
+        self._has_released = self.proposals.advance(
+            max(now_ms, self.applying.applied_ms), self.applying.committed_ms, self._leader_lag_ms
+        )
         # Applying a group may have released the next commands of its stream (`Proposals.must_forward`).
         if had_held and take_requests and not self.leads:
             self._dispatch_requests(now_ms, wall_ms)
@@ -482,6 +495,7 @@ class Replica:
         self.is_amid_ready = True
         if ready.role_change is not None:
             self._leaderless_since_ms = now_ms if ready.role_change.leader is None else None
+            self._leader_lag_ms = 0
             self._clock.forget_others()
             self.growth.forget_others()
             self.health.note_role_change()
@@ -534,6 +548,7 @@ class Replica:
             elif isinstance(message, Heartbeat):
                 message.delay_ms = self.leader_transfers.delay_ms
                 message.disk_ms, message.fastest_disk_ms = latency.own_ms, latency.fastest_ms
+                message.lag_ms = self.now_ms - self.applying.committed_ms if self.applying else 0
             self._peers.send(message)
 
     def _collect_write(self, ready: Ready) -> None:

@@ -1,14 +1,8 @@
 cimport cython
+from libc.stdint cimport int64_t
 
-@cython.final
-cdef class Waiter:
-    cdef public bytes command
-    cdef public bint grows_state
-    cdef public object accepted_ms, on_answer
-    cdef public Py_ssize_t work
-    cdef public tuple traces
-    cdef public object stream
-    cdef public Py_ssize_t number
+from kvraft.node.writes.waiter cimport Waiter
+from kvraft.node.writes.window cimport Window
 
 @cython.final
 cdef class PendingGroup:
@@ -16,22 +10,30 @@ cdef class PendingGroup:
     cdef readonly tuple commands, traces
     cdef readonly list waiters
     cdef readonly bint grows_state
-    cdef readonly Py_ssize_t heavy_work
+    cdef readonly Py_ssize_t work
 
 @cython.final
 cdef class Proposals:
-    cdef readonly object _applied_term, _heavy, _next_group_id, _probed_ms, _settings, _waiting, given_ms
-    cdef readonly dict _last_heavy, _pending
+    cdef readonly object _applied_term, _next_group_id, _probed_ms, _settings, _waiting, backlog, given_ms
+    cdef readonly dict _pending
     cdef readonly list _held
-    cdef readonly Py_ssize_t _accepted, _pending_work, _waiting_bytes, in_flight
+    cdef readonly Py_ssize_t _pending_work, _waiting_bytes, _work, _accepted, in_flight
+    cdef readonly Window window
+    cdef PendingGroup _applied
+    cdef int64_t _deadline_ms
     cdef public object slack_ms
 
-    cdef bint _may_take_heavy(self) except -1
+    @cython.locals(is_queued=bint, is_urgent=bint)
     cpdef accept(self, Waiter waiter)
-    cdef _queue_of(self, Waiter waiter)
-    @cython.locals(waiter=Waiter)
+    cdef _enqueue(self, Waiter waiter)
+    @cython.locals(group=PendingGroup, waiter=Waiter, commit_ms=int64_t, apply_ms=int64_t)
+    cpdef bint advance(self, int64_t now_ms, int64_t committed_ms, int64_t leader_lag_ms) except -1
+    @cython.locals(waiter=Waiter, work_max=Py_ssize_t, size_bytes=Py_ssize_t)
     cpdef PendingGroup take_group(self, term, now_ms)
     @cython.locals(group=PendingGroup)
     cpdef applied(self, group_id, answers)
+    @cython.locals(waiter=Waiter)
     cdef _forget(self, PendingGroup group)
     cdef _answer(self, Waiter waiter, answer)
+
+cpdef bint _follows(dict numbers, Waiter waiter) except -1

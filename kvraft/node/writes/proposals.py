@@ -19,17 +19,15 @@ A command that would overtake a lost or failed one of its `Waiter.stream` fails 
 so that its caller can retry both in order. A follower forwards one group of a stream at a time, because that
 group may be lost or refused while the next arrives.
 
-Expensive commands (`kvraft.node.writes.estimate`) have their own queue, and their total work in flight is
-limited. A put therefore does not wait behind 1,000 sends to a large group. That reorders only different
-streams.
+The work of the waiting and pending commands is limited (`window`). Further commands wait in the `backlog`,
+where they can still be refused.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
 from functools import partial
 from itertools import takewhile
 from operator import attrgetter, is_not
@@ -43,21 +41,18 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer
 from kvraft.node.settings import NodeSettings
+from kvraft.node.writes.backlog import Backlog
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Waiter
+from kvraft.node.writes.window import Window
 from kvraft.raft.types import NodeId, Term
 
 LOSS_SUSPECTED_MS = 500
 """A group that has been pending for this long may have been lost."""
 
-HEAVY_WORK_MIN = 2_000
-"""The work from which a command is expensive: about 6 ms. A batch of plain puts has less."""
-
 COMMAND_BYTES_MAX = 2 * REQUEST_BYTES_MAX
 """A command holds its request in another form, and possibly rows of other shards."""
 AUTH_COPY_BYTES_MAX = 15 << 20
 """The auth rows are copied to a cell atomically. At their limits they just fit in a message between peers."""
-
-OnAnswer = Callable[[Answer | RequestError], None]
-"""Receives the outcome of a command, once, in the replica's thread."""
 
 
 def size_refusal(command: bytes) -> RequestError | None:
@@ -73,37 +68,20 @@ def size_refusal(command: bytes) -> RequestError | None:
     return RequestError.of(Reason.INVALID_ARGUMENT, what)
 
 
-@dataclass
-class Waiter:
-    """A command and its callback."""
-
-    command: bytes
-    grows_state: bool
-    accepted_ms: int
-    on_answer: OnAnswer
-    work: int = 1
-    """Its estimated cost (`kvraft.node.writes.estimate`)."""
-    traces: tuple[str, ...] = ()
-    """The trace parents of its calls (`kvraft.node.writes.entry_traces`)."""
-    stream: object = None
-    """Identifies the device or Pipeline stream whose order it keeps, if any."""
-    number: int = 0
-    """Its position among the commands that `Proposals` has accepted."""
-
-
 class PendingGroup:
     """A group that a leader of `term` may have proposed."""
 
-    __slots__ = ("commands", "given_ms", "group_id", "grows_state", "heavy_work", "term", "traces", "waiters")
+    __slots__ = ("commands", "given_ms", "group_id", "grows_state", "term", "traces", "waiters", "work")
 
-    def __init__(self, group_id: int, term: Term, given_ms: int, waiters: list[Waiter]) -> None:
+    def __init__(self, group_id: int, term: Term, given_ms: int, waiters: list[Waiter], work: int) -> None:
         self.group_id, self.term, self.given_ms, self.waiters = group_id, term, given_ms, waiters
+        self.work = work
+        """The work of this group, and of those that were pending before it."""
         self.commands = tuple([waiter.command for waiter in waiters])
-        self.grows_state, self.heavy_work = False, 0
+        self.grows_state = False
         traces: list[str] = []
         for waiter in waiters:
             self.grows_state |= waiter.grows_state
-            self.heavy_work += waiter.work if waiter.work >= HEAVY_WORK_MIN else 0
             traces.extend(waiter.traces)
         self.traces = tuple(traces)
         """The trace parents of all of its commands."""
@@ -114,10 +92,10 @@ class Proposals:
 
     __slots__ = (
         "_accepted",
+        "_applied",
         "_applied_term",
-        "_heavy",
+        "_deadline_ms",
         "_held",
-        "_last_heavy",
         "_next_group_id",
         "_pending",
         "_pending_work",
@@ -125,32 +103,37 @@ class Proposals:
         "_settings",
         "_waiting",
         "_waiting_bytes",
+        "_work",
+        "backlog",
         "given_ms",
         "in_flight",
         "slack_ms",
+        "window",
     )
 
     def __init__(self, settings: NodeSettings, first_group_id: int) -> None:
         """`first_group_id` must differ at every start, so that entries from before a restart are not mistaken
         for new groups."""
         self._settings = settings
+        self.window = Window(settings)
+        self.backlog = Backlog(settings, self.window)
         self._waiting: deque[Waiter] = deque()
-        self._heavy: deque[Waiter] = deque()
-        """The expensive waiting commands, and later ones of their streams. `_waiting` has the others."""
-        self._last_heavy: dict[object, int] = {}
-        """By stream, the number of the last command that joined `_heavy`."""
         self._held: list[Waiter] = []
-        """Those that wait for a pending group of their stream, and are in neither queue."""
+        """Those that wait for a pending group of their stream, and are not in `_waiting`."""
+        self._deadline_ms = NO_DEADLINE_MS
+        """No later than the earliest deadline in `_waiting`."""
         self._accepted = self._waiting_bytes = 0
         self._pending: dict[int, PendingGroup] = {}
-        self._pending_work = 0
-        """The total work of the expensive pending commands."""
+        self._work = self._pending_work = 0
+        """The work of all commands, including the backlog, and of the pending ones."""
+        self._applied: PendingGroup | None = None
+        """The last group that was applied since `advance`."""
         self._next_group_id = first_group_id
         self._applied_term = Term(0)
         self._probed_ms: int | None = None
         """When the last empty group was sent."""
         self.in_flight = 0
-        """The number of waiting and pending commands."""
+        """The number of commands that have no outcome yet."""
         self.given_ms = -1
         """When the group whose callbacks are running was sent to the leader; -1 if none are."""
         self.slack_ms = 0
@@ -159,7 +142,7 @@ class Proposals:
     @property
     def has_waiting(self) -> bool:
         """Whether a command can be sent now."""
-        return bool(self._waiting) or self._may_take_heavy()
+        return bool(self._waiting)
 
     @property
     def has_pending(self) -> bool:
@@ -171,15 +154,10 @@ class Proposals:
         """Whether a command waits for a pending group of its stream."""
         return bool(self._held)
 
-    def _may_take_heavy(self) -> bool:
-        """Returns whether the next expensive command fits the work limit. One always does, or a command above
-        the limit would never be proposed."""
-        if not self._heavy:
-            return False
-        return (
-            not self._pending_work
-            or self._pending_work + self._heavy[0].work <= self._settings.heavy_work_max
-        )
+    @property
+    def is_full(self) -> bool:
+        """Whether commands wait for room in the window."""
+        return self.backlog.work > 0
 
     def accept(self, waiter: Waiter) -> None:
         """Queues a command, or fails it with OVERLOADED."""
@@ -189,20 +167,56 @@ class Proposals:
         ):
             waiter.on_answer(errors.overloaded(f"{self.in_flight} commands are already pending on this node"))
             return
+        is_queued = self.window.is_full(self._work, waiter.accepted_ms) or self.backlog.work > 0
+        # An idle node refuses nothing, because its latency is out of date.
+        is_urgent = self._pending_work > 0 and waiter.left_ms(waiter.accepted_ms) < 2 * self.window.latency_ms
+        if (is_queued or is_urgent) and (refusal := self.backlog.refusal(waiter)) is not None:
+            waiter.on_answer(refusal)
+            return
         self.in_flight += 1
         self._accepted = waiter.number = self._accepted + 1
         self._waiting_bytes += len(waiter.command)
-        self._queue_of(waiter).append(waiter)
+        self._work += waiter.work
+        if is_queued:
+            self.backlog.add(waiter)
+        else:
+            self._enqueue(waiter)
 
-    def _queue_of(self, waiter: Waiter) -> deque[Waiter]:
-        """Returns the queue for a command. A cheap one joins `_heavy` while an earlier command of its stream
-        is still there, so that it cannot overtake that one."""
-        is_behind = self._heavy and self._last_heavy.get(waiter.stream, 0) >= self._heavy[0].number
-        if not is_behind and waiter.work < HEAVY_WORK_MIN:
-            return self._waiting
-        if waiter.stream is not None:
-            self._last_heavy[waiter.stream] = waiter.number
-        return self._heavy
+    def _enqueue(self, waiter: Waiter) -> None:
+        self._waiting.append(waiter)
+        self._deadline_ms = min(self._deadline_ms, waiter.left_ms(0))
+
+    def advance(self, now_ms: int, committed_ms: int, leader_lag_ms: int) -> bool:
+        """Ends a turn: adapts the window to what was applied, and fills it from the backlog. Returns whether
+        that has released a command.
+
+        `committed_ms` is when the last applied entry could have been applied."""
+        group, self._applied = self._applied, None
+        if group is not None:
+            commit_ms = max(0, committed_ms - group.given_ms)
+            apply_ms = now_ms - group.given_ms - commit_ms
+            self.window.note(group.work, commit_ms, max(apply_ms, leader_lag_ms), now_ms)
+            self.window.await_leader(leader_lag_ms - apply_ms, now_ms)
+        backlog, has_released = self.backlog, False
+        while backlog.work and self.window.admits(backlog.next_work, self._work - backlog.work, now_ms):
+            is_busy, waiter = self._work > backlog.work, backlog.pop()
+            if backlog.is_late(waiter, now_ms, is_busy=is_busy):
+                self._refuse([waiter], now_ms)
+            else:
+                waiter.accepted_ms, has_released = now_ms, True
+                self._enqueue(waiter)
+        return has_released
+
+    def _refuse(self, late: list[Waiter], now_ms: int) -> None:
+        """Fails commands that have left their queue, and the later ones of their streams."""
+        failures = [(each, self.backlog.refuse(each, now_ms, now_ms - each.accepted_ms)) for each in late]
+        if failures:
+            # Those are removed first, because a callback may submit the next.
+            followers = self._take_later(late)
+            for waiter, error in failures:
+                self._answer(waiter, error)
+            for waiter in followers:
+                self._answer(waiter, self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms))
 
     def must_forward(self, term: Term, now_ms: int) -> bool:
         """Returns whether a follower has a group to send. Holds back the streams that have a pending one."""
@@ -212,8 +226,7 @@ class Proposals:
 
     def suspects_loss(self, term: Term, now_ms: int) -> bool:
         """Returns whether a probe is due, because a group for the leader of `term` may have been lost."""
-        # No command is pending.
-        if self.in_flight == len(self._waiting) + len(self._heavy):
+        if not self._pending_work:  # at most probes are pending
             return False
         last = next(reversed(self._pending.values()))
         # A refused probe is no longer pending, but still delays the next one.
@@ -229,18 +242,24 @@ class Proposals:
         # them.
         if term != self._applied_term:
             self._fail_followers(_commands_of(self._before(term)), errors.not_applied())
-        while self._waiting or self._may_take_heavy():
-            queue = self._waiting or self._heavy
-            size_bytes += len(queue[0].command)
-            if waiters and size_bytes > self._settings.batch_bytes_max:
+        if now_ms >= self._deadline_ms:
+            late = [each for each in self._waiting if each.left_ms(now_ms) <= 0]
+            self._refill([each for each in self._waiting if each.left_ms(now_ms) > 0])
+            self._refuse(late, now_ms)
+        # The window holds several groups, so that one is committed while another is applied.
+        work_max = self._pending_work + self.window.work // 2
+        while self._waiting:
+            waiter = self._waiting[0]
+            size_bytes += len(waiter.command)
+            if waiters and (size_bytes > self._settings.batch_bytes_max or self._pending_work >= work_max):
                 break
-            waiter = queue.popleft()
-            waiters.append(waiter)
-            if waiter.work >= HEAVY_WORK_MIN:
-                self._pending_work += waiter.work
+            waiters.append(self._waiting.popleft())
+            self._pending_work += waiter.work
+        else:
+            self._deadline_ms = NO_DEADLINE_MS
         if not waiters:
             self._probed_ms = now_ms
-        group = PendingGroup(self._next_group_id, term, now_ms, waiters)
+        group = PendingGroup(self._next_group_id, term, now_ms, waiters, self._pending_work)
         self._next_group_id = (self._next_group_id + 1) % (1 << 64)
         self._pending[group.group_id] = group
         return group
@@ -279,7 +298,7 @@ class Proposals:
         # `_pending` is in the order of sending, which the leader preserves.
         lost = list(takewhile(partial(is_not, group), self._pending.values()))
         self._forget(group)
-        self.given_ms = group.given_ms
+        self.given_ms, self._applied = group.given_ms, group
         for waiter, answer in zip(group.waiters, answers, strict=True):
             self._answer(waiter, answer)
         self.given_ms = -1
@@ -299,18 +318,24 @@ class Proposals:
 
     def _fail_followers(self, earlier: Sequence[Waiter], error: RequestError) -> None:
         """Fails the waiting commands in the streams of `earlier`, which they would otherwise overtake."""
-        while followers := self._take_followers(earlier):
+        while followers := self._take_later(earlier):
             for waiter in followers:  # a callback may submit the next
                 self._answer(waiter, error)
 
+    def _take_later(self, earlier: Sequence[Waiter]) -> list[Waiter]:
+        """Removes and returns the commands that follow `earlier` in their streams, and are not pending."""
+        followers = self._take_followers(earlier)
+        if numbers := {each.stream: each.number for each in earlier[::-1] if self.backlog.has_later(each)}:
+            followers += self.backlog.take(partial(_follows, numbers))
+        return followers
+
     def _take_followers(self, earlier: Sequence[Waiter]) -> list[Waiter]:
-        """Removes and returns the waiting commands in the streams of `earlier`."""
-        if not (streams := {each.stream for each in earlier} - {None}):
+        """Like `_take_later`, without the backlog."""
+        if not (numbers := {each.stream: each.number for each in earlier[::-1] if each.stream is not None}):
             return []
-        followers = [each for each in (*self._waiting, *self._heavy) if each.stream in streams]
+        followers = [each for each in self._waiting if _follows(numbers, each)]
         if followers:
-            self._waiting = deque(each for each in self._waiting if each.stream not in streams)
-            self._heavy = deque(each for each in self._heavy if each.stream not in streams)
+            self._waiting = deque([each for each in self._waiting if not _follows(numbers, each)])
         return followers
 
     def skipped(self) -> None:
@@ -331,13 +356,13 @@ class Proposals:
             waiter = self._waiting.popleft()
             expired.append(waiter)
             self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
-        while self._heavy and (leaderless or now_ms - self._heavy[0].accepted_ms >= limit_ms):
-            waiter = self._heavy.popleft()
-            expired.append(waiter)
-            waited_ms = now_ms - waiter.accepted_ms
-            # With expensive commands in flight, it has waited for those and not for a leader.
-            self._answer(
-                waiter, errors.no_leader(waited_ms) if not self._pending_work else _too_busy(waited_ms)
+        self.backlog.tick(now_ms, self._accepted)
+        if self.backlog.work and leaderless:
+            for waiter in self.backlog.take(bool):
+                self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
+        elif self.backlog.work:
+            self._refuse(
+                self.backlog.take(partial(self.backlog.is_late, now_ms=now_ms, is_busy=True)), now_ms
             )
         if expired:
             self._fail_followers(expired, errors.not_applied())
@@ -350,9 +375,8 @@ class Proposals:
     def fail_waiting(self, error: RequestError) -> None:
         """Fails every command that has not been sent to a leader."""
         self._release()
-        for queue in (self._waiting, self._heavy):
-            while queue:
-                self._answer(queue.popleft(), error)
+        while self._waiting or self.backlog.work:
+            self._answer(self._waiting.popleft() if self._waiting else self.backlog.pop(), error)
 
     def _requeue(self, group: PendingGroup, waiters: Sequence[Waiter]) -> None:
         """Forgets a group, and requeues these of its commands."""
@@ -362,17 +386,20 @@ class Proposals:
     def _forget(self, group: PendingGroup) -> None:
         """Ends a pending group, which releases the commands that were held behind it."""
         del self._pending[group.group_id]
-        self._pending_work -= group.heavy_work
+        for waiter in group.waiters:
+            self._pending_work -= waiter.work
         if self._held:
             self._release()
 
     def _release(self) -> None:
-        """Returns the held commands to the queues, in the order in which they were accepted."""
-        waiters = sorted((*self._held, *self._waiting, *self._heavy), key=attrgetter("number"))
-        for each in (self._held, self._waiting, self._heavy, self._last_heavy):
-            each.clear()
+        """Returns the held commands to the queue, in the order in which they were accepted."""
+        held, self._held = self._held, []
+        self._refill(sorted((*held, *self._waiting), key=attrgetter("number")))
+
+    def _refill(self, waiters: list[Waiter]) -> None:
+        self._waiting, self._deadline_ms = deque(), NO_DEADLINE_MS
         for waiter in waiters:
-            self._queue_of(waiter).append(waiter)
+            self._enqueue(waiter)
 
     def _finish(self, group: PendingGroup, error: RequestError) -> None:
         """Fails a pending group, and the waiting commands of its streams."""
@@ -385,8 +412,7 @@ class Proposals:
 
     def _answer(self, waiter: Waiter, answer: Answer | RequestError) -> None:
         """Ends a command's accounting and calls its callback."""
-        if self._last_heavy and self._last_heavy.get(waiter.stream) == waiter.number:
-            del self._last_heavy[waiter.stream]
+        self._work -= waiter.work
         self.in_flight -= 1
         self._waiting_bytes -= len(waiter.command)
         waiter.on_answer(answer)
@@ -396,5 +422,6 @@ def _commands_of(groups: Iterable[PendingGroup]) -> list[Waiter]:
     return [waiter for group in groups for waiter in group.waiters]
 
 
-def _too_busy(waited_ms: int) -> RequestError:
-    return errors.overloaded(f"this expensive command waited {waited_ms} ms behind other expensive commands")
+def _follows(numbers: dict[object, int], waiter: Waiter) -> bool:
+    """Returns whether a command comes after the given number of its stream."""
+    return waiter.number > numbers.get(waiter.stream, waiter.number)

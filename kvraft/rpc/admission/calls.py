@@ -9,6 +9,7 @@ or its call ends. A connection that holds many bytes and reads none is closed at
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
@@ -19,7 +20,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.caller import NOBODY
-from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS, ConnectionLimit
+from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS, DEADLINE, ConnectionLimit
 from kvraft.rpc.admission import connections
 from kvraft.rpc.admission.callers import Credentials, LatestCredentials, Permissions, Refused
 from kvraft.rpc.core.context import CallerContext
@@ -295,6 +296,12 @@ class Call:
     def refusal(self) -> str:
         """Describes the limit for which `hold` failed."""
         return self._calls.unread_bytes.refusal(self.connection, _UNREAD_LIMIT_NAME)
+
+
+def set_deadline(timeout_s: float | None) -> None:
+    """Keeps the running task's writes from being proposed if they would finish after this time."""
+    if timeout_s is not None:
+        DEADLINE.set((asyncio.current_task(), int(1000 * (time.monotonic() + timeout_s))))
 
 
 CALL: ContextVar[Call] = ContextVar("call")

@@ -40,6 +40,10 @@ class EmbeddedCall:
         shared = self._context.invocation_metadata() or ()
         return (*shared, ("traceparent", self._trace_parent)) if self._trace_parent else shared
 
+    def time_remaining(self) -> float | None:
+        """Returns None: the stream ends the call, or sets the deadline of its task."""
+        return None
+
     async def read(self) -> bytes:
         return self._request
 

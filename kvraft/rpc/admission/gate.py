@@ -31,7 +31,7 @@ from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.node.protocols import levels
 from kvraft.rpc.admission import old_clients, policy
-from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls
+from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls, set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.redaction import redact, visible_error
 from kvraft.rpc.core.context import CallerContext, Context, UnaryContext
@@ -190,6 +190,8 @@ class Gate(grpc.GenericRpcHandler):
 
         async def serve(_: object, context: Context) -> bytes:
             call = await self._begin_call(context, operation)
+            if operation.changes_state:
+                set_deadline(context.time_remaining())
             request = decode(await _read_one(context))
             if reads_lease:
                 _IS_LEASE_PROBE.set(policy.is_lease_probe(request))

@@ -12,7 +12,7 @@ from collections import deque
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.gate import CARRIED_RESPONSE_BYTES, Gate
 from kvraft.rpc.admission.sending import write
@@ -52,6 +52,7 @@ async def serve(
     has_ready = asyncio.Event()
 
     async def run_call(method: str, call: _Carried) -> None:
+        set_deadline(context.time_remaining())
         await call.run(gate.unary(method))
         ready.append(call)
         has_ready.set()

@@ -1,21 +1,26 @@
 cimport cython
 
 from kvraft.rpc.batching.call_group cimport CallGroup
+from kvraft.rpc.batching.shedding cimport Intake
 from kvraft.rpc.commands.direct_writes cimport DirectWrite
 
 cdef class _Write(DirectWrite):
     cdef CallGroup group
+    cdef Intake intake
     cdef object stream
 
-    cdef bind(self, CallGroup group, stream)
+    cdef bind(self, CallGroup group, stream, Intake intake)
     cpdef bint is_cancelled(self) except -1
 
 @cython.final
 cdef class BatchedWrites:
     cdef object _node, _headers
-    cdef Py_ssize_t _in_flight
+    cdef Py_ssize_t _in_flight, _intakes_max
+    cdef dict _intakes
 
-    @cython.locals(write=_Write, accepted=Py_ssize_t, on_ended=object)
+    @cython.locals(intake=Intake)
+    cdef Intake _intake(self, operation, connection)
+    @cython.locals(write=_Write, accepted=Py_ssize_t, on_ended=object, intake=Intake)
     cpdef accept(self, operation, CallGroup group, list requests)
-    @cython.locals(write=_Write, group=CallGroup)
+    @cython.locals(write=_Write, group=CallGroup, is_refused=bint)
     cpdef _on_ended(self, list writes, outcomes, stages)

@@ -9,11 +9,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
-from kvraft.node.admission.submissions import MERGED, NEXT_TURN, Stages
+from kvraft.api.reasons import Reason
+from kvraft.node.admission.submissions import LIGHT_WORK_MAX, MERGED, NEXT_TURN, Stages
 from kvraft.node.cells.parts import Outcome
 from kvraft.node.serving import Serving
+from kvraft.node.writes.waiter import NO_DEADLINE_MS
 from kvraft.rpc.batching.call_group import CallGroup
+from kvraft.rpc.batching.shedding import Intake
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.core.header import ResponseHeaders
 
@@ -22,11 +26,13 @@ if TYPE_CHECKING:
 
 
 class _Write(DirectWrite):
-    __slots__ = ("group", "stream")
+    __slots__ = ("group", "intake", "stream")
 
-    def bind(self, group: CallGroup, stream: Stream) -> None:
+    def bind(self, group: CallGroup, stream: Stream, intake: Intake) -> None:
         self.group = group
+        self.intake = intake
         self.stream = stream
+        self.deadline_ms = int(min(1000 * stream.deadline_s, NO_DEADLINE_MS))
 
     def is_cancelled(self) -> bool:
         return self.stream.is_finished
@@ -35,19 +41,37 @@ class _Write(DirectWrite):
 class BatchedWrites:
     """Submits the batched unary writes of one node, and responds to them."""
 
-    __slots__ = ("_headers", "_in_flight", "_node")
+    __slots__ = ("_headers", "_in_flight", "_intakes", "_intakes_max", "_node")
 
     def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self._node = node
         self._headers = headers
         self._in_flight = 0
+        self._intakes: dict[tuple[str, str], Intake] = {}
+        """By connection and method."""
+        self._intakes_max = 0
+
+    def admit(self, operation: Operation, connection: str, count: int) -> int:
+        """Returns how many of a connection's new calls may be decoded."""
+        return self._intake(operation, connection).admit(count, self._node.now_ms())
+
+    def _intake(self, operation: Operation, connection: str) -> Intake:
+        intake = self._intakes.get((connection, operation.name))
+        if intake is None:
+            now_ms = self._node.now_ms()
+            if len(self._intakes) >= self._intakes_max:
+                self._intakes = {key: each for key, each in self._intakes.items() if each.is_used(now_ms)}
+                self._intakes_max = 64 + 2 * len(self._intakes)
+            intake = self._intakes[connection, operation.name] = Intake(now_ms)
+        return intake
 
     def accept(self, operation: Operation, group: CallGroup, requests: list[tuple[Stream, Any]]) -> None:
         """Submits each write. An invalid one fails alone."""
         node, call, on_ended, accepted = self._node, group.call, self._on_ended, 0
+        intake = self._intake(operation, call.connection)
         for stream, request in requests:
             write = _Write(call.connection, call.caller, group.traces, on_ended)
-            write.bind(group, stream)
+            write.bind(group, stream, intake)
             mode = NEXT_TURN if request.HasField("request_id") else MERGED
             try:
                 write.submit(node, operation, request, call, mode)
@@ -58,6 +82,7 @@ class BatchedWrites:
         if accepted < len(requests):
             group.settle()
         self._in_flight += accepted
+        intake.in_flight += accepted
         node.submissions.schedule(self._in_flight)
 
     def _on_ended(self, writes: list[_Write], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
@@ -70,6 +95,12 @@ class BatchedWrites:
             if group not in groups:
                 groups[group] = None
                 group.note_stages(stages)
+            write.intake.in_flight -= 1
+            is_refused = isinstance(outcome, RequestError) and outcome.reason is Reason.OVERLOADED
+            if not is_refused and not write.is_cancelled():
+                write.intake.served += 1
+            elif write.work <= LIGHT_WORK_MAX:
+                write.intake.wasted += 1
             if outcome is None:
                 group.drop()
             elif isinstance(response := write.response(outcome, header), bytes):

@@ -23,7 +23,6 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import work_of
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.node.writes.estimate import of_command
-from kvraft.node.writes.proposals import HEAVY_WORK_MIN
 from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
@@ -43,6 +42,7 @@ RESPONSE_BYTES_MAX = 3 << 20
 """The values in one response may exceed this by one value, which keeps it below gRPC's 4 MiB."""
 STEP_BYTES_MAX = 32 << 10
 """The size of the commands, other than plain ones, that one step validates: about 20 ms of comparisons."""
+_SPLIT_WORK_MIN = 2_000
 
 _PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
 _SERVICE_VIEW = message_pb2.SEND_VIEW_SERVICE
@@ -128,7 +128,7 @@ class ListBuilder:
         if is_sharded and all(each.HasField("user_data") for each in self._commands):
             return False  # the router resends these itself, and keeps their order
         others = (self._commands[at] for at, scanned in enumerate(self._scanned[:-1]) if scanned is None)
-        return self.work >= HEAVY_WORK_MIN or any(map(_returns_values, others))
+        return self.work >= _SPLIT_WORK_MIN or any(map(_returns_values, others))
 
     def _flush(self) -> None:
         """Encodes the pending commands, so that they precede the plain one that follows."""

@@ -19,7 +19,7 @@ from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult, UserDataResult
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, set_deadline
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.admission.sending import send_held
 from kvraft.rpc.auth import write_quota
@@ -36,6 +36,9 @@ from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED
 from kvraft.rpc.core.rules import check_consistency, invalid
 from kvraft.rpc.users.feeds import push_completion
 from kvraft.v1 import pipeline_pb2
+
+REFUSAL_DELAY_S = 0.1
+"""A library sends its next batch as soon as one has ended, and refusing one costs its validation."""
 
 
 class PipelineServicer:
@@ -79,16 +82,22 @@ class PipelineServicer:
         request raises RequestError, but only after the earlier batches have their responses."""
         failure: RequestError | None = None
         call, order, validating, writer = CALL.get(), Order(), asyncio.Lock(), BatchWriter(self._node)
-        async with asyncio.TaskGroup() as batches:
-            try:
-                async for request in requests:
-                    await outbox.window.acquire()
-                    call.in_flight += 1
-                    call.last_tag = request.tag
-                    batches.create_task(self._serve_batch(request, outbox, order, validating, writer))
-            # Raised inside the task group, it would cancel the batches in flight.
-            except RequestError as error:
-                failure = error
+        batches = asyncio.TaskGroup()
+        try:
+            async with batches:
+                try:
+                    async for request in requests:
+                        await outbox.window.acquire()
+                        call.in_flight += 1
+                        call.last_tag = request.tag
+                        batches.create_task(self._serve_batch(request, outbox, order, validating, writer))
+                # Raised inside the task group, it would cancel the batches in flight.
+                except RequestError as error:
+                    failure = error
+        except asyncio.CancelledError as cancellation:
+            # The task keeps it, and its frames refer to the task. That cycle would keep the connection.
+            del batches
+            raise cancellation.with_traceback(None) from None
         if failure is not None:
             raise failure
 
@@ -109,6 +118,7 @@ class PipelineServicer:
         try:
             match kind:
                 case "writes":
+                    set_deadline(request.timeout_ms / 1000 or None)
                     call.meters.batch_commands.note(len(request.writes.commands))
                     await outbox.until_room()
                     if request.writes.allow_interim and self._node.cells.is_sharded:
@@ -165,6 +175,8 @@ class PipelineServicer:
                 response.error.refused_positions.extend(sorted(refused))
             elif error.reason is Reason.CALLER_CHANGED:
                 _verify_batch()
+            elif error.reason is Reason.OVERLOADED:
+                await asyncio.sleep(REFUSAL_DELAY_S)
             raise
         result = answer.result
         assert isinstance(result, ListResult), result

@@ -6,7 +6,7 @@ ordinary handler in `gate`, and both routes share the validators, `policy.admit`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -16,9 +16,11 @@ from google.protobuf.message import DecodeError
 
 from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.operations import Operation, operations
+from kvraft.api.reasons import Reason
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.calls import Call, Calls
 from kvraft.rpc.auth.authentication import Authority
+from kvraft.rpc.batching import shedding
 from kvraft.rpc.batching.batched_reads import BatchedReads
 from kvraft.rpc.batching.batched_writes import BatchedWrites
 from kvraft.rpc.batching.call_group import CallGroup
@@ -86,9 +88,15 @@ class UnaryBatches:
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
         """Decodes the calls that arrived together, and batches them. An undecodable one goes to its ordinary
         handler, which reports the error."""
-        _, decode, needs_task, _ = route
+        operation, decode, needs_task, _ = route
         requests: Requests = []
-        for stream, data in unary.requests:
+        arrived = unary.requests
+        if operation.changes_state:
+            admitted = self._writes.admit(operation, unary.peer(), len(arrived))
+            if admitted < len(arrived):
+                arrived, refused = arrived[:admitted], arrived[admitted:]
+                self._refuse(operation, unary, refused)
+        for stream, data in arrived:
             try:
                 request = decode(data)
             except DecodeError:
@@ -103,6 +111,15 @@ class UnaryBatches:
                 self._accept(route, unary, [each])
         elif requests:
             self._accept(route, unary, requests)
+
+    def _refuse(
+        self, operation: Operation, unary: UnaryCalls, refused: Sequence[tuple[Stream, bytes]]
+    ) -> None:
+        for stream, _ in refused:
+            unary.fail(stream, shedding.STATUS)
+        unary.flush()
+        self._calls.meters.calls[operation.name].ended[Reason.OVERLOADED.name] += len(refused)
+        self._node.note_refusals(len(refused))
 
     def _accept(self, route: _Route, unary: UnaryCalls, requests: Requests) -> None:
         """Authenticates and counts the calls as one group. If either fails, each call gets its ordinary

@@ -55,6 +55,10 @@ class _Context:
         token = self._opening.token
         return [("authorization", f"Bearer {token}"), *headers] if token else headers
 
+    def time_remaining(self) -> float | None:
+        """Returns None: the other node cancels the call at its deadline."""
+        return None
+
     async def read(self) -> bytes | None:
         """Returns the next request; None at the end. The first may have arrived with the opening frame."""
         if self._first is not None:

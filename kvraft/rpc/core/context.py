@@ -29,6 +29,10 @@ class UnaryContext(CallerContext, Protocol):
         """Returns the next request, or an end-of-stream marker."""
         ...
 
+    def time_remaining(self) -> float | None:
+        """Returns the seconds until the call's deadline, if it has one."""
+        ...
+
     async def abort(self, code: Any, details: str, trailers: Any, /) -> NoReturn:
         """Ends the call with an error status."""
         ...

@@ -25,7 +25,7 @@ cdef class DeviceCalls:
     cdef dict _methods, _writes
 
     @cython.locals(write=_Write, writes=_Writes)
-    cdef _accept(self, Device device, call_id, method, request)
+    cdef _accept(self, Device device, call_id, method, request, timeout_ms)
     @cython.locals(write=_Write, writes=_Writes)
     cpdef _on_ended(self, list ended, outcomes, stages)
 

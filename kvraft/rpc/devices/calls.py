@@ -21,6 +21,7 @@ from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.writes.stages import STAGES, TRACES
+from kvraft.rpc.admission.calls import set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.commands.writes import needs_no_task
@@ -114,7 +115,7 @@ class DeviceCalls:
                     needs_no_task(request, has_handler=has_handler),
                 )
 
-    def execute(self, device: Device, call: ConnectDeviceRequest.Call) -> None:
+    def execute(self, device: Device, call: ConnectDeviceRequest.Call, timeout_ms: int) -> None:
         """Starts a call of an open device. `submit` must follow."""
         method, call_id, encoded = self._methods.get(call.method), call.id, call.request
         if method is None or not call_id:
@@ -131,9 +132,11 @@ class DeviceCalls:
                 encoded = request.SerializeToString()
                 request = None
         if request is not None:
-            self._accept(device, call_id, method, request)
+            self._accept(device, call_id, method, request, timeout_ms)
             return
-        work = self._in_task(device, call_id, method.path, EmbeddedCall(device.call.context, encoded))
+        work = self._in_task(
+            device, call_id, method.path, EmbeddedCall(device.call.context, encoded), timeout_ms
+        )
         # A write must finish, so that the gateway learns its outcome. A read can be cancelled and repeated.
         if method.operation.changes_state:
             device.unfinished += 1
@@ -145,9 +148,12 @@ class DeviceCalls:
         """Has the accepted writes proposed in the node's next turn."""
         self._node.submissions.schedule(len(self._writes))
 
-    async def _in_task(self, device: Device, call_id: int, path: str, context: EmbeddedCall) -> None:
+    async def _in_task(
+        self, device: Device, call_id: int, path: str, context: EmbeddedCall, timeout_ms: int
+    ) -> None:
         """Serves a call through the gate, and queues its response or error for the device."""
         output = device.carrier.output
+        set_deadline(timeout_ms / 1000 or None)
         await context.run(self._host.gate.unary(path))
         if context.has_failed:
             self._fail(device, call_id, from_status(context.result))
@@ -155,11 +161,13 @@ class DeviceCalls:
             output.response(device.handle, call_id, context.result)
             await output.until_room()  # the gate accounts for the response until this task ends
 
-    def _accept(self, device: Device, call_id: int, method: _Method, request: Any) -> None:
+    def _accept(self, device: Device, call_id: int, method: _Method, request: Any, timeout_ms: int) -> None:
         """Admits and proposes a write without a task. `_on_ended` receives its outcome."""
         call = device.call
         write = _Write(call.connection, call.caller, (), self._on_ended)
         write.begin(device, call_id, method.meter)
+        if timeout_ms:
+            write.deadline_ms = self._node.now_ms() + timeout_ms
         try:
             write.submit(self._node, method.operation, request, call, NEXT_TURN)
         except Exception as error:  # noqa: BLE001 - becomes the result of this call

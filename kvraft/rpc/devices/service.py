@@ -191,7 +191,7 @@ class _Stream:
                 if device.call.is_lapsed_at(validity):
                     raise device.call.lapse_error()
                 if kind == "call":
-                    self._calls.execute(device, command.call)
+                    self._calls.execute(device, command.call, command.timeout_ms)
                 elif kind == "acknowledge_through_seq":
                     device.on_acknowledgement(command.acknowledge_through_seq)
                 elif kind == "refresh_token":

@@ -34,8 +34,8 @@ from kvraft.node.reads.views import Views
 from kvraft.node.replica.status import member_of
 from kvraft.node.settings import NodeSettings
 from kvraft.node.watches.watching import WatchHub
-from kvraft.node.writes.proposals import OnAnswer
 from kvraft.node.writes.refusals import request_error
+from kvraft.node.writes.waiter import OnAnswer
 from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.raft.events import Event, MembershipChange, TransferLeadership
 from kvraft.raft.membership import changed
@@ -335,8 +335,11 @@ class FakeNode:
         for submit in collectors:
             submit()
 
-    def propose(self, command, *, caller, grows_state, work, traces, on_outcome, options=None) -> None:
+    def propose(
+        self, command, *, caller, grows_state, work, traces, on_outcome, options=None, requester=None
+    ) -> None:
         """Goes through `write`, which tests replace."""
+        self.last_requester = requester
 
         async def write() -> None:
             CALLER.set(caller)
@@ -347,6 +350,11 @@ class FakeNode:
             on_outcome(outcome, {})
 
         self._spawn(write())
+
+    is_full = False
+
+    def note_refusals(self, count: int) -> None:
+        pass
 
     def is_fresh(self) -> bool:
         return False

@@ -146,6 +146,8 @@ const (
 	AlarmKind_ALARM_KIND_MEMBER_BEHIND AlarmKind = 21
 	// This member cannot reach the leader of another cell, and calls it through a follower. Advisory.
 	AlarmKind_ALARM_KIND_CELL_LEADER_UNREACHABLE AlarmKind = 22
+	// This member refuses writes, because more arrive than the cell can apply in time. Advisory.
+	AlarmKind_ALARM_KIND_OVERLOADED AlarmKind = 23
 )
 
 // Enum value maps for AlarmKind.
@@ -174,6 +176,7 @@ var (
 		20: "ALARM_KIND_LEADER_UNREACHABLE",
 		21: "ALARM_KIND_MEMBER_BEHIND",
 		22: "ALARM_KIND_CELL_LEADER_UNREACHABLE",
+		23: "ALARM_KIND_OVERLOADED",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                 0,
@@ -199,6 +202,7 @@ var (
 		"ALARM_KIND_LEADER_UNREACHABLE":          20,
 		"ALARM_KIND_MEMBER_BEHIND":               21,
 		"ALARM_KIND_CELL_LEADER_UNREACHABLE":     22,
+		"ALARM_KIND_OVERLOADED":                  23,
 	}
 )
 
@@ -2353,7 +2357,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xdb\x05\n" +
+	"\vROLE_LEADER\x10\x04*\xf6\x05\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2378,7 +2382,8 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x17ALARM_KIND_DISK_STALLED\x10\x13\x12!\n" +
 	"\x1dALARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n" +
 	"\x18ALARM_KIND_MEMBER_BEHIND\x10\x15\x12&\n" +
-	"\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x162\xd4\t\n" +
+	"\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x16\x12\x19\n" +
+	"\x15ALARM_KIND_OVERLOADED\x10\x172\xd4\t\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +

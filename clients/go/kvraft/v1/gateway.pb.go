@@ -142,7 +142,9 @@ type MultiplexRequest_Command struct {
 	//	*MultiplexRequest_Command_WatchPresence
 	//	*MultiplexRequest_Command_Close
 	//	*MultiplexRequest_Command_Background
-	Command       isMultiplexRequest_Command_Command `protobuf_oneof:"command"`
+	Command isMultiplexRequest_Command_Command `protobuf_oneof:"command"`
+	// With `call`, how long the gateway still waits for it, in milliseconds (0: unknown).
+	TimeoutMs     uint32 `protobuf:"varint,9,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +254,13 @@ func (x *MultiplexRequest_Command) GetBackground() bool {
 		}
 	}
 	return false
+}
+
+func (x *MultiplexRequest_Command) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
 }
 
 type isMultiplexRequest_Command_Command interface {
@@ -723,11 +732,11 @@ var File_kvraft_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xab\x06\n" +
+	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xca\x06\n" +
 	"\x10MultiplexRequest\x12\x1f\n" +
 	"\vgateway_key\x18\x01 \x01(\fR\n" +
 	"gatewayKey\x12?\n" +
-	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandR\bcommands\x1a\xb5\x03\n" +
+	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandR\bcommands\x1a\xd4\x03\n" +
 	"\aCommand\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x126\n" +
 	"\x04open\x18\x02 \x01(\v2 .kvraft.v1.MultiplexRequest.OpenH\x00R\x04open\x12:\n" +
@@ -738,7 +747,9 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\x05close\x18\a \x01(\v2!.kvraft.v1.MultiplexRequest.CloseH\x00R\x05close\x12 \n" +
 	"\n" +
 	"background\x18\b \x01(\bH\x00R\n" +
-	"backgroundB\t\n" +
+	"background\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\t \x01(\rR\ttimeoutMsB\t\n" +
 	"\acommand\x1a\xd6\x01\n" +
 	"\x04Open\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12\x1d\n" +

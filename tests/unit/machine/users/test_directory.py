@@ -11,8 +11,8 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.core import placement
+from kvraft.node.admission.fairness import EXPENSIVE_WORK_MIN
 from kvraft.node.writes.estimate import estimate
-from kvraft.node.writes.proposals import HEAVY_WORK_MIN
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2, prekey_pb2, session_pb2
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.history_store import GROUP, HistoryStore, destination
@@ -265,4 +265,4 @@ def test_a_new_identity_key_of_a_group_member_is_paced_as_an_expensive_write(
 ) -> None:
     request = {"user_id": user_id, "device_id": "phone", "identity_key": identity}
     command = Command(user_data={"upload_prekeys": request}).SerializeToString()
-    assert (estimate(Store().state, command) >= HEAVY_WORK_MIN) == is_expensive
+    assert (estimate(Store().state, command) >= EXPENSIVE_WORK_MIN) == is_expensive

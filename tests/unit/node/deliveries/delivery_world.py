@@ -15,7 +15,7 @@ from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import AckConfirmed, Attached, Closed, Delivered, QueueEmpty, StreamEvent
-from kvraft.node.writes.proposals import OnAnswer
+from kvraft.node.writes.waiter import OnAnswer
 from kvraft.v1 import message_pb2, session_pb2, user_data_pb2
 from tests.unit.machine.users.user_store import TERM, UserStore
 

@@ -34,6 +34,7 @@ class Asked:
             raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
             fence=SimpleNamespace(refusal=None, damage="", digests=DigestComparison(16)),
             health=SimpleNamespace(faults=dict),
+            proposals=SimpleNamespace(backlog=SimpleNamespace(is_overloaded=False)),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
             maintenance=SimpleNamespace(

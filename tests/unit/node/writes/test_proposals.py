@@ -8,7 +8,8 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer, DeleteResult
 from kvraft.node.settings import NodeSettings
-from kvraft.node.writes.proposals import LOSS_SUSPECTED_MS, Proposals, Waiter
+from kvraft.node.writes.proposals import LOSS_SUSPECTED_MS, Proposals
+from kvraft.node.writes.waiter import Waiter
 from kvraft.raft.types import NodeId, Term
 
 SETTINGS = NodeSettings(
@@ -227,38 +228,6 @@ def test_proposal_queue_is_bounded_in_commands_and_bytes(client: Client) -> None
     assert other.proposals.in_flight == 1
 
 
-def test_heavy_commands_wait_for_each_other_and_light_ones_for_none(client: Client) -> None:
-    def submit(name: bytes, work: int) -> None:
-        client.proposals.accept(Waiter(name, True, 0, lambda told: client.told.append((name, told)), work))
-
-    work = SETTINGS.heavy_work_max // 2
-    for name in (b"a", b"b", b"c"):
-        submit(name, work)
-    submit(b"light", 1)
-    group = client.proposals.take_group(T1, 0)
-    assert group.commands == (b"light", b"a", b"b")
-    assert not client.proposals.has_waiting
-    submit(b"again", 1)
-    assert client.proposals.take_group(T1, 0).commands == (b"again",)
-    client.proposals.applied(group.group_id, [answer(1)] * 3)
-    assert client.proposals.take_group(T1, 0).commands == (b"c",)
-
-
-def test_a_heavy_command_alone_may_be_more_than_the_limit_and_waits_for_its_turn(client: Client) -> None:
-    told: list[object] = []
-    for _ in range(2):
-        work = 2 * SETTINGS.heavy_work_max
-        client.proposals.accept(Waiter(b"x", True, 0, told.append, work))
-    group = client.proposals.take_group(T1, 0)
-    assert not client.proposals.has_waiting
-    client.proposals.expire(SETTINGS.admission_timeout_ms, 0)
-    (refused,) = told
-    assert isinstance(refused, RequestError)
-    assert (refused.reason, refused.applied) == (Reason.OVERLOADED, "no")
-    client.proposals.put_back(group.group_id)
-    assert client.proposals.take_group(T1, 0).commands == (b"x",)
-
-
 def test_outstanding_probe_alone_triggers_no_further_probe(client: Client) -> None:
     """It has no commands that could be lost."""
     client.submit(b"a")
@@ -314,7 +283,9 @@ class Stream:
 def test_a_light_command_stays_behind_an_expensive_one_of_its_stream() -> None:
     stream = Stream(work_of_b=5_000)
     stream.proposals.applied(stream.group_id, [answer(1)])
-    assert stream.proposals.take_group(T1, 500).commands == (b"b", b"c")
+    stream.proposals.advance(500, 500, 0)
+    groups = [stream.proposals.take_group(T1, 500) for _ in range(2)]
+    assert [command for group in groups for command in group.commands] == [b"b", b"c"]
 
 
 def test_commands_fail_with_the_earlier_one_of_their_stream() -> None:

@@ -14,8 +14,8 @@ from grpc_status import rpc_status
 
 from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
+from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
-from kvraft.node.writes.proposals import HEAVY_WORK_MIN
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
@@ -255,7 +255,7 @@ def test_unary_batches_stay_below_the_heavy_work_threshold(run):
         responses = await batch.outcomes([send(batch.messages[0], str(number)) for number in range(300)])
         assert len({response.header.revision for response in responses}) == 300
         assert len(works) == 3
-        assert max(works) < HEAVY_WORK_MIN
+        assert max(works) < LIST_WORK_MAX
 
     run(story)
 

@@ -12,7 +12,7 @@ from kvraft.api.limits import DEVICE_READERS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.machine.users.accounts import sessions
 from kvraft.rpc.admission import calls, sending
 from kvraft.rpc.devices.sessions import lease_of
-from kvraft.v1 import history_pb2
+from kvraft.v1 import history_pb2, message_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 from kvraft.wire.status import from_status
@@ -181,5 +181,20 @@ def test_an_end_user_is_not_advised_to_run_kvctl() -> None:
             assert refusal.reason == "FEATURE_LEVEL"
             assert "kvctl" not in refusal.metadata["message"]
             assert "kvctl upgrade" in (await port.ask("admin", request)).metadata["message"]
+
+    asyncio.run(story())
+
+
+def test_a_write_has_the_deadline_of_its_gateway() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            stream = await Stream.to(port)
+            assert await stream.open(1, is_reader=False) == ""
+            request = message_pb2.MarkReadRequest(
+                user_id="ann", device_id="phone", peer_id="bob", through_revision=1
+            )
+            call = {"id": 1, "method": "MarkRead", "request": request.SerializeToString()}
+            await stream.ask(1, call=call, timeout_ms=60_000)
+            assert 30_000 < port.node.last_requester.deadline_ms - port.node.now_ms() <= 60_000
 
     asyncio.run(story())

@@ -1,0 +1,156 @@
+"""Commands that do not fit in the window: their order, and when they are refused."""
+
+from __future__ import annotations
+
+from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.machine.results import Answer, DeleteResult
+from kvraft.node.settings import NodeSettings
+from kvraft.node.writes.proposals import Proposals
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester, Waiter
+from kvraft.raft.types import Term
+
+GROUP_SEND = 16_000
+
+
+class Caller(Requester):
+    has_left = False
+
+    def is_cancelled(self) -> bool:
+        return self.has_left
+
+
+class Node:
+    """Its window is full, with the command "first"."""
+
+    def __init__(self) -> None:
+        self.proposals, self.now_ms = Proposals(NodeSettings(), first_group_id=1), 0
+        self.errors: dict[str, RequestError] = {}
+        self.submit("first")
+        self.groups = [self.proposals.take_group(Term(1), 0)]
+
+    def submit(self, name, work=GROUP_SEND, *, by="app", timeout_ms=NO_DEADLINE_MS, stream=None) -> Caller:
+        def on_answer(outcome) -> None:
+            if isinstance(outcome, RequestError):
+                self.errors[name] = outcome
+
+        caller = Caller(by, min(NO_DEADLINE_MS, self.now_ms + timeout_ms))
+        self.proposals.accept(Waiter(name.encode(), True, self.now_ms, on_answer, work, (), stream, caller))
+        return caller
+
+    def step(self, took_ms: int = 150) -> list[str]:
+        """Applies what is pending, and returns what is proposed next."""
+        began_ms, self.now_ms = self.now_ms, self.now_ms + took_ms
+        for group in self.groups:
+            self.proposals.applied(
+                group.group_id, [Answer(1, DeleteResult(False, None))] * len(group.waiters)
+            )
+        self.proposals.advance(self.now_ms, began_ms, 0)
+        self.proposals.expire(self.now_ms, 0)
+        self.groups = []
+        while self.proposals.has_waiting:
+            self.groups.append(self.proposals.take_group(Term(1), self.now_ms))
+        return [command.decode() for group in self.groups for command in group.commands]
+
+    def drain(self) -> list[str]:
+        proposed = []
+        while self.proposals.in_flight:
+            proposed += self.step()
+        return proposed
+
+
+def test_clients_take_turns_and_small_commands_go_first() -> None:
+    node = Node()
+    for number in range(3):
+        node.submit(f"campaign {number}")
+    node.submit("other", by="other")
+    node.submit("put", 1)
+    assert node.drain() == ["put", "campaign 0", "other", "campaign 1", "campaign 2"]
+
+
+def test_a_small_command_does_not_overtake_its_stream() -> None:
+    node = Node()
+    node.submit("send", stream="phone")
+    node.submit("logout", 1, stream="phone")
+    node.submit("put", 1)
+    assert node.drain() == ["put", "send", "logout"]
+
+
+def test_later_commands_of_a_stream_fail_with_a_refused_one_but_not_earlier_ones() -> None:
+    node = Node()
+    for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 100), ("d", 9_000)):
+        node.submit(name, stream="phone", timeout_ms=timeout_ms)
+    node.submit("other", by="other")
+    assert node.drain() == ["a", "other", "b"]
+    assert {name: (each.reason.name, each.applied) for name, each in node.errors.items()} == {
+        "c": ("OVERLOADED", "no"),
+        "d": ("OVERLOADED", "no"),
+    }
+
+
+def test_a_cancelled_command_is_withdrawn() -> None:
+    node = Node()
+    node.submit("cancelled").has_left = True
+    node.submit("wanted")
+    assert node.drain() == ["wanted"]
+
+
+def test_a_command_whose_deadline_passes_while_there_is_no_leader_is_not_proposed() -> None:
+    node = Node()
+    node.drain()
+    node.submit("late", 1, timeout_ms=100)
+    node.submit("patient", 1)
+    assert node.proposals.take_group(Term(1), node.now_ms + 100).commands == (b"patient",)
+    assert node.errors["late"].applied == "no"
+
+
+def test_after_one_has_waited_in_vain_the_excess_is_refused_at_once_with_a_delay() -> None:
+    node = Node()
+    for number in range(30):
+        node.submit(f"early {number}", timeout_ms=2_000)
+    assert not node.errors
+    while not node.errors:
+        node.step()
+    node.errors.clear()
+    for number in range(30):
+        node.submit(f"late {number}", timeout_ms=2_000)
+    assert 15 <= len(node.errors) < 30
+    assert all(200 <= each.retry_after_ms <= 2_000 for each in node.errors.values())
+    node.submit("other", by="other", timeout_ms=2_000)
+    assert "other" in node.drain()
+
+
+def test_an_idle_node_does_not_refuse_for_an_old_latency() -> None:
+    node = Node()
+    node.submit("second")
+    node.step(3_000)
+    node.step(3_000)
+    node.submit("put", 1, timeout_ms=100)
+    assert node.step(1) == ["put"]
+
+
+def test_queued_commands_fail_as_not_applied_without_a_leader_or_on_shutdown() -> None:
+    for end in (lambda each: each.expire(600, 600), lambda each: each.fail_waiting(errors.shutting_down())):
+        node = Node()
+        node.submit("queued")
+        end(node.proposals)
+        assert (node.errors["queued"].applied, node.errors["queued"].reason.action) == (
+            "no",
+            "repeat elsewhere",
+        )
+
+
+def test_one_pause_refuses_nothing_that_still_has_time() -> None:
+    node = Node()
+    node.drain()
+    for number in range(20):
+        node.submit(str(number), GROUP_SEND // 4, timeout_ms=5_000)
+    node.step(0)
+    first, *node.groups = node.groups
+    assert node.groups, "several groups wait for the same pause"
+    later, node.groups = node.groups, [first]
+    node.step(3_000)
+    node.groups = later + node.groups
+    node.step(1)
+    node.drain()
+    assert not node.errors
