@@ -1,9 +1,11 @@
 package kvraft
 
 import (
+	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protowire"
@@ -25,6 +27,7 @@ type batch struct {
 	calls            []*call
 	client, sequence uint64 // of writes: the number under which they are applied once
 	request          *kvraftv1.PipelineRequest
+	sent             time.Time
 	isOpen           bool // it was sent over this stream, and is not answered
 	maybeApplied     bool // by an earlier attempt, of which nobody knows
 	isStalled        bool // it waits for an unavailable cell, and does not hold back further batches
@@ -34,6 +37,15 @@ func (b *batch) isWrite() bool { return b.calls[0].isWrite() }
 
 // isUnknown tells whether it may have been applied.
 func (b *batch) isUnknown() bool { return b.isWrite() && (b.isOpen || b.maybeApplied) }
+
+// timeoutMs returns how long after sending its last caller still waits.
+func (b *batch) timeoutMs() uint32 {
+	longest := time.Millisecond
+	for _, each := range b.calls {
+		longest = max(longest, each.deadline.Sub(b.sent))
+	}
+	return uint32(min(longest.Milliseconds(), math.MaxUint32))
+}
 
 // isWanted tells whether somebody waits for it.
 func (b *batch) isWanted() bool {
@@ -46,6 +58,7 @@ type batches struct {
 	reads, writes []*call  // that wait
 	underWay      []*batch // in the order in which they were made
 	unsent        []*batch // of these: what a new stream has to see first
+	limits        batchLimits
 	tag           uint64
 	client        uint64 // its id; 0: it has none
 	sequence      uint64 // the latest number
@@ -107,20 +120,33 @@ func (q *batches) next(isLeaving bool) *kvraftv1.PipelineRequest {
 // gather takes the calls of the next batch of a kind from those that wait; nil: there is none now.
 func (q *batches) gather(writes bool) []*call {
 	waiting := q.waiting(writes)
-	*waiting = wanted(*waiting)
-	count, calls := 0, len(*waiting)
+	count, calls := 0, 0
 	for _, each := range q.underWay {
 		if each.isWrite() == writes && !each.isStalled {
 			count, calls = count+1, calls+len(each.calls)
 		}
 	}
-	if len(*waiting) == 0 || count == batchesMax || (writes && q.client == 0) {
+	if count == batchesMax || (writes && q.client == 0) {
+		return nil
+	}
+	if *waiting = wanted(*waiting); len(*waiting) == 0 {
+		return nil
+	}
+	calls += len(*waiting)
+	// Calls that only the limit has split keep their order: a second batch could overtake a resent call.
+	if limit := q.limits.callsMax; writes && count > 0 && 0 < limit && limit < calls && calls <= sharedCallsMin {
 		return nil
 	}
 	if underWay := calls - len(*waiting); 2*len(*waiting) < underWay {
 		return nil // a few let many pass: a batch costs the nodes as much as dozens of its calls
 	}
 	most := min(batchCallsMax, max(sharedCallsMin, (calls+batchesMax-1)/batchesMax), len(*waiting))
+	if writes && q.limits.callsMax > 0 {
+		most = min(most, q.limits.callsMax)
+	}
+	for now := time.Now(); len(*waiting) > most && q.limits.isLate((*waiting)[0], now); {
+		*waiting = (*waiting)[1:]
+	}
 	size, taken := 0, 0
 	for taken < most {
 		each := (*waiting)[taken]
@@ -165,9 +191,10 @@ func (q *batches) newBatch(calls []*call) *batch {
 }
 
 func (q *batches) send(b *batch) *kvraftv1.PipelineRequest {
-	b.isOpen = true
+	b.isOpen, b.sent = true, time.Now()
 	if writes := b.request.GetWrites(); writes != nil {
 		writes.RequestId.FirstUnacknowledged = q.firstUnacknowledged(b.client)
+		b.request.TimeoutMs = b.timeoutMs()
 	}
 	return b.request
 }
@@ -231,6 +258,9 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 			each.end(nil)
 		}
 	}
+	if b.isWrite() && !b.isStalled {
+		q.limits.note(len(b.calls)-len(left), len(left), time.Since(b.sent))
+	}
 	q.again(left)
 	return nil
 }
@@ -259,6 +289,9 @@ func (b *batch) answer(c *call, header *kvraftv1.ResponseHeader, result *kvraftv
 func (q *batches) refused(b *batch, said *kvraftv1.PipelineError) *Error {
 	failure := ofBatch(said)
 	b.isOpen = false
+	if failure.Reason == Overloaded && b.isWrite() {
+		q.limits.noteOverload(len(b.calls))
+	}
 	if failure.Reason == UnknownClient {
 		if b.client == q.client {
 			q.client = 0

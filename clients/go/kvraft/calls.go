@@ -1,6 +1,8 @@
 package kvraft
 
 import (
+	"time"
+
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -13,6 +15,9 @@ type call struct {
 	command     []byte // of a write, as it is sent
 	key         []byte // of a read
 	consistency kvraftv1.Consistency
+
+	deadline time.Time
+	timeout  time.Duration
 
 	reply  proto.Message
 	batch  *batch // in which it is under way; nil: in none

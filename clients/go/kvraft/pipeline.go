@@ -43,6 +43,8 @@ func (p *pipeline) do(ctx context.Context, c *call) error {
 	if len(c.command) > commandBytesMax {
 		return newError(MessageTooLarge, codes.ResourceExhausted, "the request exceeds the limit of 4 MiB")
 	}
+	c.deadline, _ = ctx.Deadline() // Invoke has set one
+	c.timeout = time.Until(c.deadline)
 	p.begin.Do(func() { go p.run() })
 	p.mu.Lock()
 	if p.ctx.Err() != nil {

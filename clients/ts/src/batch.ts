@@ -21,6 +21,9 @@ export type Kind = "writes" | "reads";
 export interface Call {
   readonly part: Part;
   readonly sizeBytes: number;
+  readonly timeoutMs: number;
+  /** In terms of `performance.now`. */
+  readonly deadline: number;
   /** In which it is under way. */
   batch: Batch | undefined;
   /** Nobody waits any more. */
@@ -39,6 +42,7 @@ export class Batch {
   maybeAppliedBefore = false;
   /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
   isStalled = false;
+  sentAt = 0;
 
   constructor(
     tag: bigint,
@@ -54,6 +58,14 @@ export class Batch {
         : { case: "reads", value: readsOf(calls) },
     });
     for (const call of calls) call.batch = this;
+  }
+
+  /** Notes that a write batch is being sent, and tells the node how long its last caller still waits. */
+  send(): void {
+    this.maybeApplied = true;
+    this.sentAt = performance.now();
+    const leftMs = Math.max(1, ...this.calls.map((each) => each.deadline - this.sentAt));
+    this.request.timeoutMs = Math.min(Math.floor(leftMs), 2 ** 32 - 1);
   }
 }
 

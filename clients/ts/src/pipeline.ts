@@ -3,6 +3,7 @@ import { setMaxListeners } from "node:events";
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { Batch, type Call, isNamed, type Kind } from "./batch.js";
+import { BatchLimits } from "./batch_limits.js";
 import { type Part, responseOf } from "./calls.js";
 import { closed, failed, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
@@ -50,6 +51,7 @@ export class Pipeline {
   #underWay: Batch[] = [];
   /** Of these: those that this stream has not seen. */
   #resend: Batch[] = [];
+  readonly #limits = new BatchLimits();
   #tag = 0n;
   /** 0: not registered. */
   #clientId = 0n;
@@ -87,7 +89,7 @@ export class Pipeline {
       const giveUp = (): void => {
         const { batch } = call;
         call.fail(late(signal, this.#failure, batch?.maybeApplied ?? false));
-        if (!batch) this.#waiting[kind] = this.#waiting[kind].filter((each) => each !== call);
+        if (!batch) this.#dropGone(kind);
         // No node will apply it from the next batch on.
         else if (batch.calls.every((each) => each.isGone)) this.#end(batch);
       };
@@ -102,6 +104,8 @@ export class Pipeline {
       const call: Call = {
         part,
         sizeBytes,
+        timeoutMs,
+        deadline: performance.now() + timeoutMs,
         batch: undefined,
         isGone: false,
         answer: (header, result) => {
@@ -117,6 +121,12 @@ export class Pipeline {
       this.#changed.notify();
       this.#running ??= this.#run();
     });
+  }
+
+  /** Removes the first calls of a queue that have ended. A search for each would take quadratic time. */
+  #dropGone(kind: Kind): void {
+    const waiting = this.#waiting[kind];
+    while (waiting[0]?.isGone) waiting.shift();
   }
 
   /** Ends all calls, and gives the client's id back. */
@@ -211,7 +221,7 @@ export class Pipeline {
       if (batch) {
         this.#silentSince ??= performance.now();
         if (batch.requestId) {
-          batch.maybeApplied = true;
+          batch.send();
           batch.requestId.firstUnacknowledged = this.#firstUnacknowledged(batch.requestId);
         }
         yield batch.request;
@@ -242,16 +252,28 @@ export class Pipeline {
     const callCount = batches.reduce((sum, each) => sum + each.calls.length, waiting.length);
     // A few let many pass: a batch costs the nodes as much as dozens of its calls.
     if (3 * waiting.length < callCount) return undefined;
-    const most = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, Math.ceil(callCount / BATCHES_MAX)));
-    const first = waiting[0]!.part;
+    // Calls that only the limit has split keep their order: a second batch could overtake a resent call.
+    const isSplit = kind === "writes" && this.#limits.callsMax < callCount && callCount <= SHARED_CALLS_MIN;
+    if (isSplit && batches.length) return undefined;
+    const share = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, Math.ceil(callCount / BATCHES_MAX)));
+    const most = kind === "writes" ? Math.min(share, this.#limits.callsMax) : share;
+    const now = performance.now();
+    const taken: Call[] = [];
     let [count, sizeBytes] = [0, 0];
-    for (const { part, sizeBytes: more } of waiting.slice(0, most)) {
-      sizeBytes += more;
-      const isAlike = "command" in part || "command" in first || part.consistency === first.consistency;
-      if (count && (sizeBytes > BATCH_BYTES_MAX || !isAlike)) break;
+    for (const call of waiting) {
+      const isLate = !taken.length && waiting.length - count > most && this.#limits.isLate(call, now);
+      if (!call.isGone && !isLate) {
+        const { part } = call;
+        const first = taken[0]?.part ?? part;
+        sizeBytes += call.sizeBytes;
+        const isAlike = "command" in part || "command" in first || part.consistency === first.consistency;
+        if (taken.length && (taken.length === most || sizeBytes > BATCH_BYTES_MAX || !isAlike)) break;
+        taken.push(call);
+      }
       count++;
     }
-    return this.#begin(kind, waiting.splice(0, count));
+    waiting.splice(0, count);
+    return taken.length ? this.#begin(kind, taken) : undefined;
   }
 
   #begin(kind: Kind, calls: Call[]): Batch {
@@ -289,16 +311,21 @@ export class Pipeline {
       this.#refused(batch, response.error);
     } else if (batch) {
       this.#failure = undefined;
+      const wasStalled = batch.isStalled || response.interim;
       batch.isStalled = response.interim;
       if (response.interim) this.#changed.notify();
       else this.#end(batch);
-      this.#answered(batch, response);
+      this.#answered(batch, response, wasStalled);
     }
     this.#silentSince = this.#underWay.length ? performance.now() : undefined;
     return response.error === undefined;
   }
 
-  #answered({ kind, calls: all, maybeAppliedBefore }: Batch, response: PipelineResponse): void {
+  #answered(
+    { kind, calls: all, maybeAppliedBefore, sentAt }: Batch,
+    response: PipelineResponse,
+    wasStalled: boolean,
+  ): void {
     const calls = response.interim ? response.positions.map((place) => all[place]!) : all;
     const left: Call[] = [];
     calls.forEach((call, place) => {
@@ -308,12 +335,16 @@ export class Pipeline {
       else if (error) call.fail(failureOf(error, maybeAppliedBefore));
       else call.answer(response.header!, result);
     });
+    if (kind === "writes" && !wasStalled) {
+      this.#limits.note(calls.length - left.length, left.length, performance.now() - sentAt);
+    }
     if (left.length) this.#again(kind, left);
   }
 
   /** Deals with a batch that failed as a whole. */
   #refused(batch: Batch, said: PipelineError): void {
     const failure = ofBatch(said);
+    if (failure.reason === "OVERLOADED" && batch.kind === "writes") this.#limits.noteOverload(batch.calls.length);
     const isForgotten = failure.reason === "UNKNOWN_CLIENT";
     const isGone = batch.maybeAppliedBefore && ANSWER_GONE.includes(failure.reason);
     if (!isGone && (failure.repeats || (batch.maybeAppliedBefore && !isForgotten))) {

@@ -15,6 +15,7 @@ cell_map             fetching and trusting a shard map; shared with the gateway
 cell_router, owners  direct routing: refresh of the shard map; the owner of a request
 cell_table           the route of each shard, and write ordering across a change of route
 cell_route           the connections to one cell, with fallback to the configured endpoints
+batch_limits         the size and content of write batches under overload
 batch_stream         request queues, in-flight batches and their stream
 batches              distribution of a batch's response to its calls
 registration         client registration and request IDs for deduplication

@@ -25,6 +25,7 @@ from kvraft.client.errors import (
 )
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.background import BackgroundTask, broken
+from kvraft.client.wire.batch_limits import BatchLimits
 from kvraft.client.wire.batches import Batch, ReadBatch, ReadCall, WriteBatch, WriteCall
 from kvraft.client.wire.deadlines import Deadlines
 from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
@@ -98,6 +99,7 @@ class BatchStream:
         self.reads: deque[ReadCall] = deque()
         """Calls that are in no batch yet."""
         self._in_flight: dict[int, Batch] = {}
+        self._limits = BatchLimits()
         self._next_tag = 1
         self._calls_min = 1
         """The queued calls that justify a batch while another is in flight."""
@@ -212,7 +214,11 @@ class BatchStream:
         batch costs a node as much as dozens of calls."""
         in_flight = self._sizes(kind)
         self._calls_min = -(-sum(in_flight) // 2)
-        return len(in_flight) < BATCHES_MAX and len(waiting) >= self._calls_min
+        # Calls that only `calls_max` has split keep their order: a second batch could overtake a resent call.
+        is_split = (
+            kind is WriteBatch and self._limits.calls_max < sum(in_flight) + len(waiting) <= SHARED_CALLS_MIN
+        )
+        return len(in_flight) < (1 if is_split else BATCHES_MAX) and len(waiting) >= self._calls_min
 
     def _sizes(self, kind: type[Batch]) -> list[int]:
         """Returns the number of calls in each batch that counts toward `BATCHES_MAX`."""
@@ -244,7 +250,10 @@ class BatchStream:
     def _take_writes(self) -> list[WriteCall]:
         taken: list[WriteCall] = []
         size_bytes = 0
-        calls_max = self._calls_max(self.writes, WriteBatch)
+        calls_max = min(self._calls_max(self.writes, WriteBatch), self._limits.calls_max)
+        now_s = asyncio.get_running_loop().time()
+        while len(self.writes) > calls_max and self._limits.is_late(self.writes[0], now_s):
+            self.writes.popleft()
         while self.writes and len(taken) < calls_max:
             call = self.writes[0]
             size_bytes += call.size_bytes
@@ -367,9 +376,9 @@ class BatchStream:
         while not requests.is_over:
             batch = self._resend.popleft() if self._resend else self._next_batch()
             if batch is not None and batch.tag in self._in_flight:
+                batch.sent(now_s := asyncio.get_running_loop().time())
                 if self._silent_since_s is None:
-                    self._silent_since_s = asyncio.get_running_loop().time()
-                batch.sent()
+                    self._silent_since_s = now_s
                 return batch.request(self._registration.first_unacknowledged)
             if batch is None:
                 self._due.clear()
@@ -398,7 +407,12 @@ class BatchStream:
                 self._failed_streams = 0
                 self._unimplemented.clear()
                 self._end(batch)
-                self._requeue(batch.answered(response, endpoint.address))
+                self._requeue(resent := batch.answered(response, endpoint.address))
+                if batch.writes and not batch.is_stalled:
+                    took_s = asyncio.get_running_loop().time() - batch.sent_s
+                    self._limits.note(
+                        executed=len(batch.calls) - len(resent), resent=len(resent), took_s=took_s
+                    )
                 self._leader.heard(response.header, endpoint)
             self._silent_since_s = asyncio.get_running_loop().time() if self._in_flight else None
             if self._must_reconnect or (self._leader.is_elsewhere and not self._has_unrepeatable()):
@@ -424,6 +438,8 @@ class BatchStream:
         # Only a result for the request ID settles an earlier attempt; a refusal does not.
         was_in_doubt = batch.refused(maybe_applied=error.maybe_applied)
         failure: Failure = partial(_of_batch, error, address)
+        if error.reason == "OVERLOADED" and batch.writes:
+            self._limits.note_overload(len(batch.calls))
         is_unknown_client = error.reason == "UNKNOWN_CLIENT" and isinstance(batch, WriteBatch)
         is_over = error.reason in ANSWER_GONE and (was_in_doubt or batch.ends_in_doubt)
         retries = (was_in_doubt and not is_unknown_client) or is_retried(failure("Pipeline", batch.writes))

@@ -15,6 +15,7 @@ from kvraft.client.wire.status import error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 ResultT = TypeVar("ResultT")
+_TIMEOUT_MS_MAX = (1 << 32) - 1
 
 
 class BatchedCall(Generic[ResultT]):
@@ -87,14 +88,15 @@ class Batch(ABC):
 
     def __init__(self, tag: int) -> None:
         self.tag = tag
+        self.sent_s = 0.0
         self.maybe_applied = False
         """Whether some attempt may have been applied, or may still be."""
         self.is_stalled = False
         """Whether it waits for an unavailable cell. It then does not hold back further batches."""
 
-    def sent(self) -> None:
+    def sent(self, now_s: float) -> None:
         """Notes that the batch is being sent."""
-        self.maybe_applied = self.writes
+        self.maybe_applied, self.sent_s = self.writes, now_s
 
     @property
     def ends_in_doubt(self) -> bool:
@@ -161,6 +163,8 @@ class WriteBatch(Batch):
     def request(self, first_unacknowledged: int) -> pipeline_pb2.PipelineRequest:
         if self.number is not None:
             self._request.writes.request_id.first_unacknowledged = first_unacknowledged
+        left_s = max([call.ends_at_s for call in self.calls]) - self.sent_s
+        self._request.timeout_ms = int(min(max(1, 1000 * left_s), _TIMEOUT_MS_MAX))
         return self._request
 
     def answered(self, response: pipeline_pb2.PipelineResponse, endpoint: str) -> Sequence[Any]:

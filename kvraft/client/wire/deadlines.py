@@ -13,6 +13,8 @@ from typing import Generic, Protocol, TypeVar
 
 CHECK_S = 0.1
 """The longest interval between checks for expired calls."""
+_GAP_S_PER_CALL = 5e-6
+"""A check visits every call. Under overload calls expire all the time, and checks must leave time to send."""
 
 
 class Timed(Protocol):
@@ -80,4 +82,5 @@ class Deadlines(Generic[TimedT]):
         finally:
             if more or self.waiting:
                 soonest_s = min((call.ends_at_s for call in self.waiting), default=now_s + CHECK_S)
-                self._set(min(now_s + CHECK_S, max(soonest_s, now_s + 0.001)))
+                gap_s = 0.001 + _GAP_S_PER_CALL * len(self.waiting)
+                self._set(min(now_s + CHECK_S, max(soonest_s, now_s + gap_s)))

@@ -20,6 +20,8 @@ final class Batch {
     boolean wasMaybeApplied;
     /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
     boolean isStalled;
+    /** When it was last sent, in terms of {@link System#nanoTime}. */
+    long sentAt;
 
     private PipelineRequest request;
 
@@ -54,12 +56,16 @@ final class Batch {
     PipelineRequest sent(long firstUnacknowledged) {
         if (isWrite()) {
             maybeApplied = true;
+            sentAt = System.nanoTime();
+            long leftNanos =
+                    calls.stream().mapToLong(call -> call.until - sentAt).max().orElseThrow();
             RequestId number = RequestId.newBuilder()
                     .setClientId(client)
                     .setSequence(sequence)
                     .setFirstUnacknowledged(firstUnacknowledged)
                     .build();
             request = request.toBuilder()
+                    .setTimeoutMs((int) Math.min(Math.max(1, leftNanos / 1_000_000), Integer.MAX_VALUE))
                     .setWrites(request.getWrites().toBuilder().setRequestId(number))
                     .build();
         }

@@ -51,6 +51,7 @@ final class Pipeline {
     private final Deque<Batch> resend = new ArrayDeque<>();
 
     private final Pacing pacing;
+    private final BatchLimits limits;
     private Stream stream;
     private boolean isPausing;
     private boolean isLooking;
@@ -67,6 +68,7 @@ final class Pipeline {
     Pipeline(Nodes nodes) {
         this.nodes = nodes;
         pacing = new Pacing(nodes.count());
+        limits = new BatchLimits(nodes.timeout.toNanos());
     }
 
     /** Takes a call, in any thread. */
@@ -97,12 +99,14 @@ final class Pipeline {
             waiting.add(call);
             queue(call).add(call);
         }
-        if (isClosed || (writes.isEmpty() && reads.isEmpty() && underWay.isEmpty())) {
-            return;
-        }
-        if (!isLooking) {
+        boolean isIdle = writes.isEmpty() && reads.isEmpty() && underWay.isEmpty();
+        // A late call is in no queue, but must still time out.
+        if (!isClosed && !isLooking && !(isIdle && waiting.isEmpty())) {
             isLooking = true;
             nodes.loop.schedule(this::look, LOOK_MS, TimeUnit.MILLISECONDS);
+        }
+        if (isClosed || isIdle) {
+            return;
         }
         if (stream == null && !isPausing) {
             resend.clear();
@@ -177,11 +181,18 @@ final class Pipeline {
             }
         }
         List<Call> taken = new ArrayList<>();
+        // Calls that only the limit has split keep their order: a second batch could overtake a resent call.
+        boolean isSplit = isWrite && limits.callsMax < calls && calls <= SHARED_CALLS_MIN;
         // A few let many pass: a batch costs the nodes as much as dozens of its calls.
-        if (batches >= BATCHES_MAX || 3 * queue.size() < calls) {
+        if (batches >= (isSplit ? 1 : BATCHES_MAX) || 3 * queue.size() < calls) {
             return taken;
         }
         int most = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, (calls + BATCHES_MAX - 1) / BATCHES_MAX));
+        most = isWrite ? Math.min(most, limits.callsMax) : most;
+        long now = System.nanoTime();
+        while (queue.size() > most && limits.isLate(queue.peek(), now)) {
+            queue.remove();
+        }
         int sizeBytes = 0;
         while (!queue.isEmpty() && taken.size() < most) {
             Call first = queue.peek();
@@ -233,7 +244,7 @@ final class Pipeline {
 
     // --- answers
 
-    private void answered(Batch batch, PipelineResponse response) {
+    private void answered(Batch batch, PipelineResponse response, boolean wasStalled) {
         List<Call> left = new ArrayList<>();
         int count = response.getInterim() ? response.getPositionsCount() : batch.calls.size();
         for (int i = 0; i < count; i++) {
@@ -260,12 +271,18 @@ final class Pipeline {
                 call.fail(batch.wasMaybeApplied && error.repeats() ? error.withMaybeApplied(true) : error);
             }
         }
+        if (batch.isWrite() && !wasStalled) {
+            limits.note(count - left.size(), left.size(), System.nanoTime() - batch.sentAt);
+        }
         again(left);
     }
 
     /** Deals with a batch that failed as a whole. Returns whether to go on here. */
     private boolean refused(Batch batch, PipelineError said) {
         KvraftException error = KvraftException.of(said);
+        if (error.reason().equals(Reason.OVERLOADED) && batch.isWrite()) {
+            limits.noteOverload(batch.calls.size());
+        }
         boolean isForgotten = error.reason().equals(Reason.UNKNOWN_CLIENT);
         // Asked again, the number would be answered the same.
         boolean isGone = batch.wasMaybeApplied
@@ -370,11 +387,12 @@ final class Pipeline {
                 goesOn = refused(batch, response.getError());
             } else if (batch != null) {
                 hasServed = true;
+                boolean wasStalled = batch.isStalled || response.getInterim();
                 batch.isStalled = response.getInterim();
                 if (!batch.isStalled) {
                     underWay.remove(batch.tag);
                 }
-                answered(batch, response);
+                answered(batch, response, wasStalled);
             }
             nodes.hear(response.getHeader(), at);
             silentSince = underWay.isEmpty() ? 0 : System.nanoTime();

@@ -1,0 +1,69 @@
+"""A library that is given more writes than its cluster can apply."""
+
+from __future__ import annotations
+
+import asyncio
+
+import grpc.aio
+import pytest
+
+from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2, pipeline_pb2_grpc
+from tests.clients.driver import Driver
+from tests.clients.languages import LANGUAGES, Language
+
+EXECUTED_MAX, BATCH_S = 5, 0.05
+TIMEOUT_S = 1.5
+
+
+class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.ClientServiceServicer):
+    """Treats every command as a real node treats a send to a large group. It refuses nothing, like 0.7.0."""
+
+    def __init__(self) -> None:
+        self.received = self.applied = 0
+        self.timeouts_ms: list[int] = []
+
+    async def RegisterClient(self, request, context):  # noqa: N802
+        return client_pb2.RegisterClientResponse(client_id=1)
+
+    async def UnregisterClient(self, request, context):  # noqa: N802
+        return client_pb2.UnregisterClientResponse()
+
+    async def Pipeline(self, requests, context):  # noqa: N802
+        async for request in requests:
+            await asyncio.sleep(BATCH_S)
+            count = len(request.writes.commands)
+            executed = min(count, EXECUTED_MAX)
+            self.received, self.applied = self.received + count, self.applied + executed
+            self.timeouts_ms.append(request.timeout_ms)
+            skipped = {"error": {"code": 8, "reason": "TOO_MUCH_WORK"}}
+            results = [{"revision": 1}] * executed + [skipped] * (count - executed)
+            yield pipeline_pb2.PipelineResponse(tag=request.tag, header={"revision": 1}, results=results)
+
+
+@pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
+def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Language) -> None:
+    async def flood(node: SlowNode) -> int:
+        server = grpc.aio.server()
+        pipeline_pb2_grpc.add_PipelineServiceServicer_to_server(node, server)
+        client_pb2_grpc.add_ClientServiceServicer_to_server(node, server)
+        endpoint = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        await server.start()
+        try:
+            async with asyncio.timeout(150), Driver(language.run) as driver:
+                await driver.do("connect", endpoints=endpoint, timeout_s=TIMEOUT_S)
+                calls = []
+                for _ in range(120):
+                    calls += [driver.begin("put", key="k", value="v").ended for _ in range(6 * EXECUTED_MAX)]
+                    await asyncio.sleep(BATCH_S)
+                outcomes = await asyncio.gather(*calls, return_exceptions=True)
+        finally:
+            await server.stop(None)
+        return sum(isinstance(each, dict) for each in outcomes)
+
+    language.make()
+    node = SlowNode()
+    succeeded = asyncio.run(flood(node))
+    assert succeeded >= 0.6 * node.applied > 0
+    assert node.received <= 4 * node.applied
+    # A driver's first call may have a longer timeout, for the start of its runtime.
+    assert 0 < min(node.timeouts_ms) <= max(node.timeouts_ms[1:]) <= 1000 * TIMEOUT_S
