@@ -417,6 +417,13 @@ bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat m
 bench-hub: install $(PEERS)/chat ## Measure a leader's work per message as one of many cells (needs Go, GCC and Valgrind; BEFORE=path/to/older/kvraft OPTIONS=--help)
 	$(BIN)/python -m bench.hub --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
+$(PEERS)/overload: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/overload/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+	@go -C $(GENERATOR) build -o $@ ./overload
+
+.PHONY: bench-overload
+bench-overload: install $(PEERS)/overload ## Measure the goodput at 6 times the capacity, and the recovery (needs Go; OPTIONS=--help)
+	$(BIN)/python -m bench.overload --generator=$(PEERS)/overload $(BEFORE:%=--before=%) $(OPTIONS)
+
 BENCHMARKS := $(addprefix bench-,archive cells failover fairness flush history idle latency links media push restore year)
 
 .PHONY: $(BENCHMARKS)
