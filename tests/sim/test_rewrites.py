@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
@@ -35,6 +36,13 @@ class Rewriting(Simulation):
                         host.replica.maintenance.want_rewrite()
             self.timeline.after(chance.randrange(1_500) * MS_US, again)
 
+        def crash_at_times(host, rebase, snapshot) -> None:
+            rebase(snapshot)
+            if self.timeline.now_us < self._healed_us and chance.random() < 0.1:
+                self.timeline.after(0, host.crash, "in a rebase")
+
+        for host in self.world.machines.values():
+            host.rebase_log = partial(crash_at_times, host, host.rebase_log)
         again()
 
 

@@ -23,6 +23,7 @@ from tests.sim.test_progress import FIVE, THREE, lasting_alarms, transfers
 from tests.sim.timeline import MS_US, SECOND_US
 from tests.unit.raft import test_races
 
+pytestmark = pytest.mark.acceptance
 ERRATIC = (0, 0, 0, 500)
 
 
@@ -129,6 +130,17 @@ def test_a_transfer_and_a_removal_succeed_on_slow_disks_under_load(fsync_ms) -> 
     assert [writer.outcomes for writer in writers] == [{Outcome.DONE}] * 3
     outcome = change(run, cluster_pb2.RemoveMemberRequest(member_id=removed.node_id), 3 * fsync_ms / 1000)
     assert isinstance(outcome, Configuration)
+
+
+def test_a_rewrite_begins_although_each_flush_outlasts_the_flush_interval() -> None:
+    run = cluster(flush_interval_ms=500)
+    slow_down(run.hosts, 700)
+    for pause_ms in (10, 300, 500):
+        Writer(run, run.leader, pause_ms)
+    run.wait(3)
+    run.leader.replica.maintenance.want_rewrite()
+    run.wait(5)
+    assert run.report.events["state rewritten"] == 1
 
 
 def test_a_voter_that_is_about_as_slow_as_the_others_keeps_up() -> None:
@@ -290,7 +302,6 @@ SCENARIOS = {
 }
 
 
-@pytest.mark.acceptance
 @pytest.mark.parametrize("name", MUTANTS)
 def test_a_mutant_of_the_handling_of_slow_disks_is_caught(name, monkeypatch) -> None:
     MUTANTS[name](monkeypatch)

@@ -135,6 +135,7 @@ class Maintenance:
             is_old = age_ms >= settings.flush_interval_ms and not self._may_postpone(age_ms)
             due = is_old or state.memory_bytes >= settings.table_bytes_max
         if due and not self._replica.is_amid_entry and not self._replica.damage:
+            self.rewrite_if_due(now_ms)  # on a slow disk, no periodic check falls between two flushes
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)

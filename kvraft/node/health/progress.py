@@ -170,7 +170,7 @@ class Health:
         if latency.others_ms and self._replica.raft.leader_id is not None:
             return is_slower(self._unfinished_ms, latency.others_ms)
         # Without reports, a late probe shows that the others commit.
-        return waited_ms >= self._election_ms + latency.slack_ms
+        return waited_ms >= self._election_ms and is_slower(self._unfinished_ms, latency.finished_ms)
 
     def _check_lag(self, now_ms: int, waited_ms: int) -> None:
         if self._replica.reads.waits_for_index:

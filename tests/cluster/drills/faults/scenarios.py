@@ -42,8 +42,8 @@ class Fault:
 
 _NODE, _LEADER, _ROUTE = Targets(5, 10, 30), Targets(6, 15, 30), Targets(10, 15, 120)
 _DOWN, _STALLED = "cell0/(member-down|no-leader)/{}", "cell0/disk-stalled/{}"
-_SLOW = Normal(6, outage_s=6)
-"""A login takes several writes, and each may wait for another."""
+_SLOW = Normal(3, outliers=3, outage_s=5)
+"""A write may wait for the one before it, and a login takes up to three."""
 
 FAULTS = {
     # The first fault coincides with the cluster's first backup.

@@ -97,5 +97,6 @@ def test_a_node_that_refuses_writes_keeps_no_history(
     maintenance = Maintenance(replica, log, disk, now_ms=0)
     space = DiskSpace(total_bytes=1_000 * MIB, free_bytes=free * MIB)
     maintenance.measured(space, reserve_bytes=256 * MIB, quota_bytes=0)
+    maintenance.rewrite_if_due = lambda _: None
     maintenance.flush_if_due(NOW_MS)
     assert (limits, frozen) == ([limit * MIB], [trims])
