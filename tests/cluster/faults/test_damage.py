@@ -20,7 +20,7 @@ from tests.cluster.operations.test_ops import get
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually
 from tests.cluster.support.offline import put_offline
-from tests.unit.storage.damage import PAGE_BYTES, flip, hide_last_row, key_offset, live_bytes
+from tests.unit.storage.damage import flip, hide_last_row, key_offset, live_bytes
 
 FLAGS = ["--flush-interval-ms=100"]
 SMALL_LOG = ["--segment-bytes=65536", "--log-retained-bytes=65536"]
@@ -139,9 +139,12 @@ def test_a_scheduled_backup_fences_the_damaged_node_of_another_cell(tmp_path: Pa
         async with Cells(tmp_path, flags=FLAGS) as cells, cells.client() as client:
             await cells.move("ann", 1)
             await client.sessions.register_device("ann", "phone")
+            for text in ("first", "second", "nobody reads this", "fourth", "fifth"):
+                await client.messages.send("bob", to="ann", text=text)
             await flushed(cells[1])
             file = data_file(cells[1], 1)
-            flip(file, key_offset(file, b"ann\0") // PAGE_BYTES * PAGE_BYTES + 14, 1)  # only a scan notices
+            for found in re.finditer(b"nobody reads this", file.read_bytes()):
+                flip(file, found.start())
             await cells[0].kill(1)
             cells[0].own_flags[1] = [
                 f"--backup-directory={tmp_path / 'backups'}",
