@@ -125,7 +125,7 @@ class Callers(AsyncExitStack):
             flow.arrive(number)
             await phone.close()
 
-        flow = Flow(DEVICES, "logins", interval_s=0.5)
+        flow = Flow(DEVICES, "logins", interval_s=0.5, writes=3)
         self.add(flow, flow.send(log_in, *_DEVICE_ERRORS))
 
     async def _chat(self, name: str, group: str = "") -> None:

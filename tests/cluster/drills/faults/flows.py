@@ -22,8 +22,8 @@ class Normal:
     """An operation is late if it fails once, or takes this long to be acknowledged and to arrive."""
     outliers: int = 0
     """The late operations that are ignored among any 10."""
-    outage_s: float = 1.0
-    """An operation that takes this long is never ignored."""
+    write_s: float = 0
+    """The additional time for each further write of an operation."""
 
 
 @dataclass
@@ -41,6 +41,8 @@ class Flow:
     is_idempotent: bool = True
     """Whether a failed operation is retried. Otherwise it may or may not arrive."""
     interval_s: float = 0.25
+    writes: int = 1
+    """The most that one operation makes in sequence."""
     is_stopped: bool = False
     operations: list[Operation] = field(default_factory=list)
     arrivals: list[tuple[int, float]] = field(default_factory=list)
@@ -92,8 +94,9 @@ class Flow:
         late: list[bool] = []
         for number, each in enumerate(self.operations):
             end_s = max(each.ended_s, arrived.get(number, math.inf) if each.is_acknowledged else 0)
-            late.append(each.has_failed or min(end_s, now_s) - each.began_s >= normal.latency_s)
-            is_outage = each.has_failed or min(end_s, now_s) - each.began_s >= normal.outage_s
+            took_s = min(end_s, now_s) - each.began_s - (self.writes - 1) * normal.write_s
+            late.append(each.has_failed or took_s >= normal.latency_s)
+            is_outage = each.has_failed or took_s >= max(normal.latency_s, Normal.latency_s)
             if is_outage or (late[-1] and sum(late[-10:]) > normal.outliers):
                 last_s = max(last_s, end_s)
         return last_s - since_s if now_s - last_s >= QUIET_S else math.inf

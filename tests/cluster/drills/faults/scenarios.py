@@ -42,8 +42,8 @@ class Fault:
 
 _NODE, _LEADER, _ROUTE = Targets(5, 10, 30), Targets(6, 15, 30), Targets(10, 15, 120)
 _DOWN, _STALLED = "cell0/(member-down|no-leader)/{}", "cell0/disk-stalled/{}"
-_SLOW = Normal(3, outliers=3, outage_s=5)
-"""A write may wait for the one before it, and a login takes up to three."""
+_SLOW = Normal(3, write_s=1.4)
+"""A write may wait for the one before it."""
 
 FAULTS = {
     # The first fault coincides with the cluster's first backup.
