@@ -17,6 +17,7 @@ from kvraft.node.cells import answers
 from kvraft.node.cells.request_ids import has_id
 from kvraft.node.cells.router import has_moved
 from kvraft.node.writes.proposals import size_refusal
+from kvraft.node.writes.waiter import remote_requester
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.v1.message_pb2 import Message
 from tests.sim.history import Violation
@@ -83,8 +84,9 @@ class Links:
         self._node, self._world, self._cell_id = node, node.world, node.cell.cell_id
         self._failing_since_s: dict[int, float] = {}
 
-    async def propose(self, cell_id: int, command: bytes, **options: object) -> Answer:
+    async def propose(self, cell_id: int, command: bytes, timeout_ms: int = 0, **options: object) -> Answer:
         self.check(cell_id, [command])
+        options["requester"] = remote_requester(timeout_ms, self._node.now_ms())
         answer = await self._call(
             cell_id, lambda each: each.propose(command, **options), may_repeat=_is_idempotent(command)
         )
