@@ -7,6 +7,7 @@ that memory.
 from __future__ import annotations
 
 import os
+import time
 from array import array
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from kvraft.storage.direct_file import DirectFile
 
 SUFFIX = ".log"
 _FILL_BYTES = 1 << 18
+_SLOW_SYNC_S = 0.05
 
 
 class Segment:
@@ -86,10 +88,14 @@ def fill_with_zeros(path: Path, size_bytes: int) -> None:
     Allocation alone would leave unwritten extents, and each append would then also have to commit file system
     metadata.
     """
-    zeros = bytes(min(_FILL_BYTES, size_bytes))
+    zeros, due_s = bytes(min(_FILL_BYTES, size_bytes)), 0.0
     with DirectFile(path, create=True) as file:
         file.allocate(size_bytes)
         for offset in range(0, size_bytes, len(zeros)):
             file.write(offset, zeros[: size_bytes - offset])
-            # After each piece, so that a concurrent append never waits for a large cache flush.
-            file.sync()
+            # After each piece, so that a concurrent append never waits for a large cache flush. Hundreds of
+            # slow syncs would take minutes, so each is followed by as long without one.
+            if (began_s := time.monotonic()) >= due_s or offset + len(zeros) >= size_bytes:
+                file.sync()
+                if (took_s := time.monotonic() - began_s) >= _SLOW_SYNC_S:
+                    due_s = began_s + 2 * took_s
