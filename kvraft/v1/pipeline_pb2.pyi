@@ -12,18 +12,20 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class PipelineRequest(_message.Message):
-    __slots__ = ("tag", "writes", "reads", "trace_parents", "timeout_ms")
+    __slots__ = ("tag", "writes", "reads", "trace_parents", "timeout_ms", "dropped_writes")
     TAG_FIELD_NUMBER: _ClassVar[int]
     WRITES_FIELD_NUMBER: _ClassVar[int]
     READS_FIELD_NUMBER: _ClassVar[int]
     TRACE_PARENTS_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_WRITES_FIELD_NUMBER: _ClassVar[int]
     tag: int
     writes: WriteBatch
     reads: ReadBatch
     trace_parents: _containers.RepeatedScalarFieldContainer[str]
     timeout_ms: int
-    def __init__(self, tag: _Optional[int] = ..., writes: _Optional[_Union[WriteBatch, _Mapping]] = ..., reads: _Optional[_Union[ReadBatch, _Mapping]] = ..., trace_parents: _Optional[_Iterable[str]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    dropped_writes: int
+    def __init__(self, tag: _Optional[int] = ..., writes: _Optional[_Union[WriteBatch, _Mapping]] = ..., reads: _Optional[_Union[ReadBatch, _Mapping]] = ..., trace_parents: _Optional[_Iterable[str]] = ..., timeout_ms: _Optional[int] = ..., dropped_writes: _Optional[int] = ...) -> None: ...
 
 class WriteBatch(_message.Message):
     __slots__ = ("request_id", "commands", "allow_partial", "allow_interim")

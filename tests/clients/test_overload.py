@@ -19,7 +19,7 @@ class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.Client
     """Treats every command as a real node treats a send to a large group. It refuses nothing, like 0.7.0."""
 
     def __init__(self) -> None:
-        self.received = self.applied = 0
+        self.received = self.applied = self.dropped = 0
         self.timeouts_ms: list[int] = []
 
     async def RegisterClient(self, request, context):  # noqa: N802
@@ -35,6 +35,7 @@ class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.Client
             executed = min(count, EXECUTED_MAX)
             self.received, self.applied = self.received + count, self.applied + executed
             self.timeouts_ms.append(request.timeout_ms)
+            self.dropped += request.dropped_writes
             skipped = {"error": {"code": 8, "reason": "TOO_MUCH_WORK"}}
             results = [{"revision": 1}] * executed + [skipped] * (count - executed)
             yield pipeline_pb2.PipelineResponse(tag=request.tag, header={"revision": 1}, results=results)
@@ -65,5 +66,6 @@ def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Languag
     succeeded = asyncio.run(flood(node))
     assert succeeded >= 0.6 * node.applied > 0
     assert node.received <= 4 * node.applied
+    assert node.dropped > node.applied, "the node can raise its alarm"
     # A driver's first call may have a longer timeout, for the start of its runtime.
     assert 0 < min(node.timeouts_ms) <= max(node.timeouts_ms[1:]) <= 1000 * TIMEOUT_S

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from kvraft.node.replica.replica import Replica
-from kvraft.node.writes import backlog
 from kvraft.node.writes.backlog import Backlog
 from kvraft.node.writes.proposals import Proposals
 from kvraft.node.writes.window import Window
@@ -19,8 +18,8 @@ SIMULATED = {
     ),
 }
 UNBOUNDED = _edit(Window, "note", "min(self.work, work_max)", "1 << 30")
-NEVER_EARLY = _edit(Backlog, "refusal", "flow[0] in self._limited", "False")
-ALWAYS_LIMITED = _edit(Backlog, "refusal", "flow[0] in self._limited", "True")
-FIRST_COME_FIRST_SERVED = _edit(backlog, "_flow_of", "return ", "return None, 0\n    return ")
+NEVER_EARLY = _edit(Backlog, "refusal", "_connection_of(waiter) in self._limited", "False")
+ALWAYS_LIMITED = _edit(Backlog, "refusal", "_connection_of(waiter) in self._limited", "True")
+FIRST_COME_FIRST_SERVED = _edit(Backlog, "_flow_of", "return ", "return None, 0\n    return ")
 IGNORES_COMMIT_TIME = _edit(Window, "note", "2 * commit_ms", "0")
 IGNORES_THE_LEADER = _edit(Replica, "receive", "message.lag_ms", "0")

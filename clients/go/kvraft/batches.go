@@ -59,6 +59,7 @@ type batches struct {
 	underWay      []*batch // in the order in which they were made
 	unsent        []*batch // of these: what a new stream has to see first
 	limits        batchLimits
+	dropped       uint32 // late writes that the node has not been told of
 	tag           uint64
 	client        uint64 // its id; 0: it has none
 	sequence      uint64 // the latest number
@@ -146,6 +147,7 @@ func (q *batches) gather(writes bool) []*call {
 	}
 	for now := time.Now(); len(*waiting) > most && q.limits.isLate((*waiting)[0], now); {
 		*waiting = (*waiting)[1:]
+		q.dropped++
 	}
 	size, taken := 0, 0
 	for taken < most {
@@ -194,7 +196,7 @@ func (q *batches) send(b *batch) *kvraftv1.PipelineRequest {
 	b.isOpen, b.sent = true, time.Now()
 	if writes := b.request.GetWrites(); writes != nil {
 		writes.RequestId.FirstUnacknowledged = q.firstUnacknowledged(b.client)
-		b.request.TimeoutMs = b.timeoutMs()
+		b.request.TimeoutMs, b.request.DroppedWrites, q.dropped = b.timeoutMs(), q.dropped, 0
 	}
 	return b.request
 }

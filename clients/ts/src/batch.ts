@@ -61,7 +61,8 @@ export class Batch {
   }
 
   /** Notes that a write batch is being sent, and tells the node how long its last caller still waits. */
-  send(): void {
+  send(droppedWrites: number): void {
+    this.request.droppedWrites = droppedWrites;
     this.maybeApplied = true;
     this.sentAt = performance.now();
     const leftMs = Math.max(1, ...this.calls.map((each) => each.deadline - this.sentAt));

@@ -52,6 +52,8 @@ export class Pipeline {
   /** Of these: those that this stream has not seen. */
   #resend: Batch[] = [];
   readonly #limits = new BatchLimits();
+  /** The late writes that the node has not been told of. */
+  #dropped = 0;
   #tag = 0n;
   /** 0: not registered. */
   #clientId = 0n;
@@ -221,7 +223,8 @@ export class Pipeline {
       if (batch) {
         this.#silentSince ??= performance.now();
         if (batch.requestId) {
-          batch.send();
+          batch.send(this.#dropped);
+          this.#dropped = 0;
           batch.requestId.firstUnacknowledged = this.#firstUnacknowledged(batch.requestId);
         }
         yield batch.request;
@@ -262,7 +265,8 @@ export class Pipeline {
     let [count, sizeBytes] = [0, 0];
     for (const call of waiting) {
       const isLate = !taken.length && waiting.length - count > most && this.#limits.isLate(call, now);
-      if (!call.isGone && !isLate) {
+      if (isLate) this.#dropped++;
+      else if (!call.isGone) {
         const { part } = call;
         const first = taken[0]?.part ?? part;
         sizeBytes += call.sizeBytes;

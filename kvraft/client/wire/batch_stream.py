@@ -100,6 +100,8 @@ class BatchStream:
         """Calls that are in no batch yet."""
         self._in_flight: dict[int, Batch] = {}
         self._limits = BatchLimits()
+        self._dropped = 0
+        """The late writes that the node has not been told of."""
         self._next_tag = 1
         self._calls_min = 1
         """The queued calls that justify a batch while another is in flight."""
@@ -254,6 +256,7 @@ class BatchStream:
         now_s = asyncio.get_running_loop().time()
         while len(self.writes) > calls_max and self._limits.is_late(self.writes[0], now_s):
             self.writes.popleft()
+            self._dropped += 1
         while self.writes and len(taken) < calls_max:
             call = self.writes[0]
             size_bytes += call.size_bytes
@@ -379,7 +382,10 @@ class BatchStream:
                 batch.sent(now_s := asyncio.get_running_loop().time())
                 if self._silent_since_s is None:
                     self._silent_since_s = now_s
-                return batch.request(self._registration.first_unacknowledged)
+                request = batch.request(self._registration.first_unacknowledged)
+                if batch.writes:
+                    request.dropped_writes, self._dropped = self._dropped, 0
+                return request
             if batch is None:
                 self._due.clear()
                 await self._due.wait()

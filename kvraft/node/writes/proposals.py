@@ -168,8 +168,7 @@ class Proposals:
             waiter.on_answer(errors.overloaded(f"{self.in_flight} commands are already pending on this node"))
             return
         is_queued = self.window.is_full(self._work, waiter.accepted_ms) or self.backlog.work > 0
-        # An idle node refuses nothing, because its latency is out of date.
-        is_urgent = self._pending_work > 0 and waiter.left_ms(waiter.accepted_ms) < 2 * self.window.latency_ms
+        is_urgent = waiter.left_ms(waiter.accepted_ms) < 2 * self.window.latency_ms
         if (is_queued or is_urgent) and (refusal := self.backlog.refusal(waiter)) is not None:
             waiter.on_answer(refusal)
             return
@@ -196,11 +195,12 @@ class Proposals:
             commit_ms = max(0, committed_ms - group.given_ms)
             apply_ms = now_ms - group.given_ms - commit_ms
             self.window.note(group.work, commit_ms, max(apply_ms, leader_lag_ms), now_ms)
+            if group.waiters and group.waiters[0].left_ms(now_ms) <= 0:
+                self.backlog.note_late(group.waiters[0], now_ms)
             self.window.await_leader(leader_lag_ms - apply_ms, now_ms)
         backlog, has_released = self.backlog, False
         while backlog.work and self.window.admits(backlog.next_work, self._work - backlog.work, now_ms):
-            is_busy, waiter = self._work > backlog.work, backlog.pop()
-            if backlog.is_late(waiter, now_ms, is_busy=is_busy):
+            if backlog.is_late(waiter := backlog.pop(), now_ms):
                 self._refuse([waiter], now_ms)
             else:
                 waiter.accepted_ms, has_released = now_ms, True
@@ -361,9 +361,7 @@ class Proposals:
             for waiter in self.backlog.take(bool):
                 self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
         elif self.backlog.work:
-            self._refuse(
-                self.backlog.take(partial(self.backlog.is_late, now_ms=now_ms, is_busy=True)), now_ms
-            )
+            self._refuse(self.backlog.take(partial(self.backlog.is_late, now_ms=now_ms)), now_ms)
         if expired:
             self._fail_followers(expired, errors.not_applied())
         if leaderless:

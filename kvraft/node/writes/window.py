@@ -13,6 +13,7 @@ from __future__ import annotations
 from kvraft.node.settings import NodeSettings
 
 USUAL_WORK_PER_MS = 333
+RECENT_MS = 100
 GROWTH_MAX = 4
 """A window that is above the usual rate must be in use. Commands that cost less than their estimate would
 otherwise leave it open for others that do not."""
@@ -58,6 +59,11 @@ class Window:
             self.work = min(self.work, (self.work + fitting) // 2)
         work_max = max(GROWTH_MAX * work, self._target_ms * USUAL_WORK_PER_MS)
         self.work = max(self._work_min, min(self.work, work_max))
+
+    def recent_latency_ms(self, now_ms: int) -> int:
+        """Returns `latency_ms`, or 0 if it is out of date: a node that refused everything for an old latency
+        would never measure a new one."""
+        return self.latency_ms if now_ms - self._sampled_ms < self.latency_ms + RECENT_MS else 0
 
     def await_leader(self, lag_ms: int, now_ms: int) -> None:
         """Pauses until a leader that is `lag_ms` behind this node has applied as much. A leader also delivers

@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.internal.v1 import command_pb2
+from kvraft.node.connection_limits import DEADLINE
 from kvraft.node.serving import Serving
 
 SUBJECT_BYTES_MAX = 200
@@ -29,7 +30,10 @@ class Auditor:
         asked = text_format.MessageToString(request, as_one_line=True)
         subject = f"{operation.name} {asked}".rstrip().encode()[:SUBJECT_BYTES_MAX].decode(errors="ignore")
         command = command_pb2.Command(user_data={"record_operation": {"subject": subject}})
+        deadline = DEADLINE.set((None, 0))  # the operation would proceed after a refusal
         try:
             await self._node.write(command.SerializeToString(), grows_state=False)
         except RequestError as error:
             _log.warning("audit record not written", asked=subject, reason=error.reason.name)
+        finally:
+            DEADLINE.reset(deadline)

@@ -119,6 +119,8 @@ class PipelineServicer:
             match kind:
                 case "writes":
                     set_deadline(request.timeout_ms / 1000 or None)
+                    if request.dropped_writes and not call.is_end_user:
+                        self._node.note_refusals(request.dropped_writes)
                     call.meters.batch_commands.note(len(request.writes.commands))
                     await outbox.until_room()
                     if request.writes.allow_interim and self._node.cells.is_sharded:

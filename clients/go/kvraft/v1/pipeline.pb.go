@@ -43,7 +43,10 @@ type PipelineRequest struct {
 	TraceParents []string `protobuf:"bytes,4,rep,name=trace_parents,json=traceParents,proto3" json:"trace_parents,omitempty"`
 	// How long the client waits for a write batch, in milliseconds (0: unknown). A
 	// batch that cannot be applied in that time fails with OVERLOADED.
-	TimeoutMs     uint32 `protobuf:"varint,5,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	TimeoutMs uint32 `protobuf:"varint,5,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// The writes that the client has left to time out in its own queue since its last batch. They count
+	// toward the node's overload alarm.
+	DroppedWrites uint32 `protobuf:"varint,6,opt,name=dropped_writes,json=droppedWrites,proto3" json:"dropped_writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +123,13 @@ func (x *PipelineRequest) GetTraceParents() []string {
 func (x *PipelineRequest) GetTimeoutMs() uint32 {
 	if x != nil {
 		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *PipelineRequest) GetDroppedWrites() uint32 {
+	if x != nil {
+		return x.DroppedWrites
 	}
 	return 0
 }
@@ -1247,7 +1257,7 @@ var File_kvraft_v1_pipeline_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\n" +
-	"\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\xdd\x01\n" +
+	"\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\x84\x02\n" +
 	"\x0fPipelineRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12/\n" +
 	"\x06writes\x18\x02 \x01(\v2\x15.kvraft.v1.WriteBatchH\x00R\x06writes\x12:\n" +
@@ -1255,7 +1265,8 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x04keys\x18\x01H\x00R\x05reads\x12#\n" +
 	"\rtrace_parents\x18\x04 \x03(\tR\ftraceParents\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\x05 \x01(\rR\ttimeoutMsB\a\n" +
+	"timeout_ms\x18\x05 \x01(\rR\ttimeoutMs\x12%\n" +
+	"\x0edropped_writes\x18\x06 \x01(\rR\rdroppedWritesB\a\n" +
 	"\x05batch\"\xc0\x01\n" +
 	"\n" +
 	"WriteBatch\x123\n" +

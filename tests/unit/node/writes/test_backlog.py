@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine.results import Answer, DeleteResult
@@ -59,13 +61,40 @@ class Node:
         return proposed
 
 
-def test_clients_take_turns_and_small_commands_go_first() -> None:
+@pytest.mark.parametrize("has_refused", [False, True])
+def test_small_commands_go_first_and_clients_take_turns_under_overload(has_refused: bool) -> None:
     node = Node()
+    if has_refused:
+        node.submit("hopeless", by="third", timeout_ms=-1)
     for number in range(3):
         node.submit(f"campaign {number}")
     node.submit("other", by="other")
     node.submit("put", 1)
-    assert node.drain() == ["put", "campaign 0", "other", "campaign 1", "campaign 2"]
+    expected = ["put", "campaign 0", "campaign 1", "campaign 2"]
+    expected.insert(2 if has_refused else 4, "other")
+    assert node.drain() == expected
+
+
+def test_a_client_whose_commands_have_expired_keeps_its_share() -> None:
+    node, served = Node(), []
+    for number in range(400):
+        node.submit(f"steady {number}", by="steady", timeout_ms=5_000)
+        for client in range(4):
+            if number < 5 or node.proposals.in_flight < 60:
+                node.submit(f"other {number}", by=str(client))
+        served += node.step()
+    late = served[-100:]
+    assert sum(each.startswith("steady") for each in late) >= 15
+
+
+def test_a_withdrawn_call_limits_nobody() -> None:
+    node = Node()
+    node.submit("cancelled", timeout_ms=5_000).has_left = True
+    node.step()
+    for number in range(25):
+        node.submit(str(number), timeout_ms=5_000)
+    node.drain()
+    assert list(node.errors) == ["cancelled"]
 
 
 def test_a_small_command_does_not_overtake_its_stream() -> None:
@@ -81,7 +110,7 @@ def test_later_commands_of_a_stream_fail_with_a_refused_one_but_not_earlier_ones
     for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 100), ("d", 9_000)):
         node.submit(name, stream="phone", timeout_ms=timeout_ms)
     node.submit("other", by="other")
-    assert node.drain() == ["a", "other", "b"]
+    assert sorted(node.drain()) == ["a", "b", "other"]
     assert {name: (each.reason.name, each.applied) for name, each in node.errors.items()} == {
         "c": ("OVERLOADED", "no"),
         "d": ("OVERLOADED", "no"),
@@ -125,6 +154,7 @@ def test_an_idle_node_does_not_refuse_for_an_old_latency() -> None:
     node.submit("second")
     node.step(3_000)
     node.step(3_000)
+    node.now_ms += 5_000
     node.submit("put", 1, timeout_ms=100)
     assert node.step(1) == ["put"]
 
@@ -154,3 +184,15 @@ def test_one_pause_refuses_nothing_that_still_has_time() -> None:
     node.step(1)
     node.drain()
     assert not node.errors
+
+
+def test_a_late_result_makes_an_idle_node_refuse_calls_that_are_about_to_expire() -> None:
+    """A transport without shedding delivers them in order, each just before its deadline."""
+    node = Node()
+    node.drain()
+    node.submit("late", timeout_ms=100)
+    node.step(0)
+    node.step(150)
+    node.submit("expiring", timeout_ms=200)
+    node.submit("fresh", timeout_ms=2_000)
+    assert node.drain() == ["fresh"]

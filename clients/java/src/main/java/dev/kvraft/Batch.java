@@ -53,7 +53,7 @@ final class Batch {
     }
 
     /** Notes that it leaves now, and returns what is sent. */
-    PipelineRequest sent(long firstUnacknowledged) {
+    PipelineRequest sent(long firstUnacknowledged, int droppedWrites) {
         if (isWrite()) {
             maybeApplied = true;
             sentAt = System.nanoTime();
@@ -66,6 +66,7 @@ final class Batch {
                     .build();
             request = request.toBuilder()
                     .setTimeoutMs((int) Math.min(Math.max(1, leftNanos / 1_000_000), Integer.MAX_VALUE))
+                    .setDroppedWrites(droppedWrites)
                     .setWrites(request.getWrites().toBuilder().setRequestId(number))
                     .build();
         }

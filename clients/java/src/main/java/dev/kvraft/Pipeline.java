@@ -57,6 +57,8 @@ final class Pipeline {
     private boolean isLooking;
     private boolean isClosed;
     private long lastTag;
+    /** The late writes that the node has not been told of. */
+    private int dropped;
     /** The client's id; 0: it is not registered. */
     private long client;
 
@@ -192,6 +194,7 @@ final class Pipeline {
         long now = System.nanoTime();
         while (queue.size() > most && limits.isLate(queue.peek(), now)) {
             queue.remove();
+            dropped++;
         }
         int sizeBytes = 0;
         while (!queue.isEmpty() && taken.size() < most) {
@@ -372,7 +375,8 @@ final class Pipeline {
 
         void send(Batch batch) {
             silentSince = silentSince == 0 ? System.nanoTime() : silentSince;
-            send(batch.sent(firstUnacknowledged(batch)));
+            send(batch.sent(firstUnacknowledged(batch), dropped));
+            dropped = batch.isWrite() ? 0 : dropped;
         }
 
         boolean isSilent(long now) {
