@@ -89,7 +89,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "even if rewrites then exceed 5% of the node's time. A node that misses it raises an alarm. It "
         "counts from the end of `erasure_delay_ms`, if that is set.",
         "scan_interval_ms": "Interval in milliseconds at which the node scans its state for damage, with a "
-        "fifth of a CPU core. The members take turns. 0 disables these scans.",
+        "tenth of a CPU core. The members take turns. 0 disables these scans.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "

@@ -20,22 +20,22 @@ from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.shard_digests import ShardDigests
 
-CPU_SHARE = 0.2
+CPU_SHARE = 0.1
 SLICE_ROWS, SLICE_BYTES = 200, 1 << 20
 """Limits of one step, which takes less than a millisecond."""
 
 _log = structlog.get_logger(__name__)
 
 
-async def paced(step: Callable[[], None], *, in_thread: bool = True) -> None:
-    """Runs a step of a scan, and sleeps in proportion to its CPU time, which keeps that to `CPU_SHARE`."""
+async def paced(step: Callable[[], None], *, cpu_share: float = CPU_SHARE, in_thread: bool = True) -> None:
+    """Runs a step of a scan, and sleeps in proportion to its CPU time, which keeps that to `cpu_share`."""
 
     def timed() -> float:
         began_s = time.thread_time()
         step()
         return time.thread_time() - began_s
 
-    await asyncio.sleep((await asyncio.to_thread(timed) if in_thread else timed()) * (1 / CPU_SHARE - 1))
+    await asyncio.sleep((await asyncio.to_thread(timed) if in_thread else timed()) * (1 / cpu_share - 1))
 
 
 class Scan:

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 def scan(settings: Settings, *, member_id: int | None, cell_id: int | None) -> None:
     """Scan the nodes' states for damage.
 
-    Each member, or member ID of each cell, reads its whole state with a fifth of a CPU core, one after the
+    Each member, or member ID of each cell, reads its whole state with a tenth of a CPU core, one after the
     other. It verifies every page and checksum, and compares the rows with its digest. Nodes also do this
     every `scan_interval_ms`.
 

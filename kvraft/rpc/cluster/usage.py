@@ -25,6 +25,7 @@ from kvraft.v1 import cluster_pb2
 
 SLICE_ROWS, SLICE_BYTES = 500, 1 << 20
 """Limits of one step, which takes about a millisecond."""
+CPU_SHARE = 0.2
 SNAPSHOT_S = 0.5
 """The lifetime of a read snapshot, and the interval of progress reports."""
 
@@ -109,7 +110,7 @@ async def largest_owners(
         with views.open() as view:
             until_s = time.monotonic() + SNAPSHOT_S
             while True:
-                await paced(partial(scan.step, view))
+                await paced(partial(scan.step, view), cpu_share=CPU_SHARE)
                 if scan.is_done or time.monotonic() >= until_s:
                     break
         response = scan.response()
