@@ -81,7 +81,7 @@ def test_failing_run_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     next(each for each in MUTANTS if each.name == "read served before its index is applied").apply(
         monkeypatch
     )
-    faults_s, shortest = shortened(run(1))
+    faults_s, shortest = shortened(run(2))
     assert faults_s < HEALED_S
     assert shortest.failure is not None
-    assert str(run(1, duration_s=faults_s + REST_S).failure) == str(shortest.failure)
+    assert str(run(2, duration_s=faults_s + REST_S).failure) == str(shortest.failure)
