@@ -68,7 +68,7 @@ TOPICS = {
     "Maintenance": {
         "backup": "backup.backup",
         "check": "check.check",
-        "scan": "scan.scan",
+        "scrub": "scrub.scrub",
         "log": "log.log",
         "compact": "compact.compact",
     },

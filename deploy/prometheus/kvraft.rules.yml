@@ -212,7 +212,7 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanize }} devices are attached; the limit is 100k."
           runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
 
-      # No [scan for damage](recovery.md#diverged-state) has completed for 3 intervals. Run `kvctl scan`, which names the cause.
+      # No [scan for damage](recovery.md#diverged-state) has completed for 3 intervals. Run `kvctl scrub`, which names the cause.
       - alert: KvraftScanOld
         expr: kvraft_state_scan_age_seconds > 3 * (kvraft_state_scan_interval_seconds > 0)
         for: 10m

@@ -34,8 +34,10 @@ class CorruptionError(StorageError):
 
 
 class DamagedStateError(CorruptionError):
-    """The files of the state are corrupt. The log is not, so the node may keep voting. The arguments are the
-    location and the finding."""
+    """The files of the state are corrupt. The log is not, so the node may keep voting."""
+
+    def __init__(self, location: object, finding: str) -> None:
+        super().__init__(location, finding)
 
     def __str__(self) -> str:
         return f"{self.args[0]} is damaged: {self.args[1]}; {RESEED}"

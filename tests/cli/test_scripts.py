@@ -47,7 +47,7 @@ WITHOUT_SCRIPT = {
     "device directory": "kvctl cannot upload keys: tests/cli/test_directory.py",
     "elect": "needs an event loop with signals",
     "log verify": "needs nodes with logs",
-    "scan": "needs nodes with files: tests/cluster/faults/test_damage.py",
+    "scrub": "needs nodes with files: tests/cluster/faults/test_damage.py",
     "rolling-restart": "tests/cluster/operations/test_members.py restarts nodes",
     "lock": "needs an event loop with signals",
     **{f"media {each}": MEDIA for each in ("adopt", "delete", "download", "info", "list", "upload")},

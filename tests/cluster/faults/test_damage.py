@@ -160,11 +160,11 @@ def test_a_requested_scan_fences_a_node_that_keeps_voting(tmp_path: Path) -> Non
     async def story() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as client:
             await fill(cluster)
-            assert len(re.findall(r"node \d: 6\d\d rows, no damage", await kvctl(cluster, "scan"))) == 3
-            assert "no member 9" in await kvctl(cluster, "scan", "9", exit_code=1)
+            assert len(re.findall(r"node \d: 6\d\d rows, no damage", await kvctl(cluster, "scrub"))) == 3
+            assert "no member 9" in await kvctl(cluster, "scrub", "9", exit_code=1)
             victim, other = await cluster.leader(), (await cluster.followers())[0]
             hide_last_row(data_file(cluster, victim), KEYS[300])
-            lines = (await kvctl(cluster, "scan", "-o", "json", exit_code=1)).splitlines()[:3]
+            lines = (await kvctl(cluster, "scrub", "-o", "json", exit_code=1)).splitlines()[:3]
             problems = {each["member_id"]: each["problem"] for each in map(json.loads, lines)}
             assert f"kvctl member reseed {victim}" in problems.pop(victim)
             assert set(problems.values()) == {""}
@@ -176,7 +176,7 @@ def test_a_requested_scan_fences_a_node_that_keeps_voting(tmp_path: Path) -> Non
             cluster.start(victim)
             assert "is damaged" in await alarm_of(cluster, victim)
             await client.kv.put(b"with", b"the vote of the damaged node")
-            assert "not scanned" in await kvctl(cluster, "scan", str(other), exit_code=3)
+            assert "not scanned" in await kvctl(cluster, "scrub", str(other), exit_code=3)
             async with cluster.client(victim, timeout_s=0.5) as fenced:
                 with pytest.raises(Unavailable, match="reseeded"):
                     await fenced.kv.get(KEYS[0], consistency=STALE)
@@ -184,7 +184,7 @@ def test_a_requested_scan_fences_a_node_that_keeps_voting(tmp_path: Path) -> Non
             cluster.start(other)
             await reseed(cluster, client, victim)
             await cluster.assert_equal_states()
-            await kvctl(cluster, "scan", str(victim))
+            await kvctl(cluster, "scrub", str(victim))
 
     asyncio.run(story())
 

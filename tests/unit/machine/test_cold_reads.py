@@ -35,9 +35,9 @@ class ColdEngine(MemoryEngine):
         read = self.read
 
         class Reader(MemoryReader):
-            def get(self, key):
+            def get(self, key, *options):
                 read(key)
-                return super().get(key)
+                return super().get(key, *options)
 
             def scan(self, start, end, *, reverse=False):
                 read(start)

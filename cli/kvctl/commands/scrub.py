@@ -1,4 +1,4 @@
-"""kvctl scan"""
+"""kvctl scrub"""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 @click.argument("member_id", metavar="[ID]", type=POSITIVE, required=False)
 @cell_option
 @pass_settings
-def scan(settings: Settings, *, member_id: int | None, cell_id: int | None) -> None:
+def scrub(settings: Settings, *, member_id: int | None, cell_id: int | None) -> None:
     """Scan the nodes' states for damage.
 
     Each member, or member ID of each cell, reads its whole state with a tenth of a CPU core, one after the
@@ -36,8 +36,8 @@ def scan(settings: Settings, *, member_id: int | None, cell_id: int | None) -> N
     exits with code 3 if a node could not be scanned.
 
     \b
-    kvctl scan
-    kvctl scan 2 --cell 1
+    kvctl scrub
+    kvctl scrub 2 --cell 1
     """
     with connect(settings) as client:
         answers = authorized(client.cluster.status_of_all())
