@@ -20,7 +20,7 @@ from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.shard_digests import ShardDigests
 
-CPU_SHARE = 0.1
+CPU_SHARE, MOVE_CPU_SHARE = 0.1, 0.4
 SLICE_ROWS, SLICE_BYTES = 200, 1 << 20
 """Limits of one step, which takes less than a millisecond."""
 
@@ -105,8 +105,9 @@ class Scans:
         with contextlib.closing(await self._node.moment(begin)) as view:
             read = partial(scan.read, view.consume(), scanned)
             while not scan.is_read and replica.store.read_snapshots is files:
-                await paced(read)
-        last_revision = replica.machine.revision
+                await paced(read, cpu_share=MOVE_CPU_SHARE if scan.by_shard else CPU_SHARE)
+        # Damage in the watch history is no reason to stop a node that has no substitute.
+        last_revision = replica.machine.revision if len(self._node.members.voters) > 1 else -1
         while replica.store.read_snapshots is files:
             if scan.revision > last_revision:
                 changes.complete(scanned)

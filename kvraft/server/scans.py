@@ -67,6 +67,8 @@ class ScanSchedule:
                         supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
             except DamagedStateError as error:
                 self._record_damage(str(error))
+            else:
+                self._forget_crashes()  # or every start would scan, until a paced scan has finished
 
     def attach(self, node: Node) -> None:
         """Fences the node if its state is known to be damaged, so it must precede the first turn."""

@@ -170,6 +170,19 @@ def test_nodes_stay_in_service_and_raise_alarms_while_all_disks_stall(is_idle) -
     assert is_idle or not run.ever_unhealthy
 
 
+def test_a_single_voter_with_a_stalled_disk_is_not_ready() -> None:
+    run = cluster()
+    leader = run.leader
+    for host in run.hosts:
+        if host is not leader:
+            change(run, cluster_pb2.RemoveMemberRequest(member_id=host.node_id), 2)
+    assert leader.replica.raft.configuration.voters == (leader.node_id,)
+    run.stall_disk(leader)
+    Writer(run, leader)
+    run.wait(4)
+    assert "disk" in failed_checks(leader)
+
+
 @pytest.mark.parametrize("is_shared", [False, True])
 def test_a_follower_of_an_older_leader_leaves_service_only_if_the_others_commit(is_shared) -> None:
     run = cluster()

@@ -163,6 +163,7 @@ async def _attempt(host: Host, move: ShardMove) -> None:
         await copy.catch_up()
         frozen_s = host.now_s()
         await copy.freeze(frozen_s + FREEZE_S_MAX)
+        await host.confirm_state()  # also for the rows that have changed since
     finally:
         is_complete = host.untrack(tracker)
     # Otherwise the tracker may have missed changes, and `_settle` restarts the move.

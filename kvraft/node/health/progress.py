@@ -163,10 +163,12 @@ class Health:
         replica.proposals.slack_ms = replica.reads.slack_ms = latency.slack_ms
 
     def _is_disk_stalled(self, waited_ms: int) -> bool:
-        """Returns whether a write is overdue, and another voter would not take as long."""
+        """Returns whether a write is overdue, unless the other voters would take as long."""
         latency = self.latency
         if self._unfinished_ms < self._stall_ms:
             return False
+        if len(self._replica.raft.configuration.voters) == 1 and self._replica.leads:
+            return True
         if latency.others_ms and self._replica.raft.leader_id is not None:
             return is_slower(self._unfinished_ms, latency.others_ms)
         # Without reports, a late probe shows that the others commit.

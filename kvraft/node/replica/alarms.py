@@ -259,6 +259,10 @@ def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alar
     )
     if all(voter == node_id for voter in replica.raft.configuration.voters):
         remedy = "there is no other voter, so restore a backup; see docs/operating/recovery.md#diverged-state"
+    elif replica.leader_id is None:
+        remedy = (
+            f"its log may be the only current one, so first start the other voters; with a leader, {remedy}"
+        )
     return _diverged(node_id, f"{problem}, so it cannot lead or serve requests; {remedy}")
 
 

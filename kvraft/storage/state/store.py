@@ -37,6 +37,8 @@ _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
 _USER_DATA = 0x03
 """The first key space after those of the key-value pairs and leases."""
 _ABSENT: Any = object()
+_UNVERIFIED: Any = object()
+"""A cached miss of a command. A read repeats the search, with verification."""
 
 
 class _Flush:
@@ -81,7 +83,7 @@ class LayeredState(RowAccess):
         self.lacks_space = False
         self._reader: EngineReader = engine.reader()
         self._cache: dict[bytes, bytes | None] = {}
-        """Verified rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
+        """Rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
         self._cache_bytes = self._misses = 0
         self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
@@ -98,13 +100,17 @@ class LayeredState(RowAccess):
             if found is not _ABSENT:
                 return found
         found = self._cache.get(key, _ABSENT)
-        if found is not _ABSENT:
+        if found is _UNVERIFIED:
+            if self.is_applying:
+                return None
+        elif found is not _ABSENT:
             return found
         # Verifying the misses of each message would cost 7%. The digests show if a command has missed a row.
-        row = self._reader.get(key, not self.is_applying or key[0] < _USER_DATA)
+        verifies = not self.is_applying or key[0] < _USER_DATA
+        row = self._reader.get(key, verifies)
         if row is None:
             if self._misses < ABSENT_KEYS_MAX and len(key) <= CACHED_ROW_BYTES_MAX:
-                self._cache[key] = None
+                self._cache[key] = None if verifies else _UNVERIFIED
                 self._misses += 1
         elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
             self._cache[key] = row

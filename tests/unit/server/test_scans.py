@@ -69,7 +69,12 @@ def test_a_scan_releases_replaced_files_and_follows_the_writes(tmp_path: Path, m
 
     async def story() -> None:
         replica = SimpleNamespace(store=store, machine=SimpleNamespace(revision=0))
-        node, scan = SimpleNamespace(replica=replica, moment=moment, refusal=None), Scan(by_shard=True)
+        node, scan = (
+            SimpleNamespace(
+                replica=replica, moment=moment, refusal=None, members=SimpleNamespace(voters=(1, 2))
+            ),
+            Scan(by_shard=True),
+        )
         task, replaced = asyncio.create_task(Scans(node).run(scan)), store.read_snapshots
         await asyncio.sleep(0)
         store.begin_rewrite(lambda: create_rewrite_target(tmp_path), Cleaned(revision=0, time_ms=0))

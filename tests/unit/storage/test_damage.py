@@ -137,6 +137,9 @@ def test_only_a_command_on_user_data_leaves_a_miss_unverified(tmp_path: Path) ->
         assert state.get(b"\x04user") is None
         with pytest.raises(DamagedStateError):
             state.get(b"\x01key")
+        state.is_applying = False
+        with pytest.raises(DamagedStateError):
+            state.get(b"\x04user")  # a read does not trust the command's miss
 
 
 def test_searches_beside_large_values_do_not_read_them_each_time(tmp_path: Path) -> None:

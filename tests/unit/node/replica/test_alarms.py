@@ -143,6 +143,9 @@ def test_diverged_node_raises_an_alarm(node: Asked) -> None:
     (alarm,) = node.alarms()
     assert named([alarm]) == [("DIVERGED", OWN)]
     assert "move its data directory aside" in alarm.message
+    assert "first start the other voters" not in alarm.message
+    node.replica.leader_id = None
+    assert "first start the other voters" in node.alarms()[0].message
 
 
 def test_expiring_certificate_raises_an_alarm(node: Asked) -> None:
