@@ -58,6 +58,7 @@ NOT_RUN = {
             "kvctl shard new-id eu",
             "kvctl shard new-id eu --prefix group- -n 10",
             "kvctl shard status --top 10 --by bytes",
+            "kvctl scrub 2 --cell 1",
         ),
         CELLS,
     ),

@@ -267,7 +267,9 @@ def test_a_routed_send_is_freed_without_the_garbage_collector(
 
     async def story(site: ThreeCells) -> None:
         monkeypatch.setattr(
-            routed_write.Write, "start", lambda write: (writes.append(weakref.ref(write)), start(write))
+            routed_write.Write,
+            "start",
+            lambda write, requester: (writes.append(weakref.ref(write)), start(write, requester)),
         )
         assert succeeded(
             await site.write(1, send(site.user(cell_id, 1), "1", site.user(1), keep_history=True))

@@ -94,7 +94,7 @@ class Batch(ABC):
         self.is_stalled = False
         """Whether it waits for an unavailable cell. It then does not hold back further batches."""
 
-    def sent(self, now_s: float) -> None:
+    def sent(self, now_s: float = 0.0) -> None:
         """Notes that the batch is being sent."""
         self.maybe_applied, self.sent_s = self.writes, now_s
 
