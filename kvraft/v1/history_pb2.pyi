@@ -170,7 +170,7 @@ class HistoryEntry(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., accept_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., deleted: _Optional[bool] = ..., reactions: _Optional[_Union[_message_pb2.Reactions, _Mapping]] = ...) -> None: ...
 
 class Conversation(_message.Message):
-    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable", "settings")
+    __slots__ = ("peer_id", "group_id", "last_entry", "unread_count", "read_revision", "unavailable", "settings", "delivered_revision")
     PEER_ID_FIELD_NUMBER: _ClassVar[int]
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     LAST_ENTRY_FIELD_NUMBER: _ClassVar[int]
@@ -178,6 +178,7 @@ class Conversation(_message.Message):
     READ_REVISION_FIELD_NUMBER: _ClassVar[int]
     UNAVAILABLE_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
+    DELIVERED_REVISION_FIELD_NUMBER: _ClassVar[int]
     peer_id: str
     group_id: str
     last_entry: HistoryEntry
@@ -185,7 +186,8 @@ class Conversation(_message.Message):
     read_revision: int
     unavailable: bool
     settings: _message_pb2.ConversationSettings
-    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ...) -> None: ...
+    delivered_revision: int
+    def __init__(self, peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., last_entry: _Optional[_Union[HistoryEntry, _Mapping]] = ..., unread_count: _Optional[int] = ..., read_revision: _Optional[int] = ..., unavailable: _Optional[bool] = ..., settings: _Optional[_Union[_message_pb2.ConversationSettings, _Mapping]] = ..., delivered_revision: _Optional[int] = ...) -> None: ...
 
 class ReadMarker(_message.Message):
     __slots__ = ("user_id", "read_revision")
@@ -397,7 +399,7 @@ class SynchronizeRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., cursor: _Optional[str] = ..., page_size: _Optional[int] = ..., snapshot: _Optional[bool] = ..., reactions: _Optional[bool] = ..., periodic: _Optional[bool] = ..., watching_device_id: _Optional[str] = ...) -> None: ...
 
 class SynchronizeResponse(_message.Message):
-    __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete", "snapshot", "watching")
+    __slots__ = ("header", "changes", "cursor", "has_more", "reload", "incomplete", "snapshot", "watching", "advanced")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     CURSOR_FIELD_NUMBER: _ClassVar[int]
@@ -406,6 +408,7 @@ class SynchronizeResponse(_message.Message):
     INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
     WATCHING_FIELD_NUMBER: _ClassVar[int]
+    ADVANCED_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     changes: _containers.RepeatedCompositeFieldContainer[ConversationChange]
     cursor: str
@@ -414,7 +417,8 @@ class SynchronizeResponse(_message.Message):
     incomplete: bool
     snapshot: bool
     watching: bool
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changes: _Optional[_Iterable[_Union[ConversationChange, _Mapping]]] = ..., cursor: _Optional[str] = ..., has_more: _Optional[bool] = ..., reload: _Optional[bool] = ..., incomplete: _Optional[bool] = ..., snapshot: _Optional[bool] = ..., watching: _Optional[bool] = ...) -> None: ...
+    advanced: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., changes: _Optional[_Iterable[_Union[ConversationChange, _Mapping]]] = ..., cursor: _Optional[str] = ..., has_more: _Optional[bool] = ..., reload: _Optional[bool] = ..., incomplete: _Optional[bool] = ..., snapshot: _Optional[bool] = ..., watching: _Optional[bool] = ..., advanced: _Optional[bool] = ...) -> None: ...
 
 class ConversationChange(_message.Message):
     __slots__ = ("peer_id", "group_id", "conversation", "settings", "group", "reset_timeline", "removed_through_revision", "entries", "updated_entries", "read_markers", "unchanged_through_revision")

@@ -132,7 +132,7 @@ class MediaRef(_message.Message):
     def __init__(self, uri: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mime_type: _Optional[str] = ..., sha256: _Optional[bytes] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time", "receipt", "reply_to_revision", "silent", "scope_group_id", "system")
+    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time", "receipt", "reply_to_revision", "silent", "scope_group_id", "system", "last_receipt_time")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -152,6 +152,7 @@ class Message(_message.Message):
     SILENT_FIELD_NUMBER: _ClassVar[int]
     SCOPE_GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SYSTEM_FIELD_NUMBER: _ClassVar[int]
+    LAST_RECEIPT_TIME_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     sender_device_id: str
@@ -171,10 +172,11 @@ class Message(_message.Message):
     silent: bool
     scope_group_id: str
     system: bool
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., reply_to_revision: _Optional[int] = ..., silent: _Optional[bool] = ..., scope_group_id: _Optional[str] = ..., system: _Optional[bool] = ...) -> None: ...
+    last_receipt_time: _timestamp_pb2.Timestamp
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., reply_to_revision: _Optional[int] = ..., silent: _Optional[bool] = ..., scope_group_id: _Optional[str] = ..., system: _Optional[bool] = ..., last_receipt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class MessageEvent(_message.Message):
-    __slots__ = ("edited", "deleted", "read", "membership", "synchronize", "group_update", "settings", "cleared", "reacted", "low_prekeys", "directory_changed")
+    __slots__ = ("edited", "deleted", "read", "membership", "synchronize", "group_update", "settings", "cleared", "reacted", "low_prekeys", "delivered", "directory_changed")
     class Reacted(_message.Message):
         __slots__ = ("revision", "value", "reactions")
         REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -227,6 +229,11 @@ class MessageEvent(_message.Message):
         THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
         through_revision: int
         def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
+    class Delivered(_message.Message):
+        __slots__ = ("through_revision",)
+        THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+        through_revision: int
+        def __init__(self, through_revision: _Optional[int] = ...) -> None: ...
     class Membership(_message.Message):
         __slots__ = ("change", "user_ids", "role", "new_owner_id")
         class GroupRole(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
@@ -258,6 +265,7 @@ class MessageEvent(_message.Message):
     CLEARED_FIELD_NUMBER: _ClassVar[int]
     REACTED_FIELD_NUMBER: _ClassVar[int]
     LOW_PREKEYS_FIELD_NUMBER: _ClassVar[int]
+    DELIVERED_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_CHANGED_FIELD_NUMBER: _ClassVar[int]
     edited: MessageEvent.Target
     deleted: MessageEvent.Target
@@ -269,8 +277,9 @@ class MessageEvent(_message.Message):
     cleared: MessageEvent.Cleared
     reacted: MessageEvent.Reacted
     low_prekeys: MessageEvent.LowPrekeys
+    delivered: MessageEvent.Delivered
     directory_changed: MessageEvent.DirectoryChanged
-    def __init__(self, edited: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., deleted: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., read: _Optional[_Union[MessageEvent.Read, _Mapping]] = ..., membership: _Optional[_Union[MessageEvent.Membership, _Mapping]] = ..., synchronize: _Optional[_Union[MessageEvent.Synchronize, _Mapping]] = ..., group_update: _Optional[_Union[MessageEvent.GroupUpdate, _Mapping]] = ..., settings: _Optional[_Union[ConversationSettings, _Mapping]] = ..., cleared: _Optional[_Union[MessageEvent.Cleared, _Mapping]] = ..., reacted: _Optional[_Union[MessageEvent.Reacted, _Mapping]] = ..., low_prekeys: _Optional[_Union[MessageEvent.LowPrekeys, _Mapping]] = ..., directory_changed: _Optional[_Union[MessageEvent.DirectoryChanged, _Mapping]] = ...) -> None: ...
+    def __init__(self, edited: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., deleted: _Optional[_Union[MessageEvent.Target, _Mapping]] = ..., read: _Optional[_Union[MessageEvent.Read, _Mapping]] = ..., membership: _Optional[_Union[MessageEvent.Membership, _Mapping]] = ..., synchronize: _Optional[_Union[MessageEvent.Synchronize, _Mapping]] = ..., group_update: _Optional[_Union[MessageEvent.GroupUpdate, _Mapping]] = ..., settings: _Optional[_Union[ConversationSettings, _Mapping]] = ..., cleared: _Optional[_Union[MessageEvent.Cleared, _Mapping]] = ..., reacted: _Optional[_Union[MessageEvent.Reacted, _Mapping]] = ..., low_prekeys: _Optional[_Union[MessageEvent.LowPrekeys, _Mapping]] = ..., delivered: _Optional[_Union[MessageEvent.Delivered, _Mapping]] = ..., directory_changed: _Optional[_Union[MessageEvent.DirectoryChanged, _Mapping]] = ...) -> None: ...
 
 class Reactions(_message.Message):
     __slots__ = ("counts", "total", "own_value", "version")
@@ -386,7 +395,7 @@ class DeviceResult(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., seq: _Optional[int] = ..., queue_full: _Optional[bool] = ...) -> None: ...
 
 class SendMessageRequest(_message.Message):
-    __slots__ = ("message", "expire_time", "ttl", "deliver_time", "collapse_key", "ephemeral", "view", "request_id", "keep_history", "copy_to_sender", "device_payloads", "directory_version")
+    __slots__ = ("message", "expire_time", "ttl", "deliver_time", "collapse_key", "ephemeral", "view", "request_id", "keep_history", "copy_to_sender", "device_payloads", "directory_version", "first_receipt_only")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
@@ -399,6 +408,7 @@ class SendMessageRequest(_message.Message):
     COPY_TO_SENDER_FIELD_NUMBER: _ClassVar[int]
     DEVICE_PAYLOADS_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_VERSION_FIELD_NUMBER: _ClassVar[int]
+    FIRST_RECEIPT_ONLY_FIELD_NUMBER: _ClassVar[int]
     message: Message
     expire_time: _timestamp_pb2.Timestamp
     ttl: _duration_pb2.Duration
@@ -411,7 +421,8 @@ class SendMessageRequest(_message.Message):
     copy_to_sender: bool
     device_payloads: _containers.RepeatedCompositeFieldContainer[DevicePayload]
     directory_version: str
-    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., collapse_key: _Optional[str] = ..., ephemeral: _Optional[bool] = ..., view: _Optional[_Union[SendView, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., keep_history: _Optional[bool] = ..., copy_to_sender: _Optional[bool] = ..., device_payloads: _Optional[_Iterable[_Union[DevicePayload, _Mapping]]] = ..., directory_version: _Optional[str] = ...) -> None: ...
+    first_receipt_only: bool
+    def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., deliver_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., collapse_key: _Optional[str] = ..., ephemeral: _Optional[bool] = ..., view: _Optional[_Union[SendView, str]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., keep_history: _Optional[bool] = ..., copy_to_sender: _Optional[bool] = ..., device_payloads: _Optional[_Iterable[_Union[DevicePayload, _Mapping]]] = ..., directory_version: _Optional[str] = ..., first_receipt_only: _Optional[bool] = ...) -> None: ...
 
 class SendMessageResponse(_message.Message):
     __slots__ = ("header", "accept_time", "duplicate", "outcome", "device_results", "queued_devices", "pending_members")

@@ -182,7 +182,7 @@ request_id (\v2.kvraft.v1.RequestId"r
 size_bytes (
 	mime_type (	
 sha256 (\f
-	file_name (	"\xC9
+	file_name (	"\x80
 \x07Message
 
 message_id (	
@@ -204,9 +204,9 @@ message_id (	
 reply_to_revision (
 silent (\b
 scope_group_id (	
-system (\bB\r
-\vdestination"\xAC
-
+system (\b5
+last_receipt_time (\v2.google.protobuf.TimestampB\r
+\vdestination"\x8B\v
 \fMessageEvent0
 edited (\v2.kvraft.v1.MessageEvent.TargetH\01
 \x07deleted (\v2.kvraft.v1.MessageEvent.TargetH\0,
@@ -219,7 +219,8 @@ membership (\v2".kvraft.v1.MessageEvent.MembershipH\0:
 \x07cleared\b (\v2.kvraft.v1.MessageEvent.ClearedH\02
 \x07reacted	 (\v2.kvraft.v1.MessageEvent.ReactedH\09
 \vlow_prekeys
- (\v2".kvraft.v1.MessageEvent.LowPrekeysH\0E
+ (\v2".kvraft.v1.MessageEvent.LowPrekeysH\06
+	delivered\v (\v2!.kvraft.v1.MessageEvent.DeliveredH\0E
 directory_changed (\v2(.kvraft.v1.MessageEvent.DirectoryChangedH\0S
 \x07Reacted
 \brevision (\r
@@ -246,6 +247,8 @@ message_id (	
 \brevision (
 \fmoderator_id (	 
 Read
+through_revision (%
+	Delivered
 through_revision (\x89
 
 Membership+
@@ -311,7 +314,7 @@ request_id\x07 (\v2.kvraft.v1.RequestIdB
 	device_id (	\v
 seq (
 
-queue_full (\b"\xC8
+queue_full (\b"\xE4
 SendMessageRequest#
 \x07message (\v2.kvraft.v1.Message1
 \vexpire_time (\v2.google.protobuf.TimestampH\0(
@@ -326,7 +329,8 @@ request_id\b (\v2.kvraft.v1.RequestId
 copy_to_sender
  (\b1
 device_payloads\v (\v2.kvraft.v1.DevicePayload
-directory_version\f (	B\f
+directory_version\f (	
+first_receipt_only\r (\bB\f
 
 expiration"\x8F
 SendMessageResponse)
@@ -598,7 +602,7 @@ request_id (\v2.kvraft.v1.RequestId"\x8D
 RevokeSessions .kvraft.v1.RevokeSessionsRequest!.kvraft.v1.RevokeSessionsResponseQ
 \vGetPresence.kvraft.v1.GetPresenceRequest.kvraft.v1.GetPresenceResponse"\x90B3
 \rdev.kvraft.v1PZ kvraft.dev/go/kvraft/v1;kvraftv1bproto3`,s=>s.charCodeAt(0))),[ve,ee]);var m0=$(yr,0);var h0=C(_(Uint8Array.from(`
-kvraft/v1/device.proto	kvraft.v1"\xA0
+kvraft/v1/device.proto	kvraft.v1"\xE8
 ConnectDeviceRequest4
 hello (\v2%.kvraft.v1.ConnectDeviceRequest.Hello
 \rrefresh_token (	
@@ -607,7 +611,7 @@ request_id (\v2.kvraft.v1.RequestId"\x8D
 watch_presence (\v2,.kvraft.v1.ConnectDeviceRequest.Subscription\f
 ping (
 
-background\x07 (\bH\0\x88\x91
+background\x07 (\bH\0\x88\xD9
 Hello\r
 token (	
 \x07user_id (	
@@ -626,7 +630,10 @@ background\x07 (\bH\0\x88\x91
 background\r (\b
 \fsplit_frames (\b
 silent_messages (\b
-registration_id (B
+registration_id (
+receipt_markers (\b
+\rreceipt_times (\b
+advance_cursor (\bB
 _previous_epoch3
 Call
 
@@ -929,7 +936,7 @@ page_token (	+
 \x07message (\v2.kvraft.v1.Message/
 \vaccept_time (\v2.google.protobuf.Timestamp
 \x07deleted (\b'
-	reactions (\v2.kvraft.v1.Reactions"\xE7
+	reactions (\v2.kvraft.v1.Reactions"\x83
 \fConversation
 \x07peer_id (	H\0
 \bgroup_id (	H\0+
@@ -938,7 +945,8 @@ last_entry (\v2.kvraft.v1.HistoryEntry
 \funread_count (
 \rread_revision (
 \vunavailable (\b1
-\bsettings\x07 (\v2.kvraft.v1.ConversationSettingsB
+\bsettings\x07 (\v2.kvraft.v1.ConversationSettings
+delivered_revision\b (B
 \fconversation"4
 
 ReadMarker
@@ -1039,7 +1047,7 @@ page_token (	+
 \bsnapshot (\b
 	reactions (\b
 \bperiodic (\b
-watching_device_id\x07 (	"\xDA
+watching_device_id\x07 (	"\xEC
 SynchronizeResponse)
 header (\v2.kvraft.v1.ResponseHeader.
 \x07changes (\v2.kvraft.v1.ConversationChange
@@ -1049,7 +1057,8 @@ page_token (	+
 
 incomplete (\b
 \bsnapshot\x07 (\b
-\bwatching\b (\b"\xDA
+\bwatching\b (\b
+\badvanced	 (\b"\xDA
 ConversationChange
 \x07peer_id (	H\0
 \bgroup_id (	H\0-

@@ -467,7 +467,7 @@ class Effect(_message.Message):
         row: _media_row_pb2.MediaShareRow
         def __init__(self, file: _Optional[bytes] = ..., object_name: _Optional[bytes] = ..., message: _Optional[bytes] = ..., row: _Optional[_Union[_media_row_pb2.MediaShareRow, _Mapping]] = ...) -> None: ...
     class Enqueue(_message.Message):
-        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from", "is_expendable", "is_kept", "needed_by")
+        __slots__ = ("due_ms", "expire_ms", "collapse_key", "honors_blocks", "device_id", "log_number", "log_floor_revision", "log_messages_from", "is_expendable", "is_kept", "needed_by", "first_receipt_only", "conversations", "revisions")
         DUE_MS_FIELD_NUMBER: _ClassVar[int]
         EXPIRE_MS_FIELD_NUMBER: _ClassVar[int]
         COLLAPSE_KEY_FIELD_NUMBER: _ClassVar[int]
@@ -479,6 +479,9 @@ class Effect(_message.Message):
         IS_EXPENDABLE_FIELD_NUMBER: _ClassVar[int]
         IS_KEPT_FIELD_NUMBER: _ClassVar[int]
         NEEDED_BY_FIELD_NUMBER: _ClassVar[int]
+        FIRST_RECEIPT_ONLY_FIELD_NUMBER: _ClassVar[int]
+        CONVERSATIONS_FIELD_NUMBER: _ClassVar[int]
+        REVISIONS_FIELD_NUMBER: _ClassVar[int]
         due_ms: int
         expire_ms: int
         collapse_key: str
@@ -490,7 +493,10 @@ class Effect(_message.Message):
         is_expendable: bool
         is_kept: bool
         needed_by: str
-        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ..., is_expendable: _Optional[bool] = ..., is_kept: _Optional[bool] = ..., needed_by: _Optional[str] = ...) -> None: ...
+        first_receipt_only: bool
+        conversations: _containers.RepeatedScalarFieldContainer[str]
+        revisions: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, due_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., collapse_key: _Optional[str] = ..., honors_blocks: _Optional[bool] = ..., device_id: _Optional[str] = ..., log_number: _Optional[int] = ..., log_floor_revision: _Optional[int] = ..., log_messages_from: _Optional[int] = ..., is_expendable: _Optional[bool] = ..., is_kept: _Optional[bool] = ..., needed_by: _Optional[str] = ..., first_receipt_only: _Optional[bool] = ..., conversations: _Optional[_Iterable[str]] = ..., revisions: _Optional[_Iterable[int]] = ...) -> None: ...
     class DirectoryChange(_message.Message):
         __slots__ = ("user_id", "group_id", "members_max")
         USER_ID_FIELD_NUMBER: _ClassVar[int]

@@ -1772,7 +1772,8 @@ func (x *ExportUserRequest) GetNote() string {
 //   - `message`, `scheduled`, `dead_letter`: messages, with their device ID.
 //   - `push_token`, `voip_token`: a device's push tokens.
 //   - `settings`, `conversation_settings`: the user's settings, and those of one conversation.
-//   - `conversation`, `history_entry`: read markers, and the history that the user can see.
+//   - `conversation`, `history_entry`: read and delivery markers, and the history that the user can see.
+//   - `receipt_time`: when a device last sent the user a delivery receipt.
 //   - `reaction`: the user's own reactions, even in groups that they have left or cleared, but not
 //     those that only a peer's history still has.
 //   - `changed_conversation`: a conversation whose change is remembered for Synchronize, and the

@@ -405,9 +405,9 @@ type ConnectDeviceRequest_Hello struct {
 	// Whether other users' `read` events are delivered as ephemeral messages instead of being
 	// queued. Synchronize returns the read markers that the device missed while it was offline. If
 	// it may have missed any while connected, it receives an ephemeral `synchronize` event, as it
-	// does when a group without `membership_events` changes. The choice holds until the device opens
-	// its next session. Only such a device receives `reacted` events, and can become absent
-	// (`UpdateQuotasRequest.absent_after`).
+	// does when a group without `membership_events` changes, and after a write in its name that its
+	// connection did not carry. The choice holds until the device opens its next session. Only such
+	// a device receives `reacted` events, and can become absent (`UpdateQuotasRequest.absent_after`).
 	EphemeralReadReceipts bool `protobuf:"varint,9,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
 	// If set, the hello replaces only the session with this epoch: that of the device's last `ready`,
 	// or 0. A delayed hello then cannot end a newer connection. If the device has another session, the
@@ -434,8 +434,19 @@ type ConnectDeviceRequest_Hello struct {
 	// The `registration_id` of the connection that delivered `processed_through_seq`. If it is set and
 	// outdated, that number is ignored.
 	RegistrationId uint64 `protobuf:"varint,16,opt,name=registration_id,json=registrationId,proto3" json:"registration_id,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether delivery receipts only raise `Conversation.delivered_revision`, instead of being queued. A
+	// connected device receives an ephemeral `delivered` event when it rises. Receipts for silent
+	// messages, and in conversations without history, are still queued. The user's own `read` events
+	// are ephemeral too, unless the device needs a push notification. The choice holds until the device
+	// opens its next session. Needs `ephemeral_read_receipts`.
+	ReceiptMarkers bool `protobuf:"varint,17,opt,name=receipt_markers,json=receiptMarkers,proto3" json:"receipt_markers,omitempty"`
+	// Whether the device needs `Message.last_receipt_time`. Needs `receipt_markers`.
+	ReceiptTimes bool `protobuf:"varint,18,opt,name=receipt_times,json=receiptTimes,proto3" json:"receipt_times,omitempty"`
+	// Whether a `periodic` Synchronize may only advance the cursor (`SynchronizeResponse.advanced`).
+	// Needs `ephemeral_read_receipts`.
+	AdvanceCursor bool `protobuf:"varint,19,opt,name=advance_cursor,json=advanceCursor,proto3" json:"advance_cursor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ConnectDeviceRequest_Hello) Reset() {
@@ -578,6 +589,27 @@ func (x *ConnectDeviceRequest_Hello) GetRegistrationId() uint64 {
 		return x.RegistrationId
 	}
 	return 0
+}
+
+func (x *ConnectDeviceRequest_Hello) GetReceiptMarkers() bool {
+	if x != nil {
+		return x.ReceiptMarkers
+	}
+	return false
+}
+
+func (x *ConnectDeviceRequest_Hello) GetReceiptTimes() bool {
+	if x != nil {
+		return x.ReceiptTimes
+	}
+	return false
+}
+
+func (x *ConnectDeviceRequest_Hello) GetAdvanceCursor() bool {
+	if x != nil {
+		return x.AdvanceCursor
+	}
+	return false
 }
 
 // A call of any unary RPC, with the connection's credentials. A long poll (`wait`) is not
@@ -940,7 +972,8 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x86\t\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x8d\n" +
+	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
 	"\rrefresh_token\x18\x02 \x01(\tR\frefreshToken\x126\n" +
@@ -950,7 +983,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\x85\x05\n" +
+	"background\x88\x01\x01\x1a\x8c\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -970,7 +1003,10 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"background\x12!\n" +
 	"\fsplit_frames\x18\x0e \x01(\bR\vsplitFrames\x12'\n" +
 	"\x0fsilent_messages\x18\x0f \x01(\bR\x0esilentMessages\x12'\n" +
-	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationIdB\x11\n" +
+	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12-\n" +
+	"\x0freceipt_markers\x18\x11 \x01(\bB\x04ػ\x18\aR\x0ereceiptMarkers\x12)\n" +
+	"\rreceipt_times\x18\x12 \x01(\bB\x04ػ\x18\aR\freceiptTimes\x12+\n" +
+	"\x0eadvance_cursor\x18\x13 \x01(\bB\x04ػ\x18\aR\radvanceCursorB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +

@@ -188,9 +188,12 @@ type Conversation struct {
 	// may be too high, because it includes deleted and expired entries and membership events.
 	Unavailable bool `protobuf:"varint,6,opt,name=unavailable,proto3" json:"unavailable,omitempty"`
 	// The user's settings for this conversation. Unset if they have none.
-	Settings      *ConversationSettings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Settings *ConversationSettings `protobuf:"bytes,7,opt,name=settings,proto3" json:"settings,omitempty"`
+	// Revision of the user's last message that another participant has received (0: none). It is recorded
+	// only while one of the user's devices has `Hello.receipt_markers`.
+	DeliveredRevision uint64 `protobuf:"varint,8,opt,name=delivered_revision,json=deliveredRevision,proto3" json:"delivered_revision,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Conversation) Reset() {
@@ -281,6 +284,13 @@ func (x *Conversation) GetSettings() *ConversationSettings {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *Conversation) GetDeliveredRevision() uint64 {
+	if x != nil {
+		return x.DeliveredRevision
+	}
+	return 0
 }
 
 type isConversation_Conversation interface {
@@ -1632,7 +1642,11 @@ type SynchronizeResponse struct {
 	// Nodes of 0.4.0 never set it.
 	Snapshot bool `protobuf:"varint,7,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// Whether the node has accepted `watching_device_id`. Never set below feature level 6.
-	Watching      bool `protobuf:"varint,8,opt,name=watching,proto3" json:"watching,omitempty"`
+	Watching bool `protobuf:"varint,8,opt,name=watching,proto3" json:"watching,omitempty"`
+	// Whether the call has only advanced `cursor`, past what the connection carried before this response
+	// (`Hello.advance_cursor`). Store it after those deliveries. Keep the earlier cursor instead if the
+	// device has had a reason to synchronize during the call, or a write of it has no known outcome.
+	Advanced      bool `protobuf:"varint,9,opt,name=advanced,proto3" json:"advanced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1719,6 +1733,13 @@ func (x *SynchronizeResponse) GetSnapshot() bool {
 func (x *SynchronizeResponse) GetWatching() bool {
 	if x != nil {
 		return x.Watching
+	}
+	return false
+}
+
+func (x *SynchronizeResponse) GetAdvanced() bool {
+	if x != nil {
+		return x.Advanced
 	}
 	return false
 }
@@ -2115,7 +2136,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\vaccept_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptTime\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x122\n" +
-	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xb5\x02\n" +
+	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xea\x02\n" +
 	"\fConversation\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x126\n" +
@@ -2124,7 +2145,8 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\funread_count\x18\x04 \x01(\x04R\vunreadCount\x12#\n" +
 	"\rread_revision\x18\x05 \x01(\x04R\freadRevision\x12 \n" +
 	"\vunavailable\x18\x06 \x01(\bR\vunavailable\x12;\n" +
-	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
+	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x123\n" +
+	"\x12delivered_revision\x18\b \x01(\x04B\x04ػ\x18\aR\x11deliveredRevisionB\x0e\n" +
 	"\fconversation\"J\n" +
 	"\n" +
 	"ReadMarker\x12\x17\n" +
@@ -2226,7 +2248,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\"\n" +
 	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\x12\x1a\n" +
 	"\bperiodic\x18\x06 \x01(\bR\bperiodic\x122\n" +
-	"\x12watching_device_id\x18\a \x01(\tB\x04\xb0\xbb\x18@R\x10watchingDeviceId\"\xa4\x02\n" +
+	"\x12watching_device_id\x18\a \x01(\tB\x04\xb0\xbb\x18@R\x10watchingDeviceId\"\xc0\x02\n" +
 	"\x13SynchronizeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
 	"\achanges\x18\x02 \x03(\v2\x1d.kvraft.v1.ConversationChangeR\achanges\x12\x16\n" +
@@ -2237,7 +2259,8 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"incomplete\x18\x06 \x01(\bR\n" +
 	"incomplete\x12\x1a\n" +
 	"\bsnapshot\x18\a \x01(\bR\bsnapshot\x12\x1a\n" +
-	"\bwatching\x18\b \x01(\bR\bwatching\"\xf1\x04\n" +
+	"\bwatching\x18\b \x01(\bR\bwatching\x12\x1a\n" +
+	"\badvanced\x18\t \x01(\bR\badvanced\"\xf1\x04\n" +
 	"\x12ConversationChange\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +

@@ -546,7 +546,7 @@ func (x MessageEvent_Membership_GroupRole) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MessageEvent_Membership_GroupRole.Descriptor instead.
 func (MessageEvent_Membership_GroupRole) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 8, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 9, 0}
 }
 
 // A change to a reservation.
@@ -762,9 +762,12 @@ type Message struct {
 	// Whether the application posts the message to a group. The sender need not be a member or a user,
 	// and neither blocks nor `admins_only` apply. It is unread and raises alerts like any other. Only
 	// the application can send, edit or delete it (FORBIDDEN).
-	System        bool `protobuf:"varint,19,opt,name=system,proto3" json:"system,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	System bool `protobuf:"varint,19,opt,name=system,proto3" json:"system,omitempty"`
+	// Output only. On a silent message to a user who has a device with `Hello.receipt_times`: the time of
+	// the sending device's last delivery receipt to that user before this message. It is kept for 30 days.
+	LastReceiptTime *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=last_receipt_time,json=lastReceiptTime,proto3" json:"last_receipt_time,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -941,6 +944,13 @@ func (x *Message) GetSystem() bool {
 	return false
 }
 
+func (x *Message) GetLastReceiptTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastReceiptTime
+	}
+	return nil
+}
+
 type isMessage_Destination interface {
 	isMessage_Destination()
 }
@@ -977,6 +987,7 @@ type MessageEvent struct {
 	//	*MessageEvent_Cleared_
 	//	*MessageEvent_Reacted_
 	//	*MessageEvent_LowPrekeys_
+	//	*MessageEvent_Delivered_
 	//	*MessageEvent_DirectoryChanged_
 	Event         isMessageEvent_Event `protobuf_oneof:"event"`
 	unknownFields protoimpl.UnknownFields
@@ -1110,6 +1121,15 @@ func (x *MessageEvent) GetLowPrekeys() *MessageEvent_LowPrekeys {
 	return nil
 }
 
+func (x *MessageEvent) GetDelivered() *MessageEvent_Delivered {
+	if x != nil {
+		if x, ok := x.Event.(*MessageEvent_Delivered_); ok {
+			return x.Delivered
+		}
+	}
+	return nil
+}
+
 func (x *MessageEvent) GetDirectoryChanged() *MessageEvent_DirectoryChanged {
 	if x != nil {
 		if x, ok := x.Event.(*MessageEvent_DirectoryChanged_); ok {
@@ -1177,6 +1197,12 @@ type MessageEvent_LowPrekeys_ struct {
 	LowPrekeys *MessageEvent_LowPrekeys `protobuf:"bytes,10,opt,name=low_prekeys,json=lowPrekeys,proto3,oneof"`
 }
 
+type MessageEvent_Delivered_ struct {
+	// `Conversation.delivered_revision` has risen. The event is ephemeral, can overtake its message, and
+	// needs `Hello.receipt_markers`. Its sender is the user themselves.
+	Delivered *MessageEvent_Delivered `protobuf:"bytes,11,opt,name=delivered,proto3,oneof"`
+}
+
 type MessageEvent_DirectoryChanged_ struct {
 	// A device of the sender has a new identity key, or was removed with its key.
 	DirectoryChanged *MessageEvent_DirectoryChanged `protobuf:"bytes,20,opt,name=directory_changed,json=directoryChanged,proto3,oneof"`
@@ -1201,6 +1227,8 @@ func (*MessageEvent_Cleared_) isMessageEvent_Event() {}
 func (*MessageEvent_Reacted_) isMessageEvent_Event() {}
 
 func (*MessageEvent_LowPrekeys_) isMessageEvent_Event() {}
+
+func (*MessageEvent_Delivered_) isMessageEvent_Event() {}
 
 func (*MessageEvent_DirectoryChanged_) isMessageEvent_Event() {}
 
@@ -1977,6 +2005,11 @@ type SendMessageRequest struct {
 	// `message.payload` or, if the message is silent, nothing. With `message.scope_group_id`, it is
 	// the version of that group. Incompatible with `ephemeral`.
 	DirectoryVersion string `protobuf:"bytes,12,opt,name=directory_version,json=directoryVersion,proto3" json:"directory_version,omitempty"`
+	// For a group message with `request_receipt`: whether one receipt from another member is enough. Most
+	// others are then omitted, so that receipt can be from a member whom the sender blocks. A device's
+	// connection sets it if the sender blocks nobody, and all their devices have `Hello.receipt_markers`
+	// without `receipt_times`.
+	FirstReceiptOnly bool `protobuf:"varint,13,opt,name=first_receipt_only,json=firstReceiptOnly,proto3" json:"first_receipt_only,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2104,6 +2137,13 @@ func (x *SendMessageRequest) GetDirectoryVersion() string {
 		return x.DirectoryVersion
 	}
 	return ""
+}
+
+func (x *SendMessageRequest) GetFirstReceiptOnly() bool {
+	if x != nil {
+		return x.FirstReceiptOnly
+	}
+	return false
 }
 
 type isSendMessageRequest_Expiration interface {
@@ -8201,6 +8241,52 @@ func (x *MessageEvent_Read) GetThroughRevision() uint64 {
 	return 0
 }
 
+// The user's new delivery marker.
+type MessageEvent_Delivered struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Revision of the last message delivered.
+	ThroughRevision uint64 `protobuf:"varint,1,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *MessageEvent_Delivered) Reset() {
+	*x = MessageEvent_Delivered{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MessageEvent_Delivered) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MessageEvent_Delivered) ProtoMessage() {}
+
+func (x *MessageEvent_Delivered) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MessageEvent_Delivered.ProtoReflect.Descriptor instead.
+func (*MessageEvent_Delivered) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 8}
+}
+
+func (x *MessageEvent_Delivered) GetThroughRevision() uint64 {
+	if x != nil {
+		return x.ThroughRevision
+	}
+	return 0
+}
+
 // A change to the members of a group.
 type MessageEvent_Membership struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8218,7 +8304,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8230,7 +8316,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8243,7 +8329,7 @@ func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MessageEvent_Membership.ProtoReflect.Descriptor instead.
 func (*MessageEvent_Membership) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 8}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 9}
 }
 
 func (x *MessageEvent_Membership) GetChange() MembershipChange {
@@ -8287,7 +8373,7 @@ type Reactions_Count struct {
 
 func (x *Reactions_Count) Reset() {
 	*x = Reactions_Count{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8299,7 +8385,7 @@ func (x *Reactions_Count) String() string {
 func (*Reactions_Count) ProtoMessage() {}
 
 func (x *Reactions_Count) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8431,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8357,7 +8443,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8451,7 +8537,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[96]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8463,7 +8549,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[96]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8559,7 +8645,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8571,7 +8657,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8628,7 +8714,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[98]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8640,7 +8726,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[98]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8689,7 +8775,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8701,7 +8787,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8758,7 +8844,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8770,7 +8856,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8810,7 +8896,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8822,7 +8908,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8855,7 +8941,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8867,7 +8953,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8924,7 +9010,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8936,7 +9022,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9096,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9022,7 +9108,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9091,7 +9177,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12!\n" +
-	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xbe\x06\n" +
+	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\x8c\a\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -9114,8 +9200,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x11reply_to_revision\x18\x10 \x01(\x04B\x04л\x18\x04R\x0freplyToRevision\x12\x1c\n" +
 	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12*\n" +
 	"\x0escope_group_id\x18\x12 \x01(\tB\x04л\x18\x04R\fscopeGroupId\x12\x1c\n" +
-	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06systemB\r\n" +
-	"\vdestination\"\xe2\f\n" +
+	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06system\x12L\n" +
+	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\x0flastReceiptTimeB\r\n" +
+	"\vdestination\"\xdd\r\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -9130,7 +9217,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\areacted\x18\t \x01(\v2\x1f.kvraft.v1.MessageEvent.ReactedH\x00R\areacted\x12E\n" +
 	"\vlow_prekeys\x18\n" +
 	" \x01(\v2\".kvraft.v1.MessageEvent.LowPrekeysH\x00R\n" +
-	"lowPrekeys\x12W\n" +
+	"lowPrekeys\x12A\n" +
+	"\tdelivered\x18\v \x01(\v2!.kvraft.v1.MessageEvent.DeliveredH\x00R\tdelivered\x12W\n" +
 	"\x11directory_changed\x18\x14 \x01(\v2(.kvraft.v1.MessageEvent.DirectoryChangedH\x00R\x10directoryChanged\x1ao\n" +
 	"\aReacted\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x14\n" +
@@ -9158,6 +9246,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12!\n" +
 	"\fmoderator_id\x18\x03 \x01(\tR\vmoderatorId\x1a1\n" +
 	"\x04Read\x12)\n" +
+	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a6\n" +
+	"\tDelivered\x12)\n" +
 	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xac\x02\n" +
 	"\n" +
 	"Membership\x123\n" +
@@ -9226,7 +9316,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\xed\x04\n" +
+	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\xa1\x05\n" +
 	"\x12SendMessageRequest\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12=\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\n" +
@@ -9242,7 +9332,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0ecopy_to_sender\x18\n" +
 	" \x01(\bB\x04л\x18\x02R\fcopyToSender\x12G\n" +
 	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadB\x04л\x18\x02R\x0edevicePayloads\x121\n" +
-	"\x11directory_version\x18\f \x01(\tB\x04л\x18\x04R\x10directoryVersionB\f\n" +
+	"\x11directory_version\x18\f \x01(\tB\x04л\x18\x04R\x10directoryVersion\x122\n" +
+	"\x12first_receipt_only\x18\r \x01(\bB\x04л\x18\aR\x10firstReceiptOnlyB\f\n" +
 	"\n" +
 	"expiration\"\xe5\x02\n" +
 	"\x13SendMessageResponse\x121\n" +
@@ -9835,7 +9926,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                           // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
@@ -9938,203 +10029,206 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*MessageEvent_Cleared)(nil),               // 98: kvraft.v1.MessageEvent.Cleared
 	(*MessageEvent_Target)(nil),                // 99: kvraft.v1.MessageEvent.Target
 	(*MessageEvent_Read)(nil),                  // 100: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Membership)(nil),            // 101: kvraft.v1.MessageEvent.Membership
-	(*Reactions_Count)(nil),                    // 102: kvraft.v1.Reactions.Count
-	(*BatchSendMessagesResponse_Result)(nil),   // 103: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                        // 104: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),              // 105: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),         // 106: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),              // 107: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),              // 108: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),          // 109: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),            // 110: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),        // 111: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),                // 112: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                    // 113: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),              // 114: google.protobuf.Timestamp
-	(*RequestId)(nil),                          // 115: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 116: kvraft.v1.ResponseHeader
-	(*durationpb.Duration)(nil),                // 117: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),              // 118: google.protobuf.FieldMask
-	(Consistency)(0),                           // 119: kvraft.v1.Consistency
+	(*MessageEvent_Delivered)(nil),             // 101: kvraft.v1.MessageEvent.Delivered
+	(*MessageEvent_Membership)(nil),            // 102: kvraft.v1.MessageEvent.Membership
+	(*Reactions_Count)(nil),                    // 103: kvraft.v1.Reactions.Count
+	(*BatchSendMessagesResponse_Result)(nil),   // 104: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 105: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 106: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 107: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 108: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 109: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 110: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 111: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 112: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 113: kvraft.v1.ReceiveEvent.Closed
+	(*PushEntry_Alert)(nil),                    // 114: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 115: google.protobuf.Timestamp
+	(*RequestId)(nil),                          // 116: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 117: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                // 118: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 119: google.protobuf.FieldMask
+	(Consistency)(0),                           // 120: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	9,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	114, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	115, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	11,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	114, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	114, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	115, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	115, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
 	19,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
-	99,  // 7: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	99,  // 8: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	100, // 9: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	101, // 10: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	96,  // 11: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	97,  // 12: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
-	15,  // 13: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	98,  // 14: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	93,  // 15: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
-	94,  // 16: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
-	95,  // 17: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
-	102, // 18: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
-	115, // 19: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 20: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12,  // 21: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
-	114, // 22: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	117, // 23: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	15,  // 24: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
-	118, // 25: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	115, // 26: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 27: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15,  // 28: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
-	114, // 29: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	10,  // 30: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	114, // 31: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	117, // 32: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	114, // 33: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
-	2,   // 34: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	115, // 35: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	18,  // 36: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	116, // 37: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	114, // 38: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	3,   // 39: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	20,  // 40: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	21,  // 41: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	115, // 42: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 43: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	103, // 44: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	104, // 45: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	18,  // 46: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	115, // 47: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 48: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	114, // 49: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	115, // 50: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 51: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	31,  // 52: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	105, // 53: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	106, // 54: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	107, // 55: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	117, // 56: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	34,  // 57: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	108, // 58: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	35,  // 59: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	109, // 60: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	110, // 61: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	112, // 62: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	111, // 63: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	10,  // 64: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	114, // 65: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	114, // 66: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	36,  // 67: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	117, // 68: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	116, // 69: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	35,  // 70: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	32,  // 71: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	115, // 72: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 73: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	119, // 74: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	116, // 75: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 76: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	119, // 77: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	116, // 78: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 79: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	115, // 80: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 81: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	10,  // 82: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	114, // 83: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	119, // 84: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	116, // 85: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	48,  // 86: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	115, // 87: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 88: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 89: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 90: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 91: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 92: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 93: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 94: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	59,  // 95: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	115, // 96: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 97: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	116, // 98: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 99: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 100: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	116, // 101: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	59,  // 102: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	114, // 103: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	113, // 104: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	59,  // 105: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
-	117, // 106: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	117, // 107: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	115, // 108: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 109: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	64,  // 110: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	5,   // 111: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	117, // 112: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	4,   // 113: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
-	67,  // 114: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	115, // 115: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 116: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,   // 117: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	114, // 118: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	114, // 119: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	115, // 120: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	116, // 121: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	70,  // 122: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	8,   // 123: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	70,  // 124: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	6,   // 125: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
-	117, // 126: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
-	6,   // 127: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
-	114, // 128: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
-	10,  // 129: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
-	82,  // 130: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
-	85,  // 131: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
-	115, // 132: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 133: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
-	116, // 134: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	81,  // 135: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
-	81,  // 136: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
-	83,  // 137: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	12,  // 138: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
-	1,   // 139: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 140: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	22,  // 141: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	25,  // 142: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	32,  // 143: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 144: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	21,  // 145: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	23,  // 146: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	26,  // 147: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	28,  // 148: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	30,  // 149: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	37,  // 150: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	39,  // 151: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	42,  // 152: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	44,  // 153: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	46,  // 154: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	49,  // 155: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	51,  // 156: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	53,  // 157: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	22,  // 158: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	24,  // 159: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	27,  // 160: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	29,  // 161: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	33,  // 162: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	38,  // 163: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	40,  // 164: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	43,  // 165: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	45,  // 166: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	47,  // 167: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	50,  // 168: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	52,  // 169: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	54,  // 170: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	158, // [158:171] is the sub-list for method output_type
-	145, // [145:158] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	115, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
+	99,  // 8: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	99,  // 9: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	100, // 10: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	102, // 11: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	96,  // 12: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	97,  // 13: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	15,  // 14: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	98,  // 15: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	93,  // 16: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
+	94,  // 17: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
+	101, // 18: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
+	95,  // 19: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
+	103, // 20: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
+	116, // 21: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 22: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12,  // 23: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
+	115, // 24: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	118, // 25: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	15,  // 26: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
+	119, // 27: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	116, // 28: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 29: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	15,  // 30: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
+	115, // 31: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	10,  // 32: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	115, // 33: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	118, // 34: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	115, // 35: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	2,   // 36: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
+	116, // 37: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	18,  // 38: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	117, // 39: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	115, // 40: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	3,   // 41: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
+	20,  // 42: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	21,  // 43: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	116, // 44: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 45: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	104, // 46: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	105, // 47: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	18,  // 48: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	116, // 49: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 50: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	115, // 51: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	116, // 52: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 53: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31,  // 54: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	106, // 55: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	107, // 56: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	108, // 57: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	118, // 58: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	34,  // 59: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	109, // 60: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	35,  // 61: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	110, // 62: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	111, // 63: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	113, // 64: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	112, // 65: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	10,  // 66: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	115, // 67: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	115, // 68: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	36,  // 69: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	118, // 70: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	117, // 71: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35,  // 72: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	32,  // 73: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	116, // 74: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 75: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	120, // 76: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	117, // 77: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41,  // 78: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	120, // 79: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	117, // 80: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41,  // 81: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	116, // 82: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 83: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10,  // 84: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	115, // 85: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	120, // 86: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	117, // 87: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	48,  // 88: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	116, // 89: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 90: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	116, // 91: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 92: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	116, // 93: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 94: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	116, // 95: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 96: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	59,  // 97: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	116, // 98: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 99: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	117, // 100: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	116, // 101: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 102: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	117, // 103: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	59,  // 104: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	115, // 105: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	114, // 106: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	59,  // 107: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	118, // 108: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	118, // 109: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	116, // 110: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 111: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	64,  // 112: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	5,   // 113: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	118, // 114: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	4,   // 115: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
+	67,  // 116: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	116, // 117: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 118: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,   // 119: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	115, // 120: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	115, // 121: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	116, // 122: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	117, // 123: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	70,  // 124: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	8,   // 125: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	70,  // 126: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	6,   // 127: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
+	118, // 128: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
+	6,   // 129: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
+	115, // 130: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
+	10,  // 131: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
+	82,  // 132: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
+	85,  // 133: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	116, // 134: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	118, // 135: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	117, // 136: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	81,  // 137: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
+	81,  // 138: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	83,  // 139: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	12,  // 140: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
+	1,   // 141: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 142: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	22,  // 143: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	25,  // 144: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	32,  // 145: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	0,   // 146: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	21,  // 147: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	23,  // 148: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	26,  // 149: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	28,  // 150: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	30,  // 151: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	37,  // 152: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	39,  // 153: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	42,  // 154: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	44,  // 155: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	46,  // 156: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	49,  // 157: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	51,  // 158: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	53,  // 159: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	22,  // 160: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	24,  // 161: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	27,  // 162: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	29,  // 163: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	33,  // 164: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	38,  // 165: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	40,  // 166: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	43,  // 167: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	45,  // 168: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	47,  // 169: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	50,  // 170: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	52,  // 171: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	54,  // 172: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	160, // [160:173] is the sub-list for method output_type
+	147, // [147:160] is the sub-list for method input_type
+	147, // [147:147] is the sub-list for extension type_name
+	147, // [147:147] is the sub-list for extension extendee
+	0,   // [0:147] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -10159,6 +10253,7 @@ func file_kvraft_v1_message_proto_init() {
 		(*MessageEvent_Cleared_)(nil),
 		(*MessageEvent_Reacted_)(nil),
 		(*MessageEvent_LowPrekeys_)(nil),
+		(*MessageEvent_Delivered_)(nil),
 		(*MessageEvent_DirectoryChanged_)(nil),
 	}
 	file_kvraft_v1_message_proto_msgTypes[4].OneofWrappers = []any{
@@ -10211,7 +10306,7 @@ func file_kvraft_v1_message_proto_init() {
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[94].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[95].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -10221,7 +10316,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   105,
+			NumMessages:   106,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1201,6 +1201,10 @@ type ConnectDeviceCommand struct {
 	MayReplace bool `protobuf:"varint,12,opt,name=may_replace,json=mayReplace,proto3" json:"may_replace,omitempty"`
 	// Whether the device starts as unreachable.
 	IsUnreachable bool `protobuf:"varint,13,opt,name=is_unreachable,json=isUnreachable,proto3" json:"is_unreachable,omitempty"`
+	// As in the hello. This and the next field are set only from feature level 7.
+	ReceiptMarkers bool `protobuf:"varint,14,opt,name=receipt_markers,json=receiptMarkers,proto3" json:"receipt_markers,omitempty"`
+	// As in the hello.
+	ReceiptTimes  bool `protobuf:"varint,15,opt,name=receipt_times,json=receiptTimes,proto3" json:"receipt_times,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1322,6 +1326,20 @@ func (x *ConnectDeviceCommand) GetMayReplace() bool {
 func (x *ConnectDeviceCommand) GetIsUnreachable() bool {
 	if x != nil {
 		return x.IsUnreachable
+	}
+	return false
+}
+
+func (x *ConnectDeviceCommand) GetReceiptMarkers() bool {
+	if x != nil {
+		return x.ReceiptMarkers
+	}
+	return false
+}
+
+func (x *ConnectDeviceCommand) GetReceiptTimes() bool {
+	if x != nil {
+		return x.ReceiptTimes
 	}
 	return false
 }
@@ -3142,7 +3160,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
 	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
-	"\acommand\"\x89\x04\n" +
+	"\acommand\"\xd7\x04\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1a\n" +
@@ -3158,7 +3176,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x0eprevious_epoch\x18\v \x01(\x04H\x00R\rpreviousEpoch\x88\x01\x01\x12\x1f\n" +
 	"\vmay_replace\x18\f \x01(\bR\n" +
 	"mayReplace\x12%\n" +
-	"\x0eis_unreachable\x18\r \x01(\bR\risUnreachableB\x11\n" +
+	"\x0eis_unreachable\x18\r \x01(\bR\risUnreachable\x12'\n" +
+	"\x0freceipt_markers\x18\x0e \x01(\bR\x0ereceiptMarkers\x12#\n" +
+	"\rreceipt_times\x18\x0f \x01(\bR\freceiptTimesB\x11\n" +
 	"\x0f_previous_epoch\"\x8b\x01\n" +
 	"\x16SetReachabilityCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
