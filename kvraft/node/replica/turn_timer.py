@@ -4,6 +4,7 @@ volume takes 400 times as long. Time only decides when the state machine pauses,
 from __future__ import annotations
 
 import resource
+from collections import deque
 from collections.abc import Callable
 
 from kvraft.machine.machine import Machine
@@ -11,8 +12,11 @@ from kvraft.machine.machine import Machine
 TURN_S = 0.02
 SLOW_READ_S = 0.0003
 """With faster reads, a command that is too small to announce a pause still ends well within a heartbeat."""
-SLOW_FOR_S = 60.0
-"""How long the disk counts as slow after such a read."""
+SLOW_STEPS, SLOW_FOR_S = 16, 60.0
+"""The disk counts as slow while so many steps have had such reads within this time. A node whose state is
+cached has an occasional one too."""
+BRIEFLY_S = 0.1
+"""How long it counts as slow after any such step, because the command's next reads may be slow too."""
 _THREAD = getattr(resource, "RUSAGE_THREAD", resource.RUSAGE_SELF)
 
 
@@ -29,6 +33,7 @@ class TurnTimer:
         self._faults = page_faults()
         self._began_s = self._end_s = self._step_s = self._slow_until_s = 0.0
         self._slow_read_s = SLOW_READ_S
+        self._slow_steps_s = deque([-SLOW_FOR_S] * SLOW_STEPS, SLOW_STEPS)
 
     def begin(self, machine: Machine, scan_work: Callable[[], int]) -> None:
         """Starts the measurement of a turn."""
@@ -50,5 +55,7 @@ class TurnTimer:
         if step_s >= self._slow_read_s:  # otherwise the system call would cost more than most steps
             faults, self._faults = self._faults, self._page_faults()
             if 0 < (self._faults - faults) * self._slow_read_s <= step_s:
-                self._machine.reads_slowly, self._slow_until_s = True, now_s + SLOW_FOR_S
+                self._slow_steps_s.append(now_s)
+                self._slow_until_s = max(now_s + BRIEFLY_S, self._slow_steps_s[0] + SLOW_FOR_S)
+                self._machine.reads_slowly = True
         return self._scan_work() if now_s < self._end_s else max(0, self._machine.allowance)

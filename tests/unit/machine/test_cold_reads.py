@@ -123,3 +123,21 @@ def test_cold_commands_pause_in_time_and_write_the_same_rows(members: int) -> No
     assert {name: round(1_000 * each) for name, each in turns.items() if each > 0.1} == {}
     story(warm, members)
     assert cold.state.applied == warm.state.applied
+
+
+@pytest.mark.parametrize(
+    ("faults", "interval_s", "later_s", "is_slow"),
+    [(1, 0, 0.01, True), (1, 0, 1, False), (100, 10, 1, False), (100, 0.1, 50, True), (100, 0.1, 61, False)],
+)
+def test_only_frequent_page_faults_mark_the_disk_as_slow(faults, interval_s, later_s, is_slow) -> None:
+    machine, now_s, counted = Replica(0).machine, 1.0, 0
+    timer = TurnTimer(lambda: now_s, lambda: counted)
+    for _ in range(faults):
+        now_s += interval_s
+        timer.begin(machine, int)
+        now_s, counted = now_s + READ_S, counted + 1
+        machine.local_work()
+        assert machine.reads_slowly
+    now_s += later_s
+    timer.begin(machine, int)
+    assert machine.reads_slowly == is_slow
