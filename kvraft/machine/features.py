@@ -154,3 +154,7 @@ JOURNAL_WATCHES = 6
 """A connected device can ask for an event when its conversations change without a delivery."""
 LABELS_AFTER_COMMIT = 6
 """A committed move does not block a change of region labels."""
+RECEIPT_MARKERS = 7
+"""A device can choose that delivery receipts and its user's `read` events are not queued."""
+ADVANCING_CURSORS = 7
+"""A cursor of Synchronize can have an older position for the reactions in groups."""

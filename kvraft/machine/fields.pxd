@@ -24,7 +24,8 @@ cdef enum:
     Effect_Enqueue_due_ms=1, Effect_Enqueue_expire_ms=2, Effect_Enqueue_collapse_key=3
     Effect_Enqueue_honors_blocks=4, Effect_Enqueue_device_id=5, Effect_Enqueue_log_number=6
     Effect_Enqueue_log_floor_revision=7, Effect_Enqueue_log_messages_from=8, Effect_Enqueue_is_expendable=9
-    Effect_Enqueue_is_kept=10, Effect_Enqueue_needed_by=11
+    Effect_Enqueue_is_kept=10, Effect_Enqueue_needed_by=11, Effect_Enqueue_first_receipt_only=12
+    Effect_Enqueue_conversations=13, Effect_Enqueue_revisions=14
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
     HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
@@ -35,8 +36,8 @@ cdef enum:
     Message_message_id=1, Message_sender_id=2, Message_sender_device_id=3, Message_user_id=4
     Message_group_id=5, Message_content_type=6, Message_payload=7, Message_media=8, Message_conversation_id=9
     Message_client_time=10, Message_request_receipt=11, Message_event=12, Message_receipt=15
-    Message_reply_to_revision=16
-    MessageEvent_read=3
+    Message_reply_to_revision=16, Message_silent=17, Message_last_receipt_time=20
+    MessageEvent_read=3, MessageEvent_delivered=11
     MessageEvent_Read_through_revision=1
     MultiplexResponse_events=1
     MultiplexResponse_Event_handle=1, MultiplexResponse_Event_frame=2
@@ -52,7 +53,7 @@ cdef enum:
     ReceiveMessagesResponse_events=1
     ResponseHeader_revision=5
     SendMessageRequest_message=1, SendMessageRequest_view=7, SendMessageRequest_keep_history=9
-    SendMessageRequest_copy_to_sender=10
+    SendMessageRequest_copy_to_sender=10, SendMessageRequest_first_receipt_only=13
     SendMessageResponse_header=1, SendMessageResponse_accept_time=2, SendMessageResponse_duplicate=3
     StoredAnswer_revision=1, StoredAnswer_user_data=23, StoredAnswer_send=24
     Timestamp_seconds=1, Timestamp_nanos=2

@@ -30,7 +30,7 @@ cdef class Outgoing:
     cdef public uint64_t reply_to_revision
     cdef public bint silent
     cdef public str scope_group_id
-    cdef public bint system
+    cdef public bint system, first_receipt_only
 
 @cython.final
 @cython.no_gc
@@ -69,6 +69,8 @@ cdef class Order:
     cdef public int64_t log_number, log_floor_revision, log_messages_from
     cdef public bint is_expendable, is_kept
     cdef public str needed_by
+    cdef public bint first_receipt_only
+    cdef public object conversations, revisions
 
 @cython.final
 @cython.no_gc
@@ -120,8 +122,11 @@ cpdef bytes encoded_body(str kind, body)
 cdef _write_order(Writer writer, Order order)
 cdef _write_marker(Writer writer, Marker marker)
 cpdef Outgoing read_event(int64_t revision, MarkRead request, uint64_t through_revision)
+cpdef bytes delivered_event(int64_t revision, str user_id, str name, uint64_t through_revision)
+cdef bytes _marker_event(Outgoing event, int kind, uint64_t through_revision)
 cpdef str sender_of(bytes encoded)
 cpdef bint is_read_event(bytes encoded) except -1
+cpdef bint is_silent(Reader reader) except -1
 cpdef Scanned scan(bytes encoded)
 cdef _scan(Reader reader, Scanned scanned)
 cpdef parse(bytes data, Scanned scanned)

@@ -63,6 +63,8 @@ class Outgoing:
     silent: bool = False
     scope_group_id: str = ""
     system: bool = False
+    first_receipt_only: bool = False
+    """An option of the request."""
 
 
 @dataclass
@@ -127,6 +129,9 @@ class Order:
     is_expendable: bool = False
     is_kept: bool = False
     needed_by: str = ""
+    first_receipt_only: bool = False
+    conversations: Sequence[str] = ()
+    revisions: Sequence[int] = ()
 
 
 KEPT_COPY = Order(is_kept=True)
@@ -252,6 +257,7 @@ def posted(effect: cell_pb2.Effect) -> Posted:
     body: Any = getattr(effect, kind, None)
     if kind == "enqueue":
         body = Order(**{field.name: value for field, value in body.ListFields()})
+        body.conversations, body.revisions = tuple(body.conversations), tuple(body.revisions)
     elif kind == "marker":
         body = Marker(body.after_revision, body.notifies, body.blocked_ids[:], body.spans[:])
     return Posted(
@@ -302,6 +308,10 @@ def _write_order(writer: Writer, order: Order) -> None:
     writer.integer(fields.Effect_Enqueue_is_expendable, order.is_expendable)
     writer.integer(fields.Effect_Enqueue_is_kept, order.is_kept)
     writer.text(fields.Effect_Enqueue_needed_by, order.needed_by)
+    writer.integer(fields.Effect_Enqueue_first_receipt_only, order.first_receipt_only)
+    for name in order.conversations:
+        writer.text(fields.Effect_Enqueue_conversations, name)
+    writer.integers(fields.Effect_Enqueue_revisions, order.revisions)
     writer.end(start)
 
 
@@ -322,15 +332,28 @@ def read_event(revision: int, request: MarkRead, through_revision: int) -> Outgo
     event.message_id, event.content_type, event.read_revision = f"event-{revision}", _EVENT, through_revision
     event.sender_id, event.sender_device_id = request.user_id, request.device_id
     event.user_id, event.group_id = "" if request.group_id else request.peer_id, request.group_id
+    event.encoded = _marker_event(event, fields.MessageEvent_read, through_revision)
+    return event
+
+
+def delivered_event(revision: int, user_id: str, name: str, through_revision: int) -> bytes:
+    """Like `read_event`, for the encoded `delivered` event of a user's conversation with this name."""
+    event = _blank_message()
+    event.message_id, event.content_type = f"event-{revision}", _EVENT
+    event.sender_id, event.sender_device_id = user_id, ""
+    event.user_id, event.group_id = name[1:], name[1:] if name[0] == "g" else ""
+    return _marker_event(event, fields.MessageEvent_delivered, through_revision)
+
+
+def _marker_event(event: Outgoing, kind: int, through_revision: int) -> bytes:
     writer = Writer()
     _write_envelope(writer, event)
     outer = writer.begin(fields.Message_event)
-    inner = writer.begin(fields.MessageEvent_read)
-    writer.integer(fields.MessageEvent_Read_through_revision, through_revision)
+    inner = writer.begin(kind)
+    writer.integer(fields.MessageEvent_Read_through_revision, through_revision)  # also that of `Delivered`
     writer.end(inner)
     writer.end(outer)
-    event.encoded = writer.take()
-    return event
+    return writer.take()
 
 
 def receipt(  # noqa: PLR0917 - compiled functions cannot have keyword-only parameters
@@ -384,6 +407,14 @@ def is_read_event(encoded: bytes) -> bool:
         reader.skip(number)
     is_event = reader.integer(fields.Message_content_type) == _EVENT
     return is_event and reader.enter(fields.Message_event) > 0 and reader.enter(fields.MessageEvent_read) > 0
+
+
+def is_silent(reader: Reader) -> bool:
+    """Returns whether a stored `Message` is silent. The reader must be past its destination."""
+    for number in range(fields.Message_content_type, fields.Message_silent):
+        reader.integer(number)
+        reader.skip(number)
+    return reader.integer(fields.Message_silent) > 0
 
 
 # --- scanning -------------------------------------------------------------------------------------
@@ -521,6 +552,8 @@ def _send(reader: Reader) -> Outgoing | None:
     message.view = reader.integer(fields.SendMessageRequest_view, _VIEW_MAX)
     message.keep_history = reader.integer(fields.SendMessageRequest_keep_history, 1) == 1
     message.copy_to_sender = reader.integer(fields.SendMessageRequest_copy_to_sender, 1) == 1
+    if message.group_id and message.request_receipt:
+        message.first_receipt_only = reader.integer(fields.SendMessageRequest_first_receipt_only, 1) == 1
     return message
 
 
@@ -530,6 +563,7 @@ def _blank_message() -> Outgoing:
     message = Outgoing.__new__(Outgoing)
     message.payload, message.conversation_id, message.scope_group_id = b"", "", ""
     message.reply_to_revision, message.silent, message.system = 0, False, False
+    message.first_receipt_only = False
     message.media = message.attachment = None
     message.view = message.disappear_ms = message.read_revision = 0
     message.request_receipt = message.keep_history = message.copy_to_sender = message.has_receipt = False
@@ -655,4 +689,12 @@ def _order(reader: Reader) -> Order:
     order.is_expendable = reader.integer(fields.Effect_Enqueue_is_expendable, 1) == 1
     order.is_kept = reader.integer(fields.Effect_Enqueue_is_kept, 1) == 1
     order.needed_by = reader.text(fields.Effect_Enqueue_needed_by)
+    order.first_receipt_only = reader.integer(fields.Effect_Enqueue_first_receipt_only, 1) == 1
+    order.conversations = order.revisions = ()
+    if name := reader.text(fields.Effect_Enqueue_conversations):
+        names = [name]
+        while name := reader.text(fields.Effect_Enqueue_conversations):
+            names.append(name)
+        order.conversations = tuple(names)
+        order.revisions = tuple(reader.integers(fields.Effect_Enqueue_revisions))
     return order

@@ -55,6 +55,8 @@ class Connected:
                 node.deliveries = SimpleNamespace(
                     reaction_devices=devices,
                     hand_over_event=self.hand_over_event,
+                    check_own_write=lambda *_: None,
+                    watched_since=lambda *_: None,
                     notify=lambda each: self._events[each].append("deferrable"),
                 )
 

@@ -10,7 +10,7 @@ import { asChatError, errorOfRow } from "./failures.js";
 import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut } from "./logout.js";
-import type { Method, RequestOf } from "./methods.js";
+import { isWrite, type Method, type RequestOf } from "./methods.js";
 import { plaintextOf } from "./plaintexts.js";
 import {
   entryId,
@@ -160,8 +160,9 @@ export class Commands {
   }
 
   async call(method: Method, request: RequestOf<Method>): Promise<unknown> {
-    const { socket } = await this.#engine.connected(Date.now() + TIMEOUT_MS);
-    return socket.call(method, request);
+    const { socket, synchronizer } = await this.#engine.connected(Date.now() + TIMEOUT_MS);
+    // The server sends no event for a write of this connection.
+    return socket.call(method, request).finally(() => isWrite(method) && synchronizer.schedulePaced());
   }
 
   loadOlder(key: string): Promise<void> {

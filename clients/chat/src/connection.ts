@@ -1,5 +1,6 @@
 // Keeps a device connected: the hello, reconnection with backoff, and token refresh.
 import { Alarm, backoff, randomId } from "./async.js";
+import type { EncryptionModule } from "./cipher.js";
 import { setServerTime } from "./clock.js";
 import { ChatError } from "./errors.js";
 import { asChatError, closedError } from "./failures.js";
@@ -28,7 +29,7 @@ const PATIENCES = [1, 1, 4];
 const FENCED_MAX = 3;
 const REFRESH_RETRY_MIN_MS = 500;
 const RESTART = new ChatError("OFFLINE", "The attempt was replaced.");
-const HELLO_OPTIONS = { ephemeralReadReceipts: true, splitFrames: true, silentMessages: true };
+const HELLO_OPTIONS = { ephemeralReadReceipts: true, splitFrames: true, silentMessages: true, advanceCursor: true };
 
 export interface ConnectionOptions {
   url: string;
@@ -39,6 +40,7 @@ export interface ConnectionOptions {
   pushWhenUnreachable: boolean;
   WebSocket: WebSocketClass;
   tokens: Tokens;
+  encryption: EncryptionModule | undefined;
 }
 
 export interface ConnectionHost {
@@ -138,6 +140,7 @@ export class Connection {
       tokens,
       replaceIdleDevice,
       pushWhenUnreachable,
+      encryption,
     } = this.#options;
     const token = await tokens.get();
     const deviceId = this.#options.deviceId ?? claimsOf(token).dev ?? (await this.#storedDeviceId());
@@ -150,10 +153,13 @@ export class Connection {
     const cursor = { deviceRevision: BigInt(deviceRevision), processedThroughSeq: BigInt(seq), registrationId };
     const previousEpoch = BigInt(store.get(EPOCH) ?? 0);
     const hello = { token, userId, deviceId, label, previousEpoch, replaceIdleDevice, pushWhenUnreachable, ...cursor };
+    const receipts = { receiptMarkers: encryption?.receipts !== "all", receiptTimes: encryption?.receipts === "times" };
     let readyTime = Infinity;
     const socket: Socket = new Socket(WebSocket, url, PATIENCES[this.#timeouts % PATIENCES.length]!, {
       retries: new Retries(store),
-      hello: () => ({ hello: { ...hello, ...HELLO_OPTIONS, background: pushWhenUnreachable && this.#isBackground } }),
+      hello: () => ({
+        hello: { ...hello, ...HELLO_OPTIONS, ...receipts, background: pushWhenUnreachable && this.#isBackground },
+      }),
       onTime: (time, roundTripMs) => setServerTime(store, time, roundTripMs),
       onFrame: (frame) => {
         const epoch = frame.ready?.epoch ?? frame.close?.metadata.epoch;

@@ -34,6 +34,9 @@ export function endToEnd(hooks: EncryptionHooks): Encryption {
     check(typeof hooks.repair?.[name] === "function", `The hook \`repair.${name}\` is missing.`);
   }
   const module: EncryptionModule = {
+    get receipts() {
+      return hooks.repair?.newDevices ? "all" : hooks.repair ? "times" : "none";
+    },
     encrypts: (conversation) => hooks.encrypts?.(conversation) ?? true,
     conceal: (content, file) =>
       runHook(async () => {

@@ -24,7 +24,6 @@ import type { Interest } from "./views.js";
 export interface EngineOptions extends ConnectionOptions {
   store: Store;
   files: Files;
-  encryption: EncryptionModule | undefined;
   onMessage(arrival: Arrival): void;
 }
 
@@ -165,7 +164,7 @@ export class Engine {
 
     const synchronizer: Synchronizer = new Synchronizer(session, {
       interests: () => this.#interests,
-      decrypted: () => session.cipher && inbox.backlog,
+      applied: () => inbox.backlog,
       // Sending waits for this, because the history may already have a message whose response was lost.
       onCurrent: () => new Outbox(session, this.#uploads, synchronizer).start(),
       onIdle: () => {

@@ -45,3 +45,8 @@ export const METHODS = new Map(
     .filter(({ methodKind }) => methodKind === "unary")
     .map((method) => [method.name, method as DescMethodUnary]),
 );
+
+/** `MethodOptions.IdempotencyLevel`, whose module would enlarge the bundle. */
+const NO_SIDE_EFFECTS = 1;
+
+export const isWrite = (method: Method) => METHODS.get(method)?.idempotency !== NO_SIDE_EFFECTS;

@@ -114,6 +114,10 @@ export class Model {
     }
     const key = keyOfMessage(message, this.userId);
     const event = message.event?.event;
+    if (event?.case === "delivered") {
+      this.#advanceDelivered(key, Number(event.value.throughRevision));
+      return false;
+    }
     const row = rowOf(delivery);
     this.#dropMarkers(key, row);
     if (row?.membership?.change === "deleted") this.removeThrough(key, row.revision);
@@ -132,7 +136,9 @@ export class Model {
     } else return event?.case !== "lowPrekeys" && event?.case !== "directoryChanged";
     if (unread) this.#setUnread(key, unread.count, unread.readRevision);
     const isUnknownGroup = key[0] === "g" && this.conversation(key).title === undefined;
-    return (!unread && !delivery.ephemeral) || isUnknownGroup || Boolean(row?.membership) || event?.case === "cleared";
+    // Only another user's read receipt leaves the count as it is.
+    const lacksCount = !unread && (!delivery.ephemeral || message.senderId === this.userId);
+    return lacksCount || isUnknownGroup || Boolean(row?.membership) || event?.case === "cleared";
   }
 
   /** Applies one conversation of a Synchronize response. */
@@ -176,9 +182,10 @@ export class Model {
   }
 
   /** Applies the last entry and the unread count of a listed conversation. */
-  summarize(key: string, { lastEntry, unreadCount, readRevision, unavailable }: Conversation): void {
+  summarize(key: string, { lastEntry, unreadCount, readRevision, deliveredRevision, unavailable }: Conversation): void {
     if (lastEntry) this.addNewest(key, [lastEntry]);
     this.#advanceMarker(key, this.userId, Number(readRevision));
+    this.#advanceDelivered(key, Number(deliveredRevision));
     if (!this.store.get(UNSENT_READS, key)) this.update(key, { unread: Number(unreadCount) });
     // The user's last message may not be among the device's entries.
     if (lastEntry && !unreadCount) this.#advanceReply(key, Number(lastEntry.revision));
@@ -309,7 +316,7 @@ export class Model {
     for (const key of store.rows(PLAINTEXT_INDEX).keys()) this.plaintexts.doubt(key, 0);
     for (const [key, read] of store.rows(UNSENT_READS)) if (read > revision) store.set(UNSENT_READS, key, undefined);
     for (const [key, { title, deliveredThrough }] of store.rows(CONVERSATIONS)) {
-      // A former member cannot read the title, and receipts are not kept.
+      // A former member cannot read the title, and the server may have no delivery marker.
       const readThrough = store.get(UNSENT_READS, key) ?? 0;
       const delivered = deliveredThrough > revision ? 0 : deliveredThrough;
       this.#remembered.set(key, { ...EMPTY_CONVERSATION, title, deliveredThrough: delivered, readThrough });
@@ -427,7 +434,11 @@ export class Model {
     const queued = this.store.get(OUTBOX, id);
     if (queued) this.store.set(OUTBOX, id, { ...queued, delivered: true });
     const [key, revision = 0] = this.#own.get(id) ?? [];
-    if (!key || revision <= this.conversation(key).deliveredThrough) return;
+    if (key) this.#advanceDelivered(key, revision);
+  }
+
+  #advanceDelivered(key: string, revision: number): void {
+    if (revision <= this.conversation(key).deliveredThrough) return;
     const undelivered = this.conversation(key).undelivered?.filter(([, each]) => each > revision);
     this.update(key, { deliveredThrough: revision, undelivered });
   }

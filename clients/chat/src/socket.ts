@@ -8,7 +8,7 @@ import {
   ConnectDeviceResponseSchema,
   type DeviceError,
 } from "./gen/kvraft/v1/device_pb.js";
-import { METHODS, type Method, type RequestOf, type ResponseOf } from "./methods.js";
+import { isWrite, METHODS, type Method, type RequestOf, type ResponseOf } from "./methods.js";
 import type { Retries } from "./retries.js";
 import type { WebSocketClass } from "./types.js";
 import { millisOf } from "./wire.js";
@@ -49,6 +49,7 @@ export interface SocketHost {
 
 interface Call {
   size: number;
+  isWrite: boolean;
   resolve(response: Uint8Array): void;
   reject(error: ChatError): void;
 }
@@ -71,6 +72,8 @@ export class Socket {
   patience: number;
   /** Whether the connection has ended because nothing arrived. */
   hasTimedOut = false;
+  /** Set when a write has failed that may have been applied. */
+  isInDoubt = false;
 
   constructor(WebSocket: WebSocketClass, url: string, patience: number, host: SocketHost) {
     this.patience = patience;
@@ -120,6 +123,10 @@ export class Socket {
     return !this.#error;
   }
 
+  get isWriting(): boolean {
+    return [...this.#calls.values()].some(({ isWrite }) => isWrite);
+  }
+
   send(frame: Frame): void {
     if (this.#error || this.#socket.readyState !== 1) return;
     this.#socket.send(toBinary(ConnectDeviceRequestSchema, create(ConnectDeviceRequestSchema, frame)));
@@ -135,7 +142,7 @@ export class Socket {
     const response = await new Promise<Uint8Array>((resolve, reject) => {
       if (this.#error) return reject(this.#lost());
       const id = ++this.#lastId;
-      this.#calls.set(id, { size: request.length, resolve, reject });
+      this.#calls.set(id, { size: request.length, isWrite: isWrite(method), resolve, reject });
       this.send({ calls: [{ id, method, request }] });
     }).catch((error: ChatError) => {
       if (error.retryAfterMs) this.retries.failed(method, error);
@@ -206,6 +213,7 @@ export class Socket {
     for (const { id, outcome } of results) {
       const call = this.#calls.get(id);
       this.#calls.delete(id);
+      if (outcome.case === "error" && call?.isWrite && outcome.value.applied !== "no") this.isInDoubt = true;
       if (outcome.case === "error") call?.reject(errorOf(outcome.value));
       else call?.resolve(outcome.value ?? new Uint8Array());
     }

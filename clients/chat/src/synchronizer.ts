@@ -48,8 +48,8 @@ type Job = [name: string, read: Read];
 
 export interface SynchronizerHost {
   interests(): Interest[];
-  /** Resolves when the deliveries so far are decrypted. Their entries would meanwhile show as undecryptable. */
-  decrypted(): Promise<void> | undefined;
+  /** Resolves when the deliveries so far are applied. */
+  applied(): Promise<void> | undefined;
   /** The device has applied everything that had changed when it connected, or the first page of a snapshot. */
   onCurrent(): void;
   /** It has also read the titles and the open timelines, as far as they are available. */
@@ -258,7 +258,9 @@ export class Synchronizer {
   }
 
   async #synchronize(replay: () => void): Promise<void> {
-    const periodic = this.#isPeriodic;
+    const { socket } = this.#session;
+    const periodic = this.#isPeriodic && !socket.isInDoubt;
+    socket.isInDoubt = false;
     this.#isPeriodic = true;
     // The event that ends the watch can overtake the response that confirms it.
     this.#isWatching = true;
@@ -312,8 +314,10 @@ export class Synchronizer {
         return readPlaintexts(this.#session, keyOfTarget(target), entries, single);
       }),
     );
-    await this.#host.decrypted();
+    // Entries would show as undecryptable before their deliveries, and an advanced cursor stands for those.
+    if (this.#session.cipher || response.advanced) await this.#host.applied();
     if (!socket.isOpen) throw await socket.closed;
+    if (response.advanced && (!this.#isPeriodic || socket.isWriting || socket.isInDoubt)) return false;
     if (discard) {
       discard();
       model.store.set(IS_LOADED, "", true);

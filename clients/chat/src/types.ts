@@ -465,7 +465,7 @@ export interface Message {
   readonly disappearTime?: number;
   /**
    * How far an own message has come. Others' are `sent`. In a group, one member suffices for `delivered` and `read`.
-   * Both also apply to all earlier messages. The server keeps no record of `delivered`, so a new device shows `sent`.
+   * Both also apply to all earlier messages. Below feature level 7, a new device shows `sent` for `delivered`.
    */
   readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
   /** The other users who have read an own message. */

@@ -90,3 +90,44 @@ test("a call is periodic only if nothing else has asked for it", async (t) => {
   await gateway.advance(3_000);
   assert.deepEqual(periodic(gateway), [false, true, false, false, false]);
 });
+
+/** Returns a gateway that advances the cursor of each periodic call. */
+function advancing(t) {
+  const gateway = watching(t);
+  const respond = gateway.handlers.Synchronize;
+  gateway.handlers.Synchronize = (request) =>
+    request.periodic ? { cursor: "advanced", watching: true, advanced: true } : respond(request);
+  return gateway;
+}
+
+test("an advanced cursor is stored", async (t) => {
+  const gateway = advancing(t);
+  const chat = await gateway.open();
+  await gateway.advance(600_000, 3_000);
+  await gateway.reconnect(chat);
+  assert.equal(gateway.requests("Synchronize").at(-1).cursor, "advanced");
+});
+
+test("the call after a write with an unknown outcome is complete", async (t) => {
+  const gateway = advancing(t);
+  const { bob } = await gateway.openBob();
+  await gateway.deliver({ ...entry(++gateway.revision, "question"), unread: { count: 1n } });
+  gateway.handlers.MarkRead = () => {
+    gateway.handlers.MarkRead = () => ({});
+    throw refusal("OUTCOME_UNKNOWN", { applied: "unknown" });
+  };
+  await bob.markRead();
+  await gateway.advance(1_200_000, 3_000);
+  assert.deepEqual(periodic(gateway), [false, false, true]);
+});
+
+test("a write through `call` is synchronized at once, and a read is not", async (t) => {
+  const gateway = advancing(t);
+  const chat = await gateway.open();
+  await chat.call("GetUnreadTotal", { userId: "ann" });
+  await settle();
+  assert.deepEqual(periodic(gateway), [false]);
+  await chat.call("MarkRead", { userId: "ann" });
+  await settle();
+  assert.deepEqual(periodic(gateway), [false, false]);
+});

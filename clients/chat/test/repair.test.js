@@ -321,6 +321,19 @@ test("a device with a new key gets only what its earlier login had not received"
   assert.deepEqual(answers(), ["bob/phone: refused,refused"]);
 });
 
+test("the server's receipt time limits a repair, and a report that cannot have one is ignored", async (t) => {
+  const { gateway, open, send, change, answers } = setUp(t);
+  const { bob } = await open();
+  assert.deepEqual([gateway.hellos[0].receiptMarkers, gateway.hellos[0].receiptTimes], [true, true]);
+  const received = await send(bob, "received");
+  const lastReceiptTime = timestamp(Date.now());
+  const messages = [received, await send(bob, "waiting")];
+  change(device("ann/phone"), device("bob/phone", "new"));
+  await gateway.deliver(report(messages, { key: "new", destination: { case: "groupId", value: "team" } }));
+  await gateway.deliver(report(messages, { key: "new", lastReceiptTime }));
+  assert.deepEqual(answers(), ["bob/phone: waiting,refused"]);
+});
+
 test("another device of the sender repairs a message if it knows its recipients", async (t) => {
   const { gateway, open, change, answers } = setUp(t);
   const names = ["ann/phone", "ann/laptop", "bob/phone"];
@@ -442,6 +455,7 @@ test("with newDevices, a recipient's trusted new device gets only what none of t
   const { gateway, open, send, change, answers, repair, distrusted } = setUp(t);
   repair.newDevices = true;
   const team = (await open()).chat.conversation({ groupId: "team" });
+  assert.equal(gateway.hellos[0].receiptMarkers, false);
   team.timeline.subscribe(() => {});
   const receipt = (name) =>
     entry(99, "", { contentType: 6, receipt: { ...addressOf(name), acknowledgeTime: timestamp(Date.now()) } });

@@ -395,7 +395,11 @@ class Connection(Handle):
         if self._has_ephemeral_receipts:
             self._lacks_receipts = self._outbox.is_behind
             if not self._lacks_receipts:
-                self._emit(ConnectDeviceResponse(deliveries=[request_to_synchronize(self.user_id)]))
+                self._request_synchronization()
+
+    def _request_synchronization(self) -> None:
+        self._lacks_receipts = False
+        self._emit(ConnectDeviceResponse(deliveries=[request_to_synchronize(self.user_id)]))
 
     # --- from its cell --------------------------------------------------------------------------
 
@@ -436,6 +440,8 @@ class Connection(Handle):
     def on_event(self, kind: str | None, event: MultiplexResponse.Event) -> None:
         if kind == "responded_id":
             if (call := self.calls.get(event.responded_id)) is not None:
+                if self._lacks_receipts and call.method.name == "Synchronize":
+                    self._request_synchronization()  # first, or the device would keep an advanced cursor
                 self._transport.expect(call.call_id, call.method)
                 self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
                 self._relay(with_refusals(call, event.frame) if call.refusals else event.frame)

@@ -263,6 +263,8 @@ class ReactionEvents:
                     continue
                 devices = [each for each in hub.reaction_devices.get(user_id, ()) if each != source]
                 hub.hand_over_event(encoded, devices)
+                if user_id == event.sender_id:
+                    hub.check_own_write(source, (event.event.reacted.revision, event.event.reacted.value))
         if len(served) < len(user_ids):
             raise RequestError.of(Reason.SHARD_MOVED)
 

@@ -36,6 +36,9 @@ class AttachOrder:
     """Whether a detach does too. Libraries detach when an exception ends the loop of a worker."""
     wants_reactions: bool = False
     wants_silent: bool = False
+    own_writes: list[object] | None = None
+    """The keys of the writes that a device's connection has carried (`rpc.devices.own_writes`)."""
+    may_advance: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,9 @@ class Outlet(Protocol):
     @property
     def is_full(self) -> bool: ...
 
+    @property
+    def is_empty(self) -> bool: ...
+
     def queue(self, event: StreamEvent) -> None: ...
 
     def queue_unless_last(self, event: Delivered) -> None: ...
@@ -87,6 +93,7 @@ class Attachment:
         "_replica",
         "ack_floor",
         "again",
+        "complete_from",
         "delayed",
         "delivered_seq",
         "device",
@@ -132,6 +139,8 @@ class Attachment:
         self.unconfirmed = 0
         """Commands with acknowledgements that are not yet applied."""
         self.is_detaching = False
+        self.complete_from = 0
+        """While the device is watching, it has been sent every change after this revision."""
 
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether the window allows a message of this size. An empty window allows any size, or a
@@ -148,7 +157,18 @@ class Attachment:
         """Adds a message to the window."""
         self.in_flight[seq] = InFlight(size_bytes)
         self.in_flight_bytes += size_bytes
+        if seq > self.delivered_seq + 1:  # messages have left the queue unsent
+            self.note_gap()
         self.delivered_seq = max(self.delivered_seq, seq)
+
+    def note_gap(self) -> None:
+        """Records that the device may lack a change, so that its present cursor must not be advanced."""
+        self.complete_from = self._replica.machine.revision
+
+    def has_sent_all(self) -> bool:
+        """Returns whether no message or event waits, so that a response would follow them all."""
+        row = queues.find_by_key(self._replica.state, self._queue_key)
+        return self.stream.is_empty and self.delivered_seq == row.next_seq - 1
 
     def ended(self, seq: int) -> None:
         """Removes a message from the window, because it has left the queue or must be redelivered."""

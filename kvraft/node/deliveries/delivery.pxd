@@ -1,8 +1,10 @@
 cimport cython
 
 from kvraft.machine cimport fields
+from kvraft.machine.plain cimport is_read_event, sender_of
 from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.core.space cimport Touched
+from kvraft.machine.users.history cimport conversations
 from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering
 from kvraft.node.deliveries.attachment cimport Attachment
 from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
@@ -19,6 +21,8 @@ cdef class DeliveryHub:
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)
+    @cython.locals(attachment=Attachment, known=list)
+    cpdef check_own_write(self, device, key)
     cpdef notify(self, str user_id)
     cdef _hand_over_receipt(self, Attachment attachment, bytes event)
     cdef _end_if_detached(self, Attachment attachment)

@@ -30,13 +30,14 @@ from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.api.shards import shard_of
 from kvraft.machine import fields
-from kvraft.machine.plain import outgoing
+from kvraft.machine.plain import is_read_event, outgoing, sender_of
 from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.shards import SERVED
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import SessionEnd, Touched
+from kvraft.machine.users.history import conversations
 from kvraft.machine.users.messages.acknowledgements import NO_EPOCH
 from kvraft.machine.users.queues import queues
 from kvraft.node.connection_limits import ConnectionLimit
@@ -207,6 +208,11 @@ class DeliveryHub:
                 self._hand_over_receipt(attachment, event)
             elif self._watching and not event:
                 self.notify(device[0])
+        for device, key in touched.own_writes:
+            self.check_own_write(device, key)
+        for user_id in touched.displaced:  # `reaction_events` notifies them only some seconds later
+            for device in self.reaction_devices.get(user_id, ()):
+                self._by_device[device].note_gap()
         for device, end in touched.sessions.items():
             attachment = self._by_device.get(device)
             if attachment is None:
@@ -224,11 +230,28 @@ class DeliveryHub:
         that it misses, so a slow reader needs bounded memory."""
         attachment_id, stream = attachment.order.attachment_id, attachment.stream
         if stream.is_full:
+            attachment.note_gap()
             encoded = request_to_synchronize(attachment.order.user_id).SerializeToString()
             stream.queue_unless_last(Delivered(attachment_id, 0, encoded, len(encoded)))
         else:
-            encoded = _ephemeral_delivery(event, self._replica.machine.clock_ms)
+            encoded, user_id = (
+                _ephemeral_delivery(event, self._replica.machine.clock_ms),
+                attachment.device[0],
+            )
+            if sender_of(event) == user_id and is_read_event(event):
+                encoded += conversations.encoded_unread(self._replica.state, user_id, event)
             stream.queue(Delivered(attachment_id, 0, encoded, len(encoded)))
+
+    def check_own_write(self, device: tuple[str, str], key: object) -> None:
+        """Asks a connected device to synchronize, unless it has itself made a write that names it."""
+        attachment = self._by_device.get(device)
+        if attachment is None or (known := attachment.order.own_writes) is None:
+            return
+        if key in known:
+            known.remove(key)
+        else:
+            attachment.note_gap()
+            self.hand_over_event(request_to_synchronize(device[0]).message.SerializeToString(), [device])
 
     def lose_leadership(self, leader_id: int) -> None:
         """Ends all attachments because this node is not the leader. `leader_id` is 0 if that is unknown.
@@ -383,9 +406,17 @@ class DeliveryHub:
 
     def watch(self, device: tuple[str, str]) -> bool:
         """Subscribes a device to the next `notify`. Returns False unless it receives ephemeral events."""
-        if device in self.reaction_devices.get(device[0], ()):
+        if device not in self._watching and device in self.reaction_devices.get(device[0], ()):
             self._watching.add(device)
+            self._by_device[device].note_gap()
         return device in self._watching
+
+    def watched_since(self, device: tuple[str, str], revision: int) -> Attachment | None:
+        """Returns the attachment of a device whose cursor at a revision may be advanced, because its
+        deliveries show every change since."""
+        attachment = self._by_device[device] if device in self._watching else None
+        is_unbroken = attachment and attachment.order.may_advance and attachment.complete_from <= revision
+        return attachment if is_unbroken else None
 
     def notify(self, user_id: str) -> None:
         """Sends a deferrable `synchronize` event to a user's watching devices, and ends their watches."""

@@ -88,6 +88,10 @@ class DeliveryStream:
         """Whether the buffer accepts no more messages."""
         return self._queued_bytes >= STREAM_BYTES_MAX
 
+    @property
+    def is_empty(self) -> bool:
+        return not self._queue
+
     def queue(self, event: StreamEvent) -> None:
         if isinstance(event, Delivered):
             self._queued_bytes += event.size_bytes

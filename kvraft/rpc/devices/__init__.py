@@ -6,6 +6,7 @@ reachability  whether it needs push notifications although it is connected
 reader        a device that reads over SSE, and only needs a session
 credentials   its authentication
 calls         its calls
+own_writes    which of the writes in its name it knows
 presence      its presence subscription
 output        the events of a stream, encoded
 gateways      the lease of each gateway, and its orphaned sessions

@@ -17,6 +17,8 @@ from google.protobuf.message import DecodeError
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
+from kvraft.machine.users.core import keys
+from kvraft.machine.users.core.rows import receipt_options
 from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
@@ -27,6 +29,7 @@ from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED, CallMeter
 from kvraft.rpc.core.rules import invalid
+from kvraft.rpc.devices import own_writes
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event
@@ -127,6 +130,9 @@ class DeviceCalls:
             request = None
         if type(request) is message_pb2.SendMessageRequest:
             _name_sender(request.message, device)
+            if request.message.group_id and request.message.request_receipt and request.keep_history:
+                user = self._node.state.get(keys.user_key(request.message.sender_id))
+                request.first_receipt_only |= user is not None and receipt_options(user)[2]
             if request.ephemeral:
                 # An ephemeral message is no log command, so its handler serves it, with the sender filled in.
                 encoded = request.SerializeToString()
@@ -178,6 +184,7 @@ class DeviceCalls:
             writes = self._writes[device] = _Writes()
         write.join(writes)
         device.unfinished += 1
+        own_writes.add(device.own_writes, request)
 
     def _on_ended(self, ended: list[_Write], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
         """Queues the result of a write. A device's writes are never merged, so each ends alone."""

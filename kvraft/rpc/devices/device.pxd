@@ -8,6 +8,7 @@ from kvraft.rpc.admission.calls cimport Call
 cdef class Device:
     cdef public object carrier, device_id, epoch, handle, user_id
     cdef public Call call
+    cdef public list own_writes
     cdef public bint is_abandoned, is_open
     cdef public Py_ssize_t unfinished
     cdef public object _acknowledged_seq, _delivered_seq, _received_seq, _reported_seq, _taken_seq

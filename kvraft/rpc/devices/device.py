@@ -29,7 +29,7 @@ from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.core.failures import request_error_of
-from kvraft.rpc.core.rules import check_most
+from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.credentials import DeviceCall, DeviceContext
 from kvraft.rpc.devices.host import DeviceHost
@@ -100,6 +100,7 @@ class Device:
         "handle",
         "is_abandoned",
         "is_open",
+        "own_writes",
         "unfinished",
         "user_id",
     )
@@ -113,6 +114,7 @@ class Device:
         self.is_open = self.is_abandoned = False
         self.unfinished = 0
         """The number of operations that must end before the connection closes. Each calls `finish`."""
+        self.own_writes: list[object] = []
         self._tasks: dict[object, asyncio.Task[None]] = {}
         """Work that the end of the connection cancels."""
         self._deliveries: DeliveryStream | None = None
@@ -184,6 +186,7 @@ class Device:
             check_device_id("hello.device_id", self.device_id)
             feature_level.require_for_device(self.device_id)
             check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
+            _check_options(hello)
             await self._start(request)
         except Exception as error:  # noqa: BLE001 - closes this connection only
             self.end(self.error_of(error))
@@ -239,6 +242,8 @@ class Device:
                 may_register=request.may_register and not request.is_resumed,
                 take_over=not request.is_resumed,
                 ephemeral_read_receipts=hello.ephemeral_read_receipts,
+                receipt_markers=hello.receipt_markers,
+                receipt_times=hello.receipt_times,
                 previous_epoch=hello.previous_epoch if is_fenced else None,
                 may_replace=hello.replace_idle_device,
                 is_unreachable=hello.background,
@@ -266,6 +271,8 @@ class Device:
             window_bytes=WINDOW_BYTES,
             wants_reactions=hello.ephemeral_read_receipts,
             wants_silent=hello.silent_messages,
+            own_writes=self.own_writes if hello.ephemeral_read_receipts else None,
+            may_advance=hello.advance_cursor,
         )
         node.deliveries.attach(deliveries, order)
         first = deliveries.take()
@@ -473,6 +480,16 @@ class Device:
     def _forget(self, *, closes_session: bool) -> None:
         self.call.on_end = _ignore  # breaks the reference cycle, because nodes rarely collect garbage
         self.carrier.forget(self, closes_session=closes_session and self.epoch > 0)
+
+
+def _check_options(hello: ConnectDeviceRequest.Hello) -> None:
+    for option, needed in (
+        ("receipt_markers", "ephemeral_read_receipts"),
+        ("receipt_times", "receipt_markers"),
+        ("advance_cursor", "ephemeral_read_receipts"),
+    ):
+        if getattr(hello, option) and not getattr(hello, needed):
+            raise invalid(f"hello.{option}", f"needs `{needed}`")
 
 
 def _superseded() -> RequestError:

@@ -52,6 +52,8 @@ async def connect(
     take_over: bool,
     continued_epoch: int = 0,
     ephemeral_read_receipts: bool = False,
+    receipt_markers: bool = False,
+    receipt_times: bool = False,
     previous_epoch: int | None = None,
     may_replace: bool = False,
     is_unreachable: bool = False,
@@ -69,6 +71,8 @@ async def connect(
     request.ephemeral_read_receipts = (
         ephemeral_read_receipts and node.feature_level >= features.EPHEMERAL_RECEIPTS
     )
+    if node.feature_level >= features.RECEIPT_MARKERS:
+        request.receipt_markers, request.receipt_times = receipt_markers, receipt_times
     if node.feature_level >= features.DEVICE_ACTIVITY:
         request.may_replace, request.is_unreachable = may_replace, is_unreachable
         if previous_epoch is not None:

@@ -25,9 +25,10 @@ def _unfenced(patch: pytest.MonkeyPatch) -> None:
 def _same_epoch(patch: pytest.MonkeyPatch) -> None:
     open_on = sessions.open_on
 
-    def continuing(space: Any, index: Any, request: Any, _: int, **named: bool) -> Any:
+    def continuing(space: Any, index: Any, request: Any, hello: Any) -> Any:
         current = sessions.find(space.state, request.user_id, request.device_id)
-        return open_on(space, index, request, current.epoch if current else 0, **named)
+        hello.continued_epoch = current.epoch if current else 0
+        return open_on(space, index, request, hello)
 
     patch.setattr(sessions, "open_on", continuing)
 

@@ -91,6 +91,9 @@ export class Receiver {
     };
     if (message.silent && kind === ANSWER) return this.#receiveAnswer(key, sender, decodeAnswer(ciphertext), finish);
     if (message.silent && kind === REPORT) {
+      // Only a message to this user has the time of its device's last receipt.
+      if (message.destination.value !== userId || message.destination.case !== "userId") return finish();
+      if (message.lastReceiptTime) this.#responder.receipt(sender, millisOf(message.lastReceiptTime) ?? 0);
       const report = decodeReport(ciphertext);
       const peerId = key === `u${userId}` && report?.peerId;
       if (report?.groupId) {

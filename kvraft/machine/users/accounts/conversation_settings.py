@@ -89,6 +89,7 @@ def update(space: UserSpace, request: Request) -> message_pb2.UpdateConversation
     after = conversation_rows.find(space.state, user_id, peer_id, group_id)
     if after != before:
         _notify(space, user_id, fanout.new_event(space, user_id, request.device_id, peer_id, group_id), after)
+        space.note_own_write(user_id, request.device_id, (peer_id, group_id))
     if has_peer:  # also without a change, so that setting it again repairs a difference
         effect = Effect(
             space, "disappearance", Change(user_id=user_id, after_ms=after_ms, version=row.version)

@@ -107,14 +107,7 @@ def _connect(
         mode=session_pb2.OPEN_MODE_TAKE_OVER if request.take_over else session_pb2.OPEN_MODE_FAIL_IF_OPEN,
         info=request.info,
     )
-    opened = sessions.open_on(
-        space,
-        keys.BY_GATEWAY,
-        session,
-        request.continued_epoch,
-        ephemeral_receipts=request.ephemeral_read_receipts,
-        is_unreachable=request.is_unreachable,
-    )
+    opened = sessions.open_on(space, keys.BY_GATEWAY, session, request)
     if isinstance(opened, Failed):
         return opened
     gateway_leases.grant(space, request.lease_id)
@@ -172,7 +165,7 @@ def _unregister(space: UserSpace, user_id: str, device_id: str) -> None:
     left = [device for device in user.devices if device.device_id != device_id]
     del user.devices[:]
     user.devices.extend(left)
-    choose_receipts(user, device_id, are_ephemeral=False)
+    choose_receipts(user, device_id, user_data_pb2.ConnectDeviceCommand(), is_removed=True)
     user.device_set_revision = space.revision
     put_user(space, user_id, user, previous)
 

@@ -5,11 +5,11 @@ from kvraft.machine.plain cimport Order, Outgoing, Posted, Recipient, Times
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.effects cimport Effect
-from kvraft.machine.users.core.rows cimport devices_and_blocks, unqueued_receipt_devices
+from kvraft.machine.users.core.rows cimport devices_and_blocks, receipt_options, unqueued_receipt_devices
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport history, journal, retention
+from kvraft.machine.users.history cimport delivery_markers, history, journal, retention
 from kvraft.machine.users.history.history_rows cimport Thread
-from kvraft.machine.users.queues cimport open_queue, queues
+from kvraft.machine.users.queues cimport bodies, open_queue, queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
 from kvraft.machine.users.queues.queue_rows cimport EntryRow
 
@@ -27,5 +27,6 @@ cdef _add_to_journals(UserSpace space, list user_ids, Effect effect)
 cdef bint _is_redundant(UserSpace space, Effect effect) except -1
 @cython.locals(order=Order, queue=OpenQueue)
 cdef _enqueue_at_once(UserSpace space, list devices, Effect effect)
-@cython.locals(order=Order, to=Recipient)
+cdef _unqueued_devices(UserSpace space, str user_id, bint is_receipt)
+@cython.locals(order=Order, message=Outgoing, to=Recipient)
 cdef tuple _resolve_targets(UserSpace space, user_ids, Effect effect)

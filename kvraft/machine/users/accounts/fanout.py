@@ -19,12 +19,20 @@ from kvraft.machine.users.core.rows import (
     devices_and_blocks,
     devices_of,
     find_user,
+    receipt_options,
     unqueued_receipt_devices,
 )
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import conversation_rows, history, journal, recent, retention
+from kvraft.machine.users.history import (
+    conversation_rows,
+    delivery_markers,
+    history,
+    journal,
+    recent,
+    retention,
+)
 from kvraft.machine.users.history.history_rows import Thread
-from kvraft.machine.users.queues import bodies, open_queue, outcomes, queues
+from kvraft.machine.users.queues import bodies, open_queue, outcomes, push_feed, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.machine.work import QUEUE_WORK
@@ -166,9 +174,12 @@ def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     if order.collapse_key:
         entry.is_expendable = order.is_expendable
     is_repeated = effect.is_delayed and message.group_id and len(entry.message) > _INLINE_BYTES_MAX
-    if is_repeated and space.level >= features.MOVED_BODIES:
+    is_claimable = order.first_receipt_only and entry.request_receipt
+    if (is_repeated and space.level >= features.MOVED_BODIES) or (is_claimable and not entry.body_id):
         # The message arrives once for each shard, so even a single queue shares it with those of the others.
         entry.body_id, entry.message = bodies.add(space, "", entry.message, 1), b""
+    if is_claimable:
+        bodies.await_receipt(space, entry)
     return entry
 
 
@@ -296,6 +307,8 @@ def _receive_in_steps(space: UserSpace, user_ids: Sequence[str], effect: Effect)
         for first in range(0, len(readers), BATCH_SIZE):
             for user_id in readers[first : first + BATCH_SIZE]:
                 history.extend_view(space, user_id, message.group_id, log, user_id == author_id)
+                if user_id == author_id:
+                    space.note_own_write(user_id, message.sender_device_id, message.message_id)
             yield 0
 
 
@@ -309,19 +322,22 @@ def _resolve_targets(
     devices: list[Device] = []
     # The only events that honor blocks are read receipts, which a block of any scope hides.
     is_receipt = order.honors_blocks and is_event
-    for to in recipients(space.state, message, user_ids, order.honors_blocks and not is_event):
+    is_only_receipt = order.first_receipt_only and message.has_receipt  # no other one would replace it
+    reads_blocks = order.honors_blocks and not is_event and not is_only_receipt
+    for to in recipients(space.state, message, user_ids, reads_blocks):
         user_id = to.user_id
         if not (
             blocks.is_between(space.foreign, message.sender_id, user_id) if is_receipt else to.is_blocking
         ):
             readers.append(user_id)
             unqueued = (
-                unqueued_receipt_devices(space.get(keys.user_key(user_id)) or b"") if is_receipt else ()
+                _unqueued_devices(space, user_id, is_receipt) if is_receipt or message.read_revision else ()
             )
+            marked = delivery_markers.record(space, user_id, effect) if order.conversations else ()
             for device_id in to.device_ids:
                 if device_id in unqueued:  # the marker and the journal hold the receipt
                     space.touched.receipts.append(((user_id, device_id), message.encoded))
-                elif not only_id or device_id == only_id:
+                elif device_id not in marked and (not only_id or device_id == only_id):
                     devices.append((user_id, device_id))
         elif to.is_blocking:
             _record_blocked(space, user_id, message, (effect.revision, effect.clock_ms))
@@ -335,3 +351,16 @@ def _resolve_targets(
     if is_event and not effect.is_delayed:
         space.looked_at += len(devices)
     return readers, devices
+
+
+def _unqueued_devices(space: UserSpace, user_id: str, is_receipt: bool) -> Sequence[str]:
+    """Returns the devices that get a `read` event only if they are connected. The user's own event also
+    updates the notifications of an unreachable device, which needs its queue."""
+    user = space.get(keys.user_key(user_id)) or b""
+    if is_receipt:
+        return unqueued_receipt_devices(user)
+    return [
+        each
+        for each in receipt_options(user)[0]
+        if queues.find(space.state, user_id, each).push in (push_feed.NO_TOKEN, push_feed.ONLINE)
+    ]

@@ -34,6 +34,8 @@ from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
+_NO_HELLO = user_data_pb2.ConnectDeviceCommand()
+
 
 def find(state: StateReader, user_id: str, device_id: str) -> session_pb2.Session | None:
     """Returns the session of a device, if it has one."""
@@ -106,19 +108,16 @@ def open_on(
     space: UserSpace,
     index: keys.SessionIndex,
     request: session_pb2.OpenSessionRequest,
-    continued_epoch: int = 0,
-    *,
-    ephemeral_receipts: bool = False,
-    is_unreachable: bool = False,
+    hello: user_data_pb2.ConnectDeviceCommand = _NO_HELLO,
 ) -> session_pb2.OpenSessionResponse | Failed:
     """Opens the session of a registered device on a lease of the kind that `index` lists. An open session
-    with `continued_epoch` moves to that lease instead."""
+    with the hello's `continued_epoch` moves to that lease instead."""
     user_id, device_id, lease_id = request.user_id, request.device_id, request.lease_id
     row_key = keys.session_key(user_id, device_id)
     previous = space.get(row_key)
     replaced = session_pb2.Session.FromString(previous or b"")
     replaced_epoch, replaced_lease_id = replaced.epoch, replaced.lease_id
-    is_continued = previous is not None and replaced_epoch == continued_epoch
+    is_continued = previous is not None and replaced_epoch == hello.continued_epoch
     if previous is not None and not is_continued and request.mode == session_pb2.OPEN_MODE_FAIL_IF_OPEN:
         return Failed(Reason.SESSION_OPEN)
 
@@ -153,9 +152,9 @@ def open_on(
         ):
             queue.end_absence()
             queue.close()
-        if choose_receipts(user, device_id, are_ephemeral=ephemeral_receipts):
+        if choose_receipts(user, device_id, hello):
             put_user(space, user_id, user, user_row)
-    push_tokens.session_changed(space, user_id, device_id, is_unreachable=is_unreachable)
+    push_tokens.session_changed(space, user_id, device_id, is_unreachable=hello.is_unreachable)
     return session_pb2.OpenSessionResponse(session=session, replaced_epoch=replaced_epoch)
 
 

@@ -11,11 +11,13 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2
+from kvraft.v1.user_data_pb2 import ConnectDeviceCommand
 
 Device = tuple[str, str]
 """User ID and device ID."""
 _DECODED: dict[bytes, tuple[tuple[str, ...], int]] = {}
 _UNQUEUED: dict[bytes, tuple[str, ...]] = {}
+_OPTIONS: dict[bytes, tuple[tuple[str, ...], bool, bool]] = {}
 """Caches. Every message reads these values from a row that rarely changes."""
 
 
@@ -85,13 +87,33 @@ def unqueued_receipt_devices(user_row: bytes) -> tuple[str, ...]:
     return binary.cached(_UNQUEUED, user_row, tuple(device_ids))
 
 
-def choose_receipts(user: row_pb2.UserRow, device_id: str, *, are_ephemeral: bool) -> bool:
-    """Records how a device gets its read receipts. Returns whether the row has changed."""
-    device_ids = user.unqueued_receipt_device_ids
-    if are_ephemeral == (device_id in device_ids):
-        return False
-    (device_ids.append if are_ephemeral else device_ids.remove)(device_id)
-    return True
+def receipt_options(user_row: bytes) -> tuple[tuple[str, ...], bool, bool]:
+    """Returns the IDs of a user's devices with `receipt_markers`, whether a device needs `receipt_times`, and
+    whether any one receipt of a message is enough."""
+    if (known := _OPTIONS.get(user_row)) is not None:
+        return known
+    user = row_pb2.UserRow.FromString(user_row)
+    device_ids, needs_times = tuple(user.receipt_marker_device_ids), bool(user.receipt_time_device_ids)
+    is_one_enough = 0 < len(device_ids) == len(user.devices) and not (needs_times or user.blocked)
+    return binary.cached(_OPTIONS, user_row, (device_ids, needs_times, is_one_enough))
+
+
+def choose_receipts(
+    user: row_pb2.UserRow, device_id: str, hello: ConnectDeviceCommand, *, is_removed: bool = False
+) -> bool:
+    """Records how a device gets its receipts. Returns whether the row has changed."""
+    choices = [
+        (user.unqueued_receipt_device_ids, hello.ephemeral_read_receipts),
+        (user.receipt_marker_device_ids, hello.receipt_markers),
+    ]
+    if hello.receipt_markers or is_removed:  # the times outlast a gateway that drops these options
+        choices.append((user.receipt_time_device_ids, hello.receipt_times))
+    changes = [
+        (device_ids, is_chosen) for device_ids, is_chosen in choices if is_chosen != (device_id in device_ids)
+    ]
+    for device_ids, is_chosen in changes:
+        (device_ids.append if is_chosen else device_ids.remove)(device_id)
+    return bool(changes)
 
 
 def devices_of(state: StateReader, user_id: str, except_device_id: str = "") -> list[Device]:

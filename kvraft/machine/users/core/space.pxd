@@ -9,7 +9,7 @@ from kvraft.storage.row_access cimport RowAccess
 cdef class Touched:
     cdef public object cells, dropped, erased, evicted, lost_shards, revocations
     cdef public dict posted, queues, received, sessions, visibility
-    cdef public list receipts
+    cdef public list displaced, own_writes, receipts
 
 @cython.final
 @cython.freelist(4)
@@ -27,6 +27,7 @@ cdef class UserSpace:
     cdef Py_ssize_t _written
 
     cpdef advance_to(self, int64_t revision)
+    cpdef note_own_write(self, str user_id, str device_id, key)
     @cython.locals(revision=object)
     cpdef new_body_id(self)
     cpdef bytes get(self, bytes row_key)

@@ -32,10 +32,12 @@ class Touched:
 
     __slots__ = (
         "cells",
+        "displaced",
         "dropped",
         "erased",
         "evicted",
         "lost_shards",
+        "own_writes",
         "posted",
         "queues",
         "receipts",
@@ -51,6 +53,10 @@ class Touched:
         self.receipts: list[tuple[tuple[str, str], bytes]] = []
         """(user, device) and encoded message of each event that is not queued. One about reactions names a
         user or group, and no device. An empty message is from `journal.notify`."""
+        self.own_writes: list[tuple[tuple[str, str], object]] = []
+        """(user, device) and key of each write that names a device (`rpc.devices.own_writes`)."""
+        self.displaced: list[str] = []
+        """Users whose new group message may have displaced older ones."""
         self.sessions: dict[tuple[str, str], SessionEnd | None] = {}
         """(user, device) of each session that began (None) or ended."""
         self.visibility: dict[str, None] = {}
@@ -141,6 +147,11 @@ class UserSpace:
     def advance_to(self, revision: int) -> None:
         """Gives the command at least this revision. Call it before the revision is used."""
         self.revision = self.space.revision = max(self.revision, revision)
+
+    def note_own_write(self, user_id: str, device_id: str, key: object) -> None:
+        """Has the leader check that a device knows of a write in its name (`Touched.own_writes`)."""
+        if device_id:
+            self.touched.own_writes.append(((user_id, device_id), key))
 
     def new_body_id(self) -> int:
         """Returns an ID for a new body: the revision, and the body's ordinal within the command."""

@@ -6,6 +6,7 @@ entry_blocks, packing      the format of packed entries; packing them in the bac
 conversations, retention   reading as one user; deletion by age, count and disappear time
 conversation_rows          a user's settings for each conversation
 journal                    which of a user's conversations have changed
+delivery_markers           how far a user's messages were delivered
 unread                     the stored unread counts of direct conversations
 recent                     the newest messages of a group in another cell, for read markers
 revisions, versions        edits and deletions; earlier versions for those who left or block

@@ -19,6 +19,7 @@ from kvraft.machine.users.history import (
     versions,
 )
 from kvraft.machine.users.history.history_rows import (
+    DELIVERED,
     MARKER,
     SILENT,
     SPAN,
@@ -168,6 +169,7 @@ class Conversation:
             last_entry=None if last is None else reactions.add_to(to_proto(self._as_seen(last))),
             unread_count=self.unread_count(),
             read_revision=self.view.read_revision,
+            delivered_revision=int.from_bytes(self.state.get(self.place.prefix(DELIVERED)) or b""),
             settings=conversation_rows.find(
                 self.state, keys.owner_of_row(self.place.owner), peer_id, group_id
             ),

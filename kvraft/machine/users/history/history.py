@@ -91,6 +91,7 @@ def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) 
     releases its file."""
     for user_id in user_ids:
         add_direct(space, user_id, effect.message.user_id, effect, True)
+        space.note_own_write(user_id, effect.message.sender_device_id, effect.message.message_id)
         if not (effect.has_copy or effect.message.copy_to_sender):
             journal.notify(space, user_id)
     for user_id in effect.erased_ids:
@@ -136,6 +137,8 @@ def extend_view(space: UserSpace, user_id: str, group_id: str, log: Thread, is_o
             view.trimmed_revision = log.last_revision - 1
         view.due_ms = space.clock_ms + retention.VIEW_CHECK_MS
         timers.put(space, view.due_ms, TIMER, row_key)
+    elif view.trimmed_revision < log.floor_revision():
+        space.touched.displaced.append(user_id)
     _move_to_front(space, place, view, log.last_revision, log.active_revision)
     before = log.last_number - 1
     if view.last_revision <= log.floor_revision():

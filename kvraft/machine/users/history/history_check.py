@@ -14,6 +14,7 @@ from kvraft.machine.users.core.invariants import (
 )
 from kvraft.machine.users.history import entries, entry_blocks, gaps, history_rows, sizes, unread, versions
 from kvraft.machine.users.history.history_rows import (
+    DELIVERED,
     DISAPPEARING,
     ENTRY,
     GAP,
@@ -161,6 +162,9 @@ class HistoryCheck:
             self._vanished += keys.seq_of_row(row_key) - int.from_bytes(row)
         elif tag in (DISAPPEARING, VERSIONS, VERSION):
             self._counts[tag] -= 1
+        elif tag == DELIVERED:
+            if len(row) != 8 or row_key != place.prefix(DELIVERED):
+                self._found(UNREADABLE_ROW, place, "has an invalid delivery marker")
         elif tag not in (MARKER, MEMBERSHIPS, MISSED, RECENT):
             self._found(UNREADABLE_ROW, place, f"row {row_key.hex()} has an unknown kind")
 

@@ -18,6 +18,7 @@ one `Thread` row is both its log and its view. A group has one log, and each mem
                                     v <revision>    the list of an entry's versions
                                     w <revision>    the earlier version that this revision wrote
                                     x <number>      an entry that never counts as unread
+                                    y               a view's delivery marker (`delivery_markers`)
     04 <S> 01 <user> 00 u                       the sum of their stored unread counts (`unread`)
     04 <S> 01 <user> 00 ub                      the size of their direct conversations (`sizes`)
     04 <S> 01 <user> 00 ur <is_contact 1> <size> <revision> <name>    those conversations by size
@@ -40,7 +41,7 @@ DIRECT, GROUP = b"u", b"g"
 ACTIVITY, THREAD, ROWS, UNREAD = b"a", b"t", b"h", b"u"
 USAGE, RANKS = b"ub", b"ur"
 ENTRY, MARKER, SPAN, SILENT = b"e", b"r", b"s", b"x"
-DISAPPEARING, GAP, RECENT = b"d", b"g", b"n"
+DISAPPEARING, GAP, RECENT, DELIVERED = b"d", b"g", b"n", b"y"
 MEMBERSHIPS, MISSED, VERSIONS, VERSION = b"m", b"o", b"v", b"w"
 
 BLOCK_BYTES = _BLOCK_BYTES = 1024

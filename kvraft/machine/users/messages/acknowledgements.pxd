@@ -7,14 +7,22 @@ from kvraft.machine.plain cimport Acknowledgement, Order
 from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.auth cimport revocations
-from kvraft.machine.users.core cimport effects, keys
+from kvraft.machine.users.core cimport effects, keys, placement
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.queues cimport queues
+from kvraft.machine.users.queues cimport bodies, queues
 from kvraft.machine.users.queues.open_queue cimport OpenQueue
 from kvraft.machine.users.queues.queue_rows cimport EntryRow
 
 cdef dict _EPOCHS
+
+@cython.final
+@cython.no_gc
+cdef class _Receipt:
+    cdef str needed_by, sender_id
+    cdef bint has_silent, is_first
+    cdef list message_ids
+    cdef dict revisions
 
 @cython.final
 @cython.freelist(2)
@@ -23,14 +31,14 @@ cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
     cdef bint _is_pull
-    cdef dict _needed_by
     cdef int64_t count
     cdef readonly dict receipts
 
     @cython.locals(seq=int64_t, count_max=int64_t)
     cpdef bint through(self, int64_t through_seq) except -1
     cpdef UserDataResult finish(self, list seqs, list nacks)
-    cpdef send_receipts(self, str sender_id)
+    cpdef send_receipts(self, _Receipt receipt)
+    @cython.locals(receipt=_Receipt)
     cdef _add_receipt(self, EntryRow entry)
     cdef one(self, int64_t seq)
     cdef _acknowledge(self, int64_t seq, bytes encoded)

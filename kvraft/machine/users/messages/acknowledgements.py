@@ -13,12 +13,12 @@ from kvraft.machine.plain import Acknowledgement, Order
 from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, keys
+from kvraft.machine.users.core import effects, keys, placement
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import absence, dead_letters, queues
+from kvraft.machine.users.queues import absence, bodies, dead_letters, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, session_pb2
@@ -67,8 +67,8 @@ def apply(
         return _in_steps(acknowledging, work_ahead, through_seq, seqs, nacks)
     acknowledging.through(through_seq)
     response = acknowledging.finish(seqs, nacks)
-    for sender_id in acknowledging.receipts:
-        acknowledging.send_receipts(sender_id)
+    for receipt in acknowledging.receipts.values():
+        acknowledging.send_receipts(receipt)
     return response
 
 
@@ -84,8 +84,8 @@ def _in_steps(
     while not acknowledging.through(through_seq):
         yield 0
     response = acknowledging.finish(seqs, nacks)
-    for sender_id in acknowledging.receipts:
-        acknowledging.send_receipts(sender_id)
+    for receipt in acknowledging.receipts.values():
+        acknowledging.send_receipts(receipt)
         yield work.QUEUE_WORK  # also if it is not queued
     return response
 
@@ -110,20 +110,35 @@ def _epoch_of(session: bytes) -> int:
     )
 
 
+def _is_known_to_block(space: UserSpace, sender_id: str, user_id: str) -> bool:
+    """Returns whether a sender blocks a user. That of another cell blocked nobody when their device sent."""
+    return placement.serves(space, sender_id) and space.get(keys.blocked_key(sender_id, user_id)) is not None
+
+
+class _Receipt:
+    """The messages of one sender that a command acknowledges, and that request a receipt."""
+
+    __slots__ = ("has_silent", "is_first", "message_ids", "needed_by", "revisions", "sender_id")
+
+    def __init__(self, sender_id: str, needed_by: str, is_first: bool) -> None:
+        self.sender_id, self.needed_by, self.is_first, self.has_silent = sender_id, needed_by, is_first, False
+        self.message_ids: list[str] = []
+        self.revisions: dict[str, int] = {}
+        """The last one in each conversation, by its name in the sender's history."""
+
+
 class _Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_is_pull", "_needed_by", "_queue", "_space", "count", "receipts")
+    __slots__ = ("_is_pull", "_queue", "_space", "count", "receipts")
 
     def __init__(self, space: UserSpace, queue: OpenQueue, is_pull: bool) -> None:
         self._space = space
         self._queue = queue
         self._is_pull = is_pull
-        self._needed_by: dict[str, str] = {}
-        """`Order.needed_by` of the receipts, by sender."""
         self.count = 0
-        self.receipts: dict[str, list[str]] = {}
-        """The IDs of the messages that request a receipt, by sender and in order."""
+        self.receipts: dict[tuple[str, bool], _Receipt] = {}
+        """By sender and `_Receipt.is_first`."""
 
     def through(self, through_seq: int) -> bool:
         """Acknowledges up to `STEP_MESSAGES_MAX` messages up to this sequence number. Returns whether those
@@ -164,15 +179,19 @@ class _Acknowledging:
         response.integer(fields.AcknowledgeMessagesResponse_dead, dead)
         return UserDataResult("acknowledge_messages", response.take())
 
-    def send_receipts(self, sender_id: str) -> None:
+    def send_receipts(self, receipt: _Receipt) -> None:
         """Queues the receipts for a sender, unless they are unknown, have a full queue or block the user."""
         space, user_id, device_id = self._space, self._queue.user_id, self._queue.device_id
-        message_ids = self.receipts[sender_id]
+        sender_id, message_ids = receipt.sender_id, receipt.message_ids
         order = Order()  # keyword arguments cost more than assignments
-        order.honors_blocks, order.needed_by = True, self._needed_by[sender_id]
+        order.honors_blocks, order.needed_by = True, receipt.needed_by
+        order.first_receipt_only = receipt.is_first
+        if space.level >= features.RECEIPT_MARKERS and not receipt.has_silent:
+            order.conversations, order.revisions = tuple(receipt.revisions), tuple(receipt.revisions.values())
+        receipt_id = f"receipt-{space.revision}-first" if receipt.is_first else f"receipt-{space.revision}"
         for number, first in enumerate(range(0, len(message_ids), RECEIPT_MESSAGES_MAX)):
             message = plain.receipt(
-                f"receipt-{space.revision}-{number}" if number else f"receipt-{space.revision}",
+                f"{receipt_id}-{number}" if number else receipt_id,
                 (user_id, device_id),
                 sender_id,
                 message_ids[first : first + RECEIPT_MESSAGES_MAX],
@@ -180,8 +199,8 @@ class _Acknowledging:
                 space.level >= features.MESSAGE_LIFETIME,
             )
             effect = Effect(space, "enqueue", order, message)
-            # A full outbox drops the receipt instead of failing the acknowledgement.
-            effect.is_optional = True
+            # A full outbox drops a receipt that is not the only one, instead of failing the command.
+            effect.is_optional = not receipt.is_first
             effects.send(space, user_id, (sender_id,), effect)
 
     def one(self, seq: int) -> None:
@@ -203,14 +222,31 @@ class _Acknowledging:
     def _add_receipt(self, entry: EntryRow) -> None:
         """Collects the receipt for a message, unless its sender was erased: the ID's next owner must not get
         it."""
-        state = self._space.state
-        reader = Reader(queues.encoded_message(state, entry))
+        space, user_id = self._space, self._queue.user_id
+        wanted = bodies.receipt_state(space, entry)
+        if wanted == bodies.NO_RECEIPT:
+            return
+        reader = Reader(queues.encoded_message(space.state, entry))
         message_id = reader.text(fields.Message_message_id)
         sender_id = reader.text(fields.Message_sender_id)
         device_id = reader.text(fields.Message_sender_device_id)
-        if not revocations.is_erased_since(state, sender_id, entry.accept_ms, entry.revision):
-            self.receipts.setdefault(sender_id, []).append(message_id)
-            # An absent device keeps the receipts for its own messages, and for those without history.
-            needed_by = (device_id or absence.NO_DEVICE) if entry.is_redundant else ""
-            if self._needed_by.setdefault(sender_id, needed_by) != needed_by:
-                self._needed_by[sender_id] = ""
+        if revocations.is_erased_since(space.state, sender_id, entry.accept_ms, entry.revision):
+            return
+        if is_first := wanted == bodies.FIRST_RECEIPT:
+            # The next member's receipt replaces one that the sender would not accept.
+            if sender_id == user_id or _is_known_to_block(space, sender_id, user_id):
+                return
+            bodies.note_receipt(space, entry)
+        # An absent device keeps the receipts for its own messages, and for those without history.
+        needed_by = (device_id or absence.NO_DEVICE) if entry.is_redundant else ""
+        receipt = self.receipts.get((sender_id, is_first))
+        if receipt is None:
+            receipt = self.receipts[sender_id, is_first] = _Receipt(sender_id, needed_by, is_first)
+        receipt.message_ids.append(message_id)
+        if receipt.needed_by != needed_by:
+            receipt.needed_by = ""
+        reader.skip(fields.Message_user_id)
+        group_id = reader.text(fields.Message_group_id)
+        name = "g" + group_id if group_id else "u" + user_id
+        receipt.revisions[name] = max(entry.revision, receipt.revisions.get(name, 0))
+        receipt.has_silent |= plain.is_silent(reader)

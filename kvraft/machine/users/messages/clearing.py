@@ -68,6 +68,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
         push_feed.note_removal(space, user_id, place.name)
         event = fanout.new_event(space, user_id, request.device_id, peer_id, group_id)
         event.event.cleared.through_revision = last
+        space.note_own_write(user_id, request.device_id, (peer_id, group_id))
         order = Order(collapse_key=collapse_keys.internal("clear", peer_id, group_id))
         effects.send(space, user_id, [user_id], Effect(space, "enqueue", order, outgoing(event)))
     return ClearConversationResponse(through_revision=last)

@@ -60,6 +60,11 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Itera
         user_ids = [*user_ids, *former]
     elif not is_edit and event.sender_id in user_ids:
         recording.deleted_for_sender(space, event)
+    if event.sender_id in user_ids and not event.silent:
+        target = event.event.edited if is_edit else event.event.deleted
+        space.note_own_write(
+            event.sender_id, event.sender_device_id, (target.message_id, event.sender_device_id)
+        )
     blockers = set((yield from _select(user_ids, lambda each: blocks.rejects(space.state, each, event))))
     skipped = blockers if is_edit or space.level < features.MESSAGE_LIFETIME else set()
     for user_id in () if event.silent else user_ids:

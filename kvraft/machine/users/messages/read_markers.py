@@ -176,6 +176,7 @@ def _publish(space: UserSpace, move: _Move, user: bytes) -> Iterable[int]:
     request, user_id, group_id = move.request, move.request.user_id, move.request.group_id
     marker = _group_marker(space, move) if group_id else Marker(move.before, False, (), ())
     event = plain.read_event(space.revision, request, move.view.read_revision)
+    space.note_own_write(user_id, request.device_id, request.through_revision)
     device_ids, blocked = devices_and_blocks(user)
     if device_ids != (event.sender_device_id,):
         effects.send(space, user_id, [user_id], _notification(space, event, False))

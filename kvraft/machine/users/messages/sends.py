@@ -33,7 +33,7 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import schedules
-from kvraft.machine.users.history import history, retention
+from kvraft.machine.users.history import delivery_markers, history, retention
 from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
@@ -122,6 +122,7 @@ def send(space: UserSpace, request: message_pb2.SendMessageRequest) -> SendResul
     """Queues a message, or returns its earlier result if it is a retry."""
     message = outgoing(request.message)
     message.keep_history, message.copy_to_sender = request.keep_history, request.copy_to_sender
+    message.first_receipt_only = request.first_receipt_only
     payloads = request.device_payloads
     record = SendRecord(space, device_payloads.combined(message, payloads) if payloads else message)
     # First, so that a retry gets its original result even if the send would be refused by now.
@@ -186,10 +187,11 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         return found
     (to,) = found
     queued_times = _limited_to_retention(space, message, times) if message.keep_history else times
+    queued = delivery_markers.with_receipt_time(space, message) if message.silent else message
     if payloads:
-        result = _queue_payloads(space, message, to, queued_times, collapse_key, payloads)
+        result = _queue_payloads(space, queued, to, queued_times, collapse_key, payloads)
     else:
-        result = _queue(space, message, to, queued_times, collapse_key)
+        result = _queue(space, queued, to, queued_times, collapse_key)
     if result is None:
         return Failed(Reason.QUEUE_FULL)
     has_copy = message.copy_to_sender and sender_id != user_id
@@ -402,6 +404,7 @@ def _send_to_group(
     order = Order(
         due_ms=times.due_ms, expire_ms=queued_times.expire_ms, collapse_key=collapse_key, honors_blocks=True
     )
+    order.first_receipt_only = message.first_receipt_only
     effect = Effect(space, "enqueue", order, message)
     readers = [each.user_id for each in to if not each.is_blocking]
     dropping = [each for each in full if each.user_id not in blockers]

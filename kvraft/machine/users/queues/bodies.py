@@ -2,7 +2,8 @@
 
 A body that the queues of one user share is stored with that user. One that several users share belongs to the
 cell, and its owner is empty. A body never changes. Its reference count is a separate row, and both rows are
-deleted with the last reference.
+deleted with the last reference. For a message with `first_receipt_only`, the count is followed by its
+revision, and by one more byte once its receipt is sent.
 
 In a sharded cluster, the same message reaches a cell once for each shard, by a move or through the outbox.
 The ID of a cell's body is therefore derived from its content, and a body that is already there is reused.
@@ -20,6 +21,8 @@ from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
+EVERY_RECEIPT, FIRST_RECEIPT, NO_RECEIPT = COUNT_SIZES = 4, 12, 13
+"""The sizes of a reference count's row."""
 _ID_MAX = (1 << 64) - 1
 _ENTRY_TAGS = (b"e", b"l", b"v")
 
@@ -102,7 +105,31 @@ def retain(space: UserSpace, body_id: int, references: int) -> None:
     references_key = keys.body_references_key(keys.body_key("", body_id))
     row = space.get(references_key)
     assert row is not None, f"body {body_id} has no reference count"
-    space.put(references_key, _count_row(binary.number_at(row, 0, 4) + references), row)
+    space.put(references_key, _count_row(binary.number_at(row, 0, 4) + references) + row[4:], row)
+
+
+def await_receipt(space: UserSpace, entry: EntryRow) -> None:
+    """Records that one receipt is enough for the group message of an entry."""
+    references_key = keys.body_references_key(keys.body_key("", entry.body_id))
+    row = space.get(references_key) or b""
+    if len(row) == 4:
+        space.put(references_key, binary.numbered(row, b"", entry.revision), row)
+
+
+def receipt_state(space: UserSpace, entry: EntryRow) -> int:
+    """Returns whether the message of an entry needs `EVERY_RECEIPT`, the `FIRST_RECEIPT` or `NO_RECEIPT`. A
+    later send with the same content shares the body, but not its receipt."""
+    if not entry.body_id or entry.body_owner:
+        return EVERY_RECEIPT
+    row = space.get(keys.body_references_key(keys.body_key("", entry.body_id))) or b""
+    return len(row) if len(row) > 4 and binary.number_at(row, 4) == entry.revision else EVERY_RECEIPT
+
+
+def note_receipt(space: UserSpace, entry: EntryRow) -> None:
+    """Records that the `FIRST_RECEIPT` is sent."""
+    references_key = keys.body_references_key(keys.body_key("", entry.body_id))
+    row = space.get(references_key) or b""
+    space.put(references_key, row + b"\1", row)
 
 
 def release(space: UserSpace, owner: str, body_id: int) -> None:
@@ -113,7 +140,7 @@ def release(space: UserSpace, owner: str, body_id: int) -> None:
     assert row is not None, f"an entry refers to body {body_id}, which is not there"
     references = binary.number_at(row, 0, 4)
     if references > 1:
-        space.put(references_key, _count_row(references - 1), row)
+        space.put(references_key, _count_row(references - 1) + row[4:], row)
         return
     body = space.get(body_key)
     assert body is not None, f"body {body_id} is counted, but not there"

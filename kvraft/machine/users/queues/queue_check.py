@@ -174,7 +174,8 @@ def check_body(report: Report, row_key: bytes, row: bytes) -> None:
         except DecodeError as error:
             report.found(UNREADABLE_ROW, subject, str(error))
         return
-    actual, stored = report.references.pop(body_key, 0), int.from_bytes(row) if len(row) == 4 else -1
+    actual = report.references.pop(body_key, 0)
+    stored = int.from_bytes(row[:4]) if len(row) in bodies.COUNT_SIZES else -1
     if not actual:
         report.found(ORPHANED_BODY, subject, f"no entry refers to it, but its reference count is {stored}")
     elif stored != actual:

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import DAY_MS, MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, shards
 from kvraft.machine.machine import read_memory
@@ -36,6 +36,8 @@ from kvraft.v1 import common_pb2, history_pb2, message_pb2
 
 _REVISION_BYTES = 8
 _POSITION_BYTES_MAX = _REVISION_BYTES + 1 + USER_ID_BYTES_MAX
+_SENDING_TURNS = 3
+"""The turns of the event loop for which a cursor waits until its device's deliveries are sent."""
 _SETTLED_MS = 10_000
 """The age of an entry after which a send that crossed it has ended."""
 _LOOKUP_BYTES = 400
@@ -211,8 +213,10 @@ class HistoryServicer(UserService):
         check_fields(request)
         user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
         cursor = sync_cursor.decode(user_id, request.cursor)
-        # The watch precedes the read, so that no change falls between them.
         device_id = request.watching_device_id
+        if request.periodic and device_id and cursor and (advanced := await self._advance(request, cursor)):
+            return advanced
+        # The watch precedes the read, so that no change falls between them.
         is_watching = bool(device_id) and self._node.cells.reaction_events.watch(user_id, device_id)
         await self._await_few_pending(user_id)
         # Always linearizable: a cursor that is ahead of a lagging node would force the device to reload.
@@ -234,6 +238,37 @@ class HistoryServicer(UserService):
         response.watching = is_watching
         response.header.CopyFrom(self._header())
         return response
+
+    async def _advance(
+        self, request: history_pb2.SynchronizeRequest, cursor: sync_cursor.Cursor
+    ) -> history_pb2.SynchronizeResponse | None:
+        """Advances the cursor of a device that has been sent every change, without reading any. It does not
+        suspend after its checks, so the response follows those deliveries. A pass a day stays necessary."""
+        node, user_id, last_pass = self._node, request.user_id, cursor.last_pass()
+        device = user_id, request.watching_device_id
+        is_between_passes = cursor == sync_cursor.Cursor(cursor.since, deferred_since=cursor.deferred_since)
+        if not is_between_passes or node.feature_level < features.ADVANCING_CURSORS:
+            return None
+        for _ in range(_SENDING_TURNS):
+            if (watched := node.deliveries.watched_since(device, cursor.since.revision)) is None:
+                return None
+            if watched.has_sent_all():
+                break
+            await asyncio.sleep(0)
+        else:
+            return None
+        now, age_ms = sync_cursor.Position(*read_memory(node.state)), node.time_ms() - last_pass.clock_ms
+        if (
+            now.revision < cursor.since.revision
+            or age_ms >= DAY_MS
+            or pending_effects.of_user(node.state, user_id)
+            or not node.cells.reaction_events.have_reached(user_id, age_ms / 1_000)
+        ):
+            return None
+        text = sync_cursor.encode(user_id, sync_cursor.Cursor(now, deferred_since=last_pass))
+        return history_pb2.SynchronizeResponse(
+            header=self._header(), cursor=text, watching=True, advanced=True
+        )
 
     async def ListHistory(
         self, request: history_pb2.ListHistoryRequest, _context: Context

@@ -56,7 +56,8 @@ class Cursor(NamedTuple):
     deferred: int = 0
     """The shards whose groups that pass omitted."""
     deferred_since: Position = Position()
-    """The position up to which the device has the changes of the deferred groups."""
+    """The position up to which the device has the changes of the deferred groups. Without any, an advanced
+    cursor keeps the end of the last pass here, because events about reactions in groups can be late."""
     omitted: int = 0
     """The shards whose groups the current pass has omitted."""
     after: tuple[int, bytes] = (0, b"")
@@ -75,6 +76,14 @@ class Cursor(NamedTuple):
         """Returns the position up to which the device has the changes of a shard's groups."""
         return self.deferred_since if self.deferred >> shard & 1 else self.since
 
+    def of_reactions(self, shard: int) -> Position:
+        """Like `of_group`, for their reactions."""
+        return self.of_group(shard) if self.deferred else self.last_pass()
+
+    def last_pass(self) -> Position:
+        """Returns where the last pass has ended, for a cursor without deferred groups."""
+        return self.deferred_since if self.deferred_since.revision else self.since
+
     def lacks(self, shard: int) -> bool:
         """Returns whether the device has nothing of the groups of a shard."""
         return self.lacks_deferred and bool(self.deferred >> shard & 1)
@@ -87,7 +96,7 @@ class Cursor(NamedTuple):
         # All deferred shards share one position, so the older one stays if a shard was omitted again.
         is_repeated = bool(self.omitted & self.deferred)
         lacks_deferred = self.stage != Stage.CHANGES or (is_repeated and self.lacks_deferred)
-        since = self.deferred_since if is_repeated else self.since
+        since = self.deferred_since if is_repeated else self.since if self.deferred else self.last_pass()
         return Cursor(now, self.omitted, since, lacks_deferred=lacks_deferred)
 
 

@@ -110,7 +110,7 @@ def logs(state: Metered, user_id: str, cursor: Cursor, records: Records) -> Iter
     for name in names + sorted(each for each in records if each.startswith(DIRECT)):
         if name > last_name or (name == last_name and version):
             group_id = conversation_rows.ids_of(name)[1]
-            since = cursor.of_group(shard_of(group_id)) if group_id else cursor.since
+            since = cursor.of_reactions(shard_of(group_id)) if group_id else cursor.since
             recorded = {each.name for each in own if each.revision > since.revision}
             yield Log(
                 state,

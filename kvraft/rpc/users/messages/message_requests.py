@@ -82,6 +82,10 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
     message = request.message
     if message.reply_to_revision or message.silent or message.scope_group_id or message.system:
         _check_role(request)
+    if request.first_receipt_only:
+        feature_level.require(features.RECEIPT_MARKERS, "first_receipt_only")
+        if not (message.group_id and message.request_receipt):
+            raise invalid("first_receipt_only", "needs a group message with `request_receipt`")
     if not request.ephemeral:
         return
     # These options need a stored message.
@@ -172,6 +176,8 @@ def is_valid_plain(message: Outgoing) -> bool:
             feature_level.require(features.MESSENGER_OPTIONS)
         if message.reply_to_revision:
             feature_level.require(features.MESSAGE_ROLES)
+        if message.first_receipt_only:
+            feature_level.require(features.RECEIPT_MARKERS)
     except RequestError:
         return False
     return True
@@ -197,6 +203,7 @@ def write_plain_command(writer: Writer, message: Outgoing) -> None:
     writer.integer(fields.SendMessageRequest_view, message.view)
     writer.integer(fields.SendMessageRequest_keep_history, message.keep_history)
     writer.integer(fields.SendMessageRequest_copy_to_sender, message.copy_to_sender)
+    writer.integer(fields.SendMessageRequest_first_receipt_only, message.first_receipt_only)
 
 
 def plain_command_size(message: Outgoing) -> int:
@@ -208,6 +215,7 @@ def plain_command_size(message: Outgoing) -> int:
 def _request_size(message: Outgoing) -> int:
     """Returns the encoded size of a plain SendMessageRequest. Each option that is set takes 2 bytes."""
     options = (1 if message.view else 0) + message.keep_history + message.copy_to_sender
+    options += message.first_receipt_only
     return field_size(fields.SendMessageRequest_message, len(message.encoded)) + 2 * options
 
 
@@ -232,6 +240,8 @@ def _check_message(message: message_pb2.Message) -> None:
         raise invalid("message.event", "must not be set; only the server generates events")
     if message.HasField("receipt"):
         raise invalid("message.receipt", "must not be set; only the server generates receipts")
+    if message.HasField("last_receipt_time"):
+        raise invalid("message.last_receipt_time", "must not be set; only the server records receipts")
     if message.HasField("edit_time"):
         raise invalid("message.edit_time", "must not be set; use EditMessage")
     if message.HasField("disappear_time"):

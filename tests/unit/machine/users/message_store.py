@@ -165,7 +165,7 @@ def check_laws(state: StateReader) -> None:
     assert {key for key in rows if key[0] == 6} == expected_due
     _check_slots(rows, expected_due)
     bodies = _bodies(rows)
-    counted = {key[:-1]: int.from_bytes(row) for key, row in bodies.items() if key[:-1] in bodies}
+    counted = {key[:-1]: int.from_bytes(row[:4]) for key, row in bodies.items() if key[:-1] in bodies}
     assert counted == dict(references)
     assert len(bodies) == 2 * len(references)
 

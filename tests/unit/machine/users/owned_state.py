@@ -19,7 +19,7 @@ from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import effects, keys
 from kvraft.machine.users.core.registry import COMMANDS
-from kvraft.machine.users.messages import copies, read_markers, sends
+from kvraft.machine.users.messages import acknowledgements, copies, read_markers, sends
 from tests.unit.machine.plain_state import PlainState
 
 SLOT_AT = {4: 1, 5: 5, 6: 1}
@@ -95,5 +95,5 @@ def _allowed(is_read: bool, *_registered: int) -> set[tuple[str, str]]:
         allowed += [each.handler for each in COMMANDS.values() if each.reads]
         allowed += sends.send_plain, read_markers.apply  # the handlers of their plain forms
         allowed += sends._send_to_group, read_markers._in_steps
-        allowed.append(copies.work_ahead)  # for the local owners of an effect
+        allowed += copies.work_ahead, acknowledgements._is_known_to_block  # for an effect's local owners
     return {(each.__globals__["__name__"], each.__code__.co_name) for each in allowed}
