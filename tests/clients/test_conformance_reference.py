@@ -1,4 +1,4 @@
-"""The reference client passes the conformance kit, and fails it with each of 16 bugs."""
+"""The reference client passes the conformance kit, and fails it with each of 19 bugs."""
 
 from __future__ import annotations
 
@@ -57,6 +57,17 @@ BUGS = {
         "update(message.receipt.message_ids)",
         "update(message.receipt.message_ids[:1])",
     ),
+    "delivery_marker_falls": (
+        "deliveries.delivery_markers",
+        "max(self.delivered_revision, revision)",
+        "revision",
+    ),
+    "cursor_passes_a_request": (
+        "synchronization.advanced_cursor_behind_a_request",
+        "self.has_reason or is",
+        "is",
+    ),
+    "cursor_passes_a_write": ("synchronization.advanced_cursor_during_a_write", " or is_writing", ""),
     "removal_drops_one_marker": (
         "deliveries.member_who_left",
         "in membership.user_ids:",

@@ -37,6 +37,7 @@ class Conversation:
     """The revision of each entry's last update."""
     markers: dict[str, int] = field(default_factory=dict)
     read: int = 0
+    delivered: int = 0
     group: Json | None = None
     settings: Json | None = None
     removed_through: int = 0
@@ -137,6 +138,7 @@ class Account:
             return None
         conversation = self.conversations[name]
         counts = {"unreadCount": self.unread(name)["count"], "readRevision": conversation.read}
+        counts["deliveredRevision"] = conversation.delivered
         return {**target(name), **counts, "lastEntry": entries[-1], "settings": conversation.settings}
 
     def _change(self, name: str, since: int, *, is_snapshot: bool) -> Json:

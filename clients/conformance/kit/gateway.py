@@ -174,6 +174,9 @@ class Gateway:
             hello["pushWhenUnreachable"] or not hello["background"],
             "`background` needs `push_when_unreachable`.",
         )
+        require(
+            hello["receiptMarkers"] or not hello["receiptTimes"], "`receipt_times` needs `receipt_markers`."
+        )
         if self.refusal:
             self.emit({"close": self.refusal})
         elif not self.is_mute:

@@ -32,6 +32,8 @@ class Client(Connection):
         self.on_screen: list[Key] = []
         self.wants_page: set[Key] = set()
         self.wants_sync = False
+        self.has_reason = False
+        """Whether more than its timer calls for the next synchronization."""
         self.replay: list[Callable[[], object]] = []
         self.typing: dict[tuple[Key, str], int] = {}
 
@@ -89,7 +91,7 @@ class Client(Connection):
         if urgent or (message.group_id and self.store.conversation(key).group is None):
             self.synchronize()
         elif "periodic" not in self.platform.timers:
-            self.after("periodic", 240_000, self.synchronize)
+            self.after("periodic", 240_000, partial(self.synchronize, has_reason=False))
 
     def record(self, update: Callable[[], object]) -> object:
         """Applies an update now, and again after a response that may be older."""
@@ -125,6 +127,10 @@ class Client(Connection):
             entry.delete()
         elif kind == "read" and mine:
             conversation.read_revision = max(conversation.read_revision, event.read.through_revision)
+            if not delivery.HasField("unread"):
+                return True
+        elif kind == "delivered":
+            conversation.raise_delivered(event.delivered.through_revision)
         elif kind == "read":
             conversation.raise_marker(message.sender_id, event.read.through_revision)
         elif kind == "reacted":
@@ -139,6 +145,7 @@ class Client(Connection):
             "edited",
             "deleted",
             "read",
+            "delivered",
             "reacted",
             "cleared",
             "low_prekeys",
@@ -147,8 +154,9 @@ class Client(Connection):
 
     # Synchronization
 
-    def synchronize(self) -> None:
+    def synchronize(self, has_reason: bool = True) -> None:
         self.wants_sync = True
+        self.has_reason |= has_reason
         self.spawn("synchronize", self.synchronize_all())
 
     def synchronize_all(self) -> Task[None]:
@@ -164,13 +172,24 @@ class Client(Connection):
             if failed:
                 self.wants_sync = True
                 yield max(self.backoff(failures), delay)
+            self.has_reason |= self.wants_sync
             failures = failures + 1 if failed else 0
 
     def synchronize_page(self) -> Task[history.SynchronizeResponse]:
         request = history.SynchronizeRequest(
             user_id=self.user, cursor=self.store.cursor, page_size=200, snapshot=True, reactions=True
         )
+        request.periodic, request.watching_device_id, self.has_reason = (
+            not self.has_reason,
+            self.device,
+            False,
+        )
         response = yield from self.call(request, history.SynchronizeResponse)
+        if response.advanced:
+            yield 0  # the frame's deliveries come first
+            is_writing = any(name.startswith(("outbox", "mark ")) for name in self.tasks)
+            if self.has_reason or is_writing:
+                return response
         # All reads come first, so that the response is applied in one transaction.
         lost: list[Outgoing] = []
         if response.reload and self.store.cluster_id not in (0, response.header.cluster_id):
@@ -203,6 +222,7 @@ class Client(Connection):
         self.confirm(key, [*change.entries, *change.updated_entries])
         conversation.unread, conversation.settings = change.conversation.unread_count, change.settings
         conversation.read_revision = max(conversation.read_revision, change.conversation.read_revision)
+        conversation.raise_delivered(change.conversation.delivered_revision)
         for marker in change.read_markers:
             conversation.raise_marker(marker.user_id, marker.read_revision)
         if change.HasField("group"):

@@ -100,6 +100,8 @@ class Connection(ABC):
             registration_id=self.store.registration_id,
             previous_epoch=self.store.epoch,
             ephemeral_read_receipts=True,
+            receipt_markers=True,
+            advance_cursor=True,
             silent_messages=True,
             push_when_unreachable=True,
             background=self.background,

@@ -118,6 +118,9 @@ def summary(key: Key, conversation: Conversation, now: int) -> Json:
 
 def view(client: Client, conversation: Conversation, entry: Entry) -> Json:
     message, mine = entry.message, entry.message.sender_id == client.user
+    is_delivered = (
+        message.message_id in client.store.delivered or entry.revision <= conversation.delivered_revision
+    )
     return {
         "revision": str(entry.revision),
         "text": message.payload.decode(errors="replace"),
@@ -129,6 +132,6 @@ def view(client: Client, conversation: Conversation, entry: Entry) -> Json:
             {"value": value.decode(), "count": count, "own": value == entry.own}
             for value, count in sorted(entry.counts.items(), key=lambda item: (-item[1], item[0]))
         ],
-        "delivered": mine and message.message_id in client.store.delivered,
+        "delivered": mine and is_delivered,
         "readBy": sorted(user for user, at in conversation.markers.items() if mine and at >= entry.revision),
     }

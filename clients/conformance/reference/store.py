@@ -62,6 +62,7 @@ class Conversation:
     markers: dict[str, int] = field(default_factory=dict)
     stale_markers: bool = False
     read_revision: int = 0
+    delivered_revision: int = 0
     unread: int = 0
     settings: ConversationSettings = field(default_factory=ConversationSettings)
     group: GroupSummary | None = None
@@ -103,6 +104,9 @@ class Conversation:
 
     def raise_marker(self, user: str, revision: int) -> None:
         self.markers[user] = max(self.markers.get(user, 0), revision)
+
+    def raise_delivered(self, revision: int) -> None:
+        self.delivered_revision = max(self.delivered_revision, revision)
 
     def set_unread(self, count: int, read_revision: int) -> None:
         if read_revision >= self.read_revision:

@@ -4,7 +4,7 @@ from ..account import USER, addressed
 from ..driver import Json, require
 from ..frames import b64, timestamp
 from ..gateway import error
-from ..run import AT_ONCE_S, BACKOFF_MAX_S, Run
+from ..run import AT_ONCE_S, BACKOFF_MAX_S, Inapplicable, Run
 
 _TYPING: Json = {"contentType": "CONTENT_TYPE_OPAQUE", "payload": b64("typing")}
 
@@ -224,6 +224,42 @@ def delivery_receipts(run: Run) -> None:
     run.expect(
         "The marks outlast a restart and the history's entries.", messages=[*messages, {"text": "next"}]
     )
+
+
+def delivery_markers(run: Run) -> None:
+    run.start()
+    if not run.hellos[-1]["receiptMarkers"]:
+        raise Inapplicable("the hello does not set `receipt_markers`")
+    run.hold("Synchronize")
+    entries = [run.write("bob", text, USER) for text in "abc"]
+    for entry in entries[1::-1]:
+        run.signal("bob", USER, event={"delivered": {"throughRevision": entry["revision"]}})
+    for entry in entries:
+        run.deliver("bob", entry)
+    rule = "A delivery marker is kept before its messages arrive, and never falls."
+    run.expect(rule, messages=[{"delivered": True}, {"delivered": True}, {"delivered": False}])
+    run.release()
+    run.disconnect()
+    run.account.change("bob").delivered = entries[2]["revision"]
+    run.reconnect()
+    run.expect("Synchronize raises the delivery marker.", messages=[{"delivered": True}] * 3)
+
+
+def ephemeral_own_marker(run: Run) -> None:
+    run.start()
+    if not run.hellos[-1]["receiptMarkers"]:
+        raise Inapplicable("the hello does not set `receipt_markers`")
+    first, second, _ = (run.post("bob", text)["revision"] for text in "abc")
+    run.hold("Synchronize")
+    run.account.change("bob").read = first
+    event = {"contentType": "CONTENT_TYPE_EVENT", "event": {"read": {"throughRevision": first}}}
+    delivery = {"message": addressed("bob", USER) | event, "unread": run.account.unread("bob")}
+    run.frame(deliveries=[{**delivery, "ephemeral": True}])
+    run.expect("The user's own ephemeral marker has the count.", conversations=[{"unreadCount": 2}])
+    run.release()
+    run.account.change("bob").read = second
+    run.signal("bob", USER, event={"read": {"throughRevision": second}})
+    run.expect("Without the count, it needs Synchronize.", conversations=[{"unreadCount": 1}])
 
 
 def read_receipts(run: Run) -> None:

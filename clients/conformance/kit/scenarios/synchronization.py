@@ -4,7 +4,7 @@ from ..account import USER
 from ..driver import require
 from ..frames import b64, timestamp
 from ..gateway import error
-from ..run import AT_ONCE_S, BACKOFF_MAX_S, Run
+from ..run import AT_ONCE_S, BACKOFF_MAX_S, Inapplicable, Run
 
 
 def after_each_ready(run: Run) -> None:
@@ -39,6 +39,49 @@ def end_of_a_watch(run: Run) -> None:
         run.signal(USER, USER, event={"synchronize": {"deferrable": True}})
     rule = "Synchronize must follow a delivery once a watch has reported a change."
     run.until(lambda: run.calls_of("Synchronize")[len(calls) :], rule, 302)
+
+
+def _hold_a_periodic_call(run: Run) -> None:
+    """Keeps back a response that advances the cursor past a message, which the client lacks."""
+    run.account.accepts_watches = True
+    run.start()
+    if not run.hellos[-1]["advanceCursor"]:
+        raise Inapplicable("the hello does not set `advance_cursor`")
+    run.post("bob", "a")
+    run.write("bob", "b", USER)
+    run.post("bob", "c")
+    cursor = f"{run.account.cluster_id}:{run.account.revision}"
+    response = {"header": run.account.header, "cursor": cursor, "watching": True, "advanced": True}
+    run.serve("Synchronize", {"response": response}, periodic=True)
+    run.hold("Synchronize", periodic=True)
+    rule = "A `periodic` call must follow a delivery."
+    run.until(lambda: run.connection and run.connection.held, rule, 602)
+
+
+def advanced_cursor_behind_a_request(run: Run) -> None:
+    _hold_a_periodic_call(run)
+    assert run.connection is not None
+    ((_, result),) = run.connection.held
+    run.connection.held.clear()
+    message = {"senderId": USER, "userId": USER, "contentType": "CONTENT_TYPE_EVENT"}
+    event = {"message": {**message, "event": {"synchronize": {}}}, "ephemeral": True}
+    run.frame(results=[result], deliveries=[event])
+    run.expect(
+        "A reason to synchronize, even in the same frame, voids an advanced cursor.", texts=list("abc")
+    )
+
+
+def advanced_cursor_during_a_write(run: Run) -> None:
+    _hold_a_periodic_call(run)
+    assert run.connection is not None
+    run.hold("MarkRead")
+    run.user("markRead", "bob")
+    run.until(lambda: run.calls_of("MarkRead"), "MarkRead must be called.")
+    run.frame(results=[run.connection.held.pop(0)[1]])
+    run.wait(1)
+    run.holds.clear()
+    run.reconnect()
+    run.expect("A write without an outcome voids an advanced cursor.", texts=list("abc"))
 
 
 def request_during_a_call(run: Run) -> None:
