@@ -462,7 +462,8 @@ test("with newDevices, a recipient's trusted new device gets only what none of t
   const received = await send(team, "received");
   await gateway.deliver(receipt("bob/phone"));
   const messages = [received, await send(team, "waiting")];
-  const ask = (name, fields) => gateway.deliver(report(messages, { name, scopeGroupId: "team", ...fields }));
+  const toAnn = { destination: { case: "userId", value: "ann" }, scopeGroupId: "team" };
+  const ask = (name, fields) => gateway.deliver(report(messages, { name, ...toAnn, ...fields }));
   change(...["ann/phone", "ann/new", "bob/new", "bob/third", "cyd/phone"].map((name) => device(name)));
   distrusted.add("new");
   await gateway.deliver(receipt("bob/new")); // of a later message
