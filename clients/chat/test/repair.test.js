@@ -321,7 +321,7 @@ test("a device with a new key gets only what its earlier login had not received"
   assert.deepEqual(answers(), ["bob/phone: refused,refused"]);
 });
 
-test("the server's receipt time limits a repair, and a report that cannot have one is ignored", async (t) => {
+test("the server's receipt time limits a repair", async (t) => {
   const { gateway, open, send, change, answers } = setUp(t);
   const { bob } = await open();
   assert.deepEqual([gateway.hellos[0].receiptMarkers, gateway.hellos[0].receiptTimes], [true, true]);
@@ -329,9 +329,25 @@ test("the server's receipt time limits a repair, and a report that cannot have o
   const lastReceiptTime = timestamp(Date.now());
   const messages = [received, await send(bob, "waiting")];
   change(device("ann/phone"), device("bob/phone", "new"));
-  await gateway.deliver(report(messages, { key: "new", destination: { case: "groupId", value: "team" } }));
   await gateway.deliver(report(messages, { key: "new", lastReceiptTime }));
   assert.deepEqual(answers(), ["bob/phone: waiting,refused"]);
+});
+
+test("a report to a whole group has no receipt time, so only an unchanged key gets a repair", async (t) => {
+  const { gateway, open, send, change, answers } = setUp(t);
+  change(device("ann/phone"), device("bob/phone"), device("cyd/phone"));
+  const team = (await open()).chat.conversation({ groupId: "team" });
+  team.timeline.subscribe(() => {});
+  const messages = [await send(team, "secret")];
+  change(device("ann/phone"), device("bob/phone", "new"), device("cyd/phone"));
+  const ask = (fields) =>
+    gateway.deliver({
+      ...report(messages, { destination: { case: "groupId", value: "team" }, ...fields }),
+      acceptTime: timestamp(Date.now()),
+    });
+  await ask({ key: "new" });
+  await ask({ name: "cyd/phone" });
+  assert.deepEqual(answers(), ["bob/phone: refused", "cyd/phone: secret"]);
 });
 
 test("another device of the sender repairs a message if it knows its recipients", async (t) => {
@@ -462,8 +478,7 @@ test("with newDevices, a recipient's trusted new device gets only what none of t
   const received = await send(team, "received");
   await gateway.deliver(receipt("bob/phone"));
   const messages = [received, await send(team, "waiting")];
-  const toAnn = { destination: { case: "userId", value: "ann" }, scopeGroupId: "team" };
-  const ask = (name, fields) => gateway.deliver(report(messages, { name, ...toAnn, ...fields }));
+  const ask = (name, fields) => gateway.deliver(report(messages, { name, scopeGroupId: "team", ...fields }));
   change(...["ann/phone", "ann/new", "bob/new", "bob/third", "cyd/phone"].map((name) => device(name)));
   distrusted.add("new");
   await gateway.deliver(receipt("bob/new")); // of a later message

@@ -91,9 +91,10 @@ export class Receiver {
     };
     if (message.silent && kind === ANSWER) return this.#receiveAnswer(key, sender, decodeAnswer(ciphertext), finish);
     if (message.silent && kind === REPORT) {
-      // Only a message to this user has the time of its device's last receipt.
-      if (message.destination.value !== userId || message.destination.case !== "userId") return finish();
-      if (message.lastReceiptTime) this.#responder.receipt(sender, millisOf(message.lastReceiptTime) ?? 0);
+      // Only a message to this user has the time of its device's last receipt. Any other may follow one at once.
+      const isTimed = message.destination.case === "userId" && message.destination.value === userId;
+      const lastReceipt = isTimed || this.#hooks.repair?.newDevices ? message.lastReceiptTime : delivery.acceptTime;
+      if (lastReceipt) this.#responder.receipt(sender, millisOf(lastReceipt) ?? 0);
       const report = decodeReport(ciphertext);
       const peerId = key === `u${userId}` && report?.peerId;
       if (report?.groupId) {
