@@ -59,7 +59,6 @@ def test_the_scenarios_use_every_field_of_a_synchronize_response() -> None:
     responses = [each for path in SCENARIOS for each in messages_of(path) if isinstance(each, kinds[0])]
     parts = [part for response in responses for part in (response, *response.changes)]
     used = {field.name for part in parts for field, _ in part.ListFields()}
-    used.add("watching")  # only for a client that asks, so its scenario is `synchronization.end_of_a_watch`
     assert used == {field.name for kind in kinds for field in kind.DESCRIPTOR.fields} - {"header"}
 
 
