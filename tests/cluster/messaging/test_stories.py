@@ -19,7 +19,7 @@ from kvraft.client import BlockScope, Client, ContentType, OutgoingMessage, Send
 from kvraft.demo.tally import tally
 from kvraft.machine.users.core import keys
 from kvraft.v1 import message_pb2, message_pb2_grpc
-from tests.cluster.support.harness import PATIENCE_S, Cluster
+from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
 
 MEMBERS = [f"member-{number:03}" for number in range(80)]
 DEVICES = ("phone", "laptop")
@@ -41,9 +41,15 @@ async def checked_rows(cluster: Cluster) -> int:
 
 
 async def stored_bytes(cluster: Cluster) -> int:
-    """How much the state of the leader is, in memory and on disk."""
-    status = await cluster.status(await cluster.leader())
-    return status.memory_table_bytes + status.state_bytes
+    """Returns the size of the rows that the leader has applied, however full their pages are."""
+    leader = await cluster.leader()
+    applied_index = (await cluster.status(leader)).applied_index
+
+    async def is_flushed() -> bool:
+        return (await cluster.status(leader)).flushed_index >= applied_index
+
+    await eventually(is_flushed, "the leader flushes its state")
+    return sum((await cluster.status(leader)).bytes_by_kind.values())
 
 
 async def write_to_group(client: Client, user_id: str) -> list[SendResult]:
@@ -69,7 +75,7 @@ async def read(client: Client, session: Session) -> list[str]:
 def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(tmp_path: Path) -> None:
     async def story() -> None:
         async with (
-            Cluster(tmp_path, auth=True) as cluster,
+            Cluster(tmp_path, auth=True, flags=["--flush-interval-ms=500"]) as cluster,
             cluster.client() as client,
             AsyncExitStack() as stack,
         ):
@@ -89,7 +95,7 @@ def test_a_large_group_reads_everything_in_the_same_order_and_it_is_stored_once(
             assert len({result.header.revision for result in accepted}) == MESSAGES
             # Entries are small: nearly all of it would be bodies if every queue had its own.
             one_for_each_queue = len(BODY) * MESSAGES * len(devices)
-            assert await stored_bytes(cluster) - stored_before < one_for_each_queue / 8
+            assert await stored_bytes(cluster) - stored_before < one_for_each_queue / 16
 
             async with client.sessions.gateway("10.0.0.7:443", ttl_s=TTL_S) as gateway:
                 sessions = await asyncio.gather(*(gateway.open(*device) for device in devices))
