@@ -172,6 +172,11 @@ def test_a_requested_scan_fences_a_node_that_keeps_voting(tmp_path: Path) -> Non
             await client.kv.put(b"after", b"the damage")
             await alarm_of(cluster, victim, at=leader)
 
+            async def are_logs_equal() -> bool:
+                return len({each.last_log_index for each in await cluster.statuses()}) == 1
+
+            # A voter refuses a candidate whose log is shorter than its own.
+            await eventually(are_logs_equal, "every node has the last entry")
             await cluster.kill(victim, other)
             cluster.start(victim)
             assert "is damaged" in await alarm_of(cluster, victim)
@@ -270,6 +275,8 @@ def test_a_single_node_scans_on_schedule_and_names_its_remedy(tmp_path: Path) ->
             await cluster.said(1, "state scanned")
             block = next(data_file(cluster, 1).with_name("history").iterdir())
             flip(block, 100)
+            assert "no damage" in await kvctl(cluster, "scrub"), "it can serve without its watch history"
+            flip(data_file(cluster, 1), key_offset(data_file(cluster, 1), KEYS[300]) + len(KEYS[300]))
             assert "restore a backup" in await alarm_of(cluster, 1)
 
             # Without a backup, the manual's last resort serves the rest.
