@@ -25,8 +25,11 @@ from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM, TemporaryDirectory
 from kvraft.tls.files import TlsFiles
 
-_RECIPIENTS = 2_000
+_RECIPIENTS = 10_000
+"""No queue may reach QUEUE_UNCOUNTED_MESSAGES_MAX, which would lower the capacity during a round."""
 _LOADS = ("put", "txn", "send", "group10", "group120", "group1000")
+_PUTS = {"put": 1, "send": 2, "txn": 20}
+"""Roughly how many puts cost as much as each operation."""
 _CLIENTS = ("generated", "library", "device")
 
 
@@ -78,9 +81,8 @@ def _round(setting: _Setting, directory: Path, client: str, load: str) -> dict[s
             flags = _tls_flags(certificates.caller)
             gateway = kvraft_cluster.gateway(directory, endpoints.split(","), flags, None, setting.program)
             target, _ = stack.enter_context(gateway)
-        stack.enter_context(
-            cpu_share.limited(nodes.pids, setting.share or (0.4 if group_size >= 100 else 0.1))
-        )
+        share = 0.1 if operation == "put" else 0.4 if group_size >= 100 else 0.2
+        stack.enter_context(cpu_share.limited(nodes.pids, setting.share or share))
         command = [
             *setting.generator[:1],
             *_tls_flags(auth.admin_tls),
@@ -89,7 +91,7 @@ def _round(setting: _Setting, directory: Path, client: str, load: str) -> dict[s
             f"--endpoints={target}",
             f"--senders={directory / 'senders'}",
             f"--recipients={_RECIPIENTS}",
-            f"--callers={max(4, 500 // max(1, group_size // 2))}",
+            f"--callers={max(8, 500 // (group_size or _PUTS[operation]))}",  # all are served in time
             f"--timeout={5 if client == 'device' else 2}s",  # a device has the gateway's timeout
             *setting.generator[1:],
         ]
@@ -114,9 +116,7 @@ def _tls_flags(tls: TlsFiles) -> list[str]:
 @click.option("--client", "clients", multiple=True, default=_CLIENTS, type=click.Choice(_CLIENTS))
 @click.option("--load", "loads", multiple=True, default=_LOADS, help="`group` takes any size.")
 @click.option("--cells", default=1, type=click.IntRange(1, 4), help="Cells of three nodes.")
-@click.option(
-    "--share", default=0.0, help="Each node's share of a core. [default: 0.1; 0.4 for large groups]"
-)
+@click.option("--share", default=0.0, help="Each node's share of a core. [default: 0.1 to 0.4, by load]")
 @click.argument("generator_flags", nargs=-1)
 def main(  # noqa: PLR0917 - click passes them by name
     generator: str,
@@ -138,7 +138,8 @@ def main(  # noqa: PLR0917 - click passes them by name
                 continue
             with TemporaryDirectory("kvraft-bench-") as directory:
                 found = _round(setting, directory, client, load)
-            capacity = found["capacity"]
+            if not (capacity := found["capacity"]):
+                raise click.ClickException(f"no write has succeeded with {client} clients and {load}")
             failures = [f"{count:,} {reason}" for reason, count in found["failures"].items()]
             if found["refused"]:
                 failures.append(f"**{found['refused']:,} before the overload**")
