@@ -41,31 +41,52 @@ class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.Client
             yield pipeline_pb2.PipelineResponse(tag=request.tag, header={"revision": 1}, results=results)
 
 
+class BusyNode(SlowNode):
+    """Applies whole batches, and drops one when its stream ends."""
+
+    async def Pipeline(self, requests, context):  # noqa: N802
+        async for request in requests:
+            count = len(request.writes.commands)
+            await asyncio.sleep(count * BATCH_S / EXECUTED_MAX)
+            results = [{"revision": 1}] * count
+            yield pipeline_pb2.PipelineResponse(tag=request.tag, header={"revision": 1}, results=results)
+
+
+async def flood(language: Language, node: SlowNode, *, ports: int = 1, rounds: int = 120) -> list[bool]:
+    """Offers 6 times the node's capacity. Returns whether each call has succeeded."""
+    server = grpc.aio.server()
+    pipeline_pb2_grpc.add_PipelineServiceServicer_to_server(node, server)
+    client_pb2_grpc.add_ClientServiceServicer_to_server(node, server)
+    endpoints = ",".join(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}" for _ in range(ports))
+    await server.start()
+    try:
+        async with asyncio.timeout(150), Driver(language.run) as driver:
+            await driver.do("connect", endpoints=endpoints, timeout_s=TIMEOUT_S)
+            calls = []
+            for _ in range(rounds):
+                calls += [driver.begin("put", key="k", value="v").ended for _ in range(6 * EXECUTED_MAX)]
+                await asyncio.sleep(BATCH_S)
+            outcomes = await asyncio.gather(*calls, return_exceptions=True)
+    finally:
+        await server.stop(None)
+    return [isinstance(each, dict) for each in outcomes]
+
+
 @pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
 def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Language) -> None:
-    async def flood(node: SlowNode) -> int:
-        server = grpc.aio.server()
-        pipeline_pb2_grpc.add_PipelineServiceServicer_to_server(node, server)
-        client_pb2_grpc.add_ClientServiceServicer_to_server(node, server)
-        endpoint = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
-        await server.start()
-        try:
-            async with asyncio.timeout(150), Driver(language.run) as driver:
-                await driver.do("connect", endpoints=endpoint, timeout_s=TIMEOUT_S)
-                calls = []
-                for _ in range(120):
-                    calls += [driver.begin("put", key="k", value="v").ended for _ in range(6 * EXECUTED_MAX)]
-                    await asyncio.sleep(BATCH_S)
-                outcomes = await asyncio.gather(*calls, return_exceptions=True)
-        finally:
-            await server.stop(None)
-        return sum(isinstance(each, dict) for each in outcomes)
-
     language.make()
     node = SlowNode()
-    succeeded = asyncio.run(flood(node))
+    succeeded = sum(asyncio.run(flood(language, node)))
     assert succeeded >= 0.6 * node.applied > 0
     assert node.received <= 4 * node.applied
     assert node.dropped > node.applied, "the node can raise its alarm"
     # A driver's first call may have a longer timeout, for the start of its runtime.
     assert 0 < min(node.timeouts_ms) <= max(node.timeouts_ms[1:]) <= 1000 * TIMEOUT_S
+
+
+@pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
+def test_batches_that_time_out_become_smaller(language: Language) -> None:
+    language.make()
+    succeeded = asyncio.run(flood(language, BusyNode(), ports=2, rounds=240))
+    capacity = 120 * EXECUTED_MAX  # of the second half
+    assert sum(succeeded[len(succeeded) // 2 :]) >= 0.3 * capacity

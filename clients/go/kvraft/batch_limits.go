@@ -7,6 +7,7 @@ import "time"
 type batchLimits struct {
 	callsMax      int           // 0: unknown
 	latency, last time.Duration // latency is the shorter of the last two, so that an election does not count
+	isRefused     bool          // since an OVERLOADED, until the queue fits in a batch
 }
 
 // note adapts to a response, in which resent commands have failed with TOO_MUCH_WORK.
@@ -21,10 +22,27 @@ func (l *batchLimits) note(executed, resent int, took time.Duration) {
 
 // noteOverload adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue.
 func (l *batchLimits) noteOverload(calls int) {
-	l.callsMax = max(1, calls/2)
+	l.callsMax, l.isRefused = max(1, calls/2), true
 }
 
-// isLate reports whether a queued write would probably time out in flight. It is then left to time out.
-func (l *batchLimits) isLate(c *call, now time.Time) bool {
-	return c.isWrite() && c.timeout > 0 && c.deadline.Sub(now) < min(3*l.latency, c.timeout/2)
+// noteTimeout adapts to a batch whose calls have all timed out. A node may still be working on it.
+func (l *batchLimits) noteTimeout(calls int) {
+	l.callsMax = max(1, calls/4)
+}
+
+// late returns how many of the oldest queued writes would probably time out in flight, or be refused. They are
+// left to time out. The last batch of a queue is always sent.
+func (l *batchLimits) late(waiting []*call, most int) (count int) {
+	l.isRefused = l.isRefused && len(waiting) > most
+	for now := time.Now(); len(waiting)-count > most; count++ {
+		each := waiting[count]
+		needed := min(3*l.latency, each.timeout/2)
+		if l.isRefused {
+			needed = each.timeout * 3 / 4
+		}
+		if each.timeout <= 0 || each.deadline.Sub(now) >= needed {
+			break
+		}
+	}
+	return count
 }

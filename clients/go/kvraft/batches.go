@@ -145,9 +145,9 @@ func (q *batches) gather(writes bool) []*call {
 	if writes && q.limits.callsMax > 0 {
 		most = min(most, q.limits.callsMax)
 	}
-	for now := time.Now(); len(*waiting) > most && q.limits.isLate((*waiting)[0], now); {
-		*waiting = (*waiting)[1:]
-		q.dropped++
+	if writes {
+		late := q.limits.late(*waiting, most)
+		*waiting, q.dropped = (*waiting)[late:], q.dropped+uint32(late)
 	}
 	size, taken := 0, 0
 	for taken < most {

@@ -81,6 +81,9 @@ func (p *pipeline) giveUp(ctx context.Context, c *call) *Error {
 	c.isGone = true
 	maybeApplied := c.batch != nil && c.batch.isUnknown()
 	if c.batch != nil && !c.batch.isWanted() {
+		if c.isWrite() && ctx.Err() == context.DeadlineExceeded {
+			p.batches.limits.noteTimeout(len(c.batch.calls))
+		}
 		p.batches.drop(c.batch)
 		p.look()
 	}

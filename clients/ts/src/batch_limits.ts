@@ -9,6 +9,8 @@ export class BatchLimits {
   /** The shorter of the last two latencies, so that an election does not count. */
   #latencyMs = 0;
   #lastMs = 0;
+  /** From an OVERLOADED until the queue fits in a batch. */
+  #isRefused = false;
 
   /** Adapts to a response, in which `resent` commands have failed with TOO_MUCH_WORK. */
   note(executed: number, resent: number, tookMs: number): void {
@@ -20,10 +22,24 @@ export class BatchLimits {
   /** Adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue. */
   noteOverload(calls: number): void {
     this.callsMax = Math.max(1, Math.floor(calls / 2));
+    this.#isRefused = true;
   }
 
-  /** Whether a queued write would probably time out in flight. It is then left to time out. */
-  isLate(call: Call, now: number): boolean {
-    return "command" in call.part && call.deadline - now < Math.min(3 * this.#latencyMs, call.timeoutMs / 2);
+  /** Adapts to a batch whose calls have all timed out. A node may still be working on it. */
+  noteTimeout(calls: number): void {
+    this.callsMax = Math.max(1, Math.floor(calls / 4));
+  }
+
+  /**
+   * Removes and counts the oldest writes that would probably time out in flight, or be refused. They are left to time
+   * out. The last batch of a queue is always sent.
+   */
+  dropLate(queue: Call[], most: number): number {
+    this.#isRefused &&= queue.length > most;
+    const now = performance.now();
+    const isKept = ({ deadline, timeoutMs }: Call, place: number): boolean =>
+      queue.length - place <= most ||
+      deadline - now >= (this.#isRefused ? 0.75 * timeoutMs : Math.min(3 * this.#latencyMs, timeoutMs / 2));
+    return queue.splice(0, queue.findIndex(isKept)).length;
   }
 }

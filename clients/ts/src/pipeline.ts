@@ -92,8 +92,10 @@ export class Pipeline {
         const { batch } = call;
         call.fail(late(signal, this.#failure, batch?.maybeApplied ?? false));
         if (!batch) this.#dropGone(kind);
-        // No node will apply it from the next batch on.
-        else if (batch.calls.every((each) => each.isGone)) this.#end(batch);
+        else if (batch.calls.every((each) => each.isGone)) {
+          if (kind === "writes" && !signal?.aborted) this.#limits.noteTimeout(batch.calls.length);
+          this.#end(batch); // no node will apply it from the next batch on
+        }
       };
       const timer = setTimeout(giveUp, timeoutMs);
       if (signal) setMaxListeners(0, signal); // one for thousands of calls is no leak
@@ -260,13 +262,11 @@ export class Pipeline {
     if (isSplit && batches.length) return undefined;
     const share = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, Math.ceil(callCount / BATCHES_MAX)));
     const most = kind === "writes" ? Math.min(share, this.#limits.callsMax) : share;
-    const now = performance.now();
+    if (kind === "writes") this.#dropped += this.#limits.dropLate(waiting, most);
     const taken: Call[] = [];
     let [count, sizeBytes] = [0, 0];
     for (const call of waiting) {
-      const isLate = !taken.length && waiting.length - count > most && this.#limits.isLate(call, now);
-      if (isLate) this.#dropped++;
-      else if (!call.isGone) {
+      if (!call.isGone) {
         const { part } = call;
         const first = taken[0]?.part ?? part;
         sizeBytes += call.sizeBytes;

@@ -6,6 +6,8 @@ waits for. And a node applies only the start of a batch of expensive commands, b
 
 from __future__ import annotations
 
+from collections import deque
+
 from kvraft.api.limits import BATCH_COMMANDS_MAX
 from kvraft.client.wire.batches import WriteCall
 
@@ -13,12 +15,14 @@ from kvraft.client.wire.batches import WriteCall
 class BatchLimits:
     """What the last write batches of one stream have shown."""
 
-    __slots__ = ("_last_s", "_latency_s", "calls_max")
+    __slots__ = ("_is_refused", "_last_s", "_latency_s", "calls_max")
 
     def __init__(self) -> None:
         self.calls_max = BATCH_COMMANDS_MAX
         self._latency_s = self._last_s = 0.0
         """The shorter of the last two latencies, so that an election does not count."""
+        self._is_refused = False
+        """From an OVERLOADED until the queue fits in a batch."""
 
     def note(self, *, executed: int, resent: int, took_s: float) -> None:
         """Adapts to a response, in which `resent` commands have failed with TOO_MUCH_WORK."""
@@ -27,8 +31,20 @@ class BatchLimits:
 
     def note_overload(self, calls: int) -> None:
         """Adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue."""
-        self.calls_max = max(1, calls // 2)
+        self.calls_max, self._is_refused = max(1, calls // 2), True
 
-    def is_late(self, call: WriteCall, now_s: float) -> bool:
-        """Returns whether a queued call would probably time out in flight. It is then left to time out."""
-        return call.ends_at_s - now_s < min(3 * self._latency_s, call.timeout_s / 2)
+    def note_timeout(self, calls: int) -> None:
+        """Adapts to a batch whose calls have all timed out. A node may still be working on it."""
+        self.calls_max = max(1, calls // 4)
+
+    def drop_late(self, queue: deque[WriteCall], calls_max: int, now_s: float) -> int:
+        """Removes and counts the oldest calls that would probably time out in flight, or be refused. They are
+        left to time out. The last batch of a queue is always sent."""
+        count = len(queue)
+        self._is_refused &= count > calls_max
+        while len(queue) > calls_max and queue[0].ends_at_s - now_s < self._needed_s(queue[0].timeout_s):
+            queue.popleft()
+        return count - len(queue)
+
+    def _needed_s(self, timeout_s: float) -> float:
+        return 0.75 * timeout_s if self._is_refused else min(3 * self._latency_s, timeout_s / 2)

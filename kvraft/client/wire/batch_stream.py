@@ -153,6 +153,8 @@ class BatchStream:
         Returns whether any call remains."""
         for batch in list(self._in_flight.values()):
             if all(call.done.done() for call in batch.calls):
+                if batch.writes and now_s >= batch.calls[0].ends_at_s:
+                    self._limits.note_timeout(len(batch.calls))
                 self._end(batch)
         for queue in (self.writes, self.reads):
             while queue and queue[0].done.done():
@@ -253,10 +255,7 @@ class BatchStream:
         taken: list[WriteCall] = []
         size_bytes = 0
         calls_max = min(self._calls_max(self.writes, WriteBatch), self._limits.calls_max)
-        now_s = asyncio.get_running_loop().time()
-        while len(self.writes) > calls_max and self._limits.is_late(self.writes[0], now_s):
-            self.writes.popleft()
-            self._dropped += 1
+        self._dropped += self._limits.drop_late(self.writes, calls_max, asyncio.get_running_loop().time())
         while self.writes and len(taken) < calls_max:
             call = self.writes[0]
             size_bytes += call.size_bytes

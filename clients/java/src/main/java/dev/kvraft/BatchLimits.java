@@ -1,5 +1,7 @@
 package dev.kvraft;
 
+import java.util.Queue;
+
 /**
  * Keeps write batches useful when the client has more calls than the cluster can apply. The oldest call of a long queue
  * is about to time out, and a node applies only the start of a batch of expensive commands.
@@ -12,6 +14,8 @@ final class BatchLimits {
     private long latencyNanos;
 
     private long lastNanos;
+    /** From an OVERLOADED until the queue fits in a batch. */
+    private boolean isRefused;
 
     BatchLimits(long timeoutNanos) {
         this.timeoutNanos = timeoutNanos;
@@ -27,10 +31,26 @@ final class BatchLimits {
     /** Adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue. */
     void noteOverload(int calls) {
         callsMax = Math.max(1, calls / 2);
+        isRefused = true;
     }
 
-    /** Returns whether a queued write would probably time out in flight. It is then left to time out. */
-    boolean isLate(Call call, long now) {
-        return call.isWrite() && call.until - now < Math.min(3 * latencyNanos, timeoutNanos / 2);
+    /** Adapts to a batch whose calls have all timed out. A node may still be working on it. */
+    void noteTimeout(int calls) {
+        callsMax = Math.max(1, calls / 4);
+    }
+
+    /**
+     * Removes and counts the oldest writes that would probably time out in flight, or be refused. They are left to time
+     * out. The last batch of a queue is always sent.
+     */
+    int dropLate(Queue<Call> queue, int most) {
+        int count = queue.size();
+        isRefused &= count > most;
+        long needed = isRefused ? timeoutNanos / 4 * 3 : Math.min(3 * latencyNanos, timeoutNanos / 2);
+        long now = System.nanoTime();
+        while (queue.size() > most && queue.peek().until - now < needed) {
+            queue.remove();
+        }
+        return count - queue.size();
     }
 }

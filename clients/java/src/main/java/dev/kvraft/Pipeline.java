@@ -139,6 +139,11 @@ final class Pipeline {
         });
         writes.removeIf(Call::isDone);
         reads.removeIf(Call::isDone);
+        for (Batch batch : underWay.values()) {
+            if (batch.isWrite() && batch.isForsaken() && now - batch.calls.get(0).until >= 0) {
+                limits.noteTimeout(batch.calls.size());
+            }
+        }
         underWay.values().removeIf(Batch::isForsaken); // and no node will apply it from the next batch on
         if (stream != null && stream.isSilent(now)) {
             stream.leave(null); // to another node, under the same numbers
@@ -191,10 +196,8 @@ final class Pipeline {
         }
         int most = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, (calls + BATCHES_MAX - 1) / BATCHES_MAX));
         most = isWrite ? Math.min(most, limits.callsMax) : most;
-        long now = System.nanoTime();
-        while (queue.size() > most && limits.isLate(queue.peek(), now)) {
-            queue.remove();
-            dropped++;
+        if (isWrite) {
+            dropped += limits.dropLate(queue, most);
         }
         int sizeBytes = 0;
         while (!queue.isEmpty() && taken.size() < most) {
