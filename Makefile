@@ -351,41 +351,32 @@ demo: install-demo ## Install only kvraft, and demonstrate messaging and leader 
 demo-cells: install-demo ## Grow a secured cluster from 1 cell to 4 while users chat and leaders are killed
 	$(BIN)/kvraft demo --cells
 
-# Dependencies of `make bench-peers`. Go builds the load generator, etcd and nats-server at the versions in go.mod.
-# RabbitMQ and Redis come from conda-forge. The benchmark reports any that are missing.
+# Go builds the load generator, etcd and nats-server at the versions in go.mod.
 PEERS := $(abspath $(VENV))/peers
 GENERATOR := bench/generator
 
 $(PEERS)/.installed: $(GENERATOR)/go.mod
 	@command -v go > /dev/null || { echo "the load generator needs Go: https://go.dev/dl" >&2; exit 1; }
-	@echo "building etcd and nats-server, and installing RabbitMQ and Redis ..."
+	@echo "building etcd and nats-server ..."
 	@GOBIN=$(PEERS) go -C $(GENERATOR) install tool && mv $(PEERS)/server $(PEERS)/etcd
-	@! command -v micromamba > /dev/null || \
-		micromamba create --yes --quiet --prefix $(PEERS)/conda --channel conda-forge rabbitmq-server redis-server
 	@touch $@
 
-$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go $(GENERATOR)/internal/*/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $@ .
-
-$(VENV)/.installed-bench: $(VENV)/.installed
-	@$(PIP_INSTALL) '.[bench]'
-	@touch $@
 
 # `python -m bench.peers --help` describes the variables and lists the contenders. Examples:
 #   make bench-peers SUITE=core BEFORE=path/to/older/kvraft
 #   make bench-peers CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 CONNECTIONS=64
-#   make bench-peers CONTENDERS="jetstream-ids unary" OPERATIONS=deliver CALLERS=256 MAILBOXES=10000 SETUP_SECONDS=300
 RUNS ?= 5
 SECONDS_EACH ?= $(if $(SUITE),1.5,2)
-OPERATIONS ?= put get send $(if $(SUITE),deliver)
+OPERATIONS ?= put get send
 CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
-bench-peers: install $(VENV)/.installed-bench $(PEERS)/generator ## Compare with etcd, JetStream, RabbitMQ and Redis (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
-	@PATH=$(PEERS):$(PEERS)/conda/bin:/usr/lib/rabbitmq/bin:$$PATH $(BIN)/python -m bench.peers \
+bench-peers: install $(PEERS)/generator ## Compare with etcd and JetStream (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
+	@PATH=$(PEERS):$$PATH $(BIN)/python -m bench.peers \
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
-		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%) $(MAILBOXES:%=--mailboxes=%) \
-		$(SETUP_SECONDS:%=--setup-seconds=%)
+		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%)
 
 # Dependencies of `make bench-chat`. Centrifugo is not in go.mod, which keeps its dependencies out of the generator's build.
 CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
@@ -401,7 +392,7 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR
 	@go -C $(GENERATOR) build -o $@ ./chat
 
 # `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:
-#   make bench-chat SCENARIOS="reconnect overload"
+#   make bench-chat SCENARIOS=reconnect CONTENDERS=device
 #   make bench-chat SCENARIOS=saturation CONTENDERS="device cached-hook hook" OPTIONS=--in-flight=300
 #   make bench-chat SCENARIOS=saturation CONTENDERS=device OPTIONS="--rounds=1 --seconds=30 --pids"
 .PHONY: bench-chat
@@ -424,39 +415,22 @@ $(PEERS)/overload: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/overload/*.go cli
 bench-overload: install $(PEERS)/overload ## Measure the goodput at 6 times the capacity, and the recovery (needs Go; OPTIONS=--help)
 	$(BIN)/python -m bench.overload --generator=$(PEERS)/overload $(BEFORE:%=--before=%) $(OPTIONS)
 
-BENCHMARKS := $(addprefix bench-,archive cells failover fairness flush history idle latency links media push restore year)
+BENCHMARKS := $(addprefix bench-,failover push restore year)
 
 .PHONY: $(BENCHMARKS)
-bench-NAME: ## Run bench/NAME.py: archive, cells, failover, fairness, flush, history, idle, latency, links, media, push, restore or year
+bench-NAME: ## Run bench/NAME.py: failover, push, restore or year
 $(BENCHMARKS): bench-%: install
-	$(BIN)/python -m bench.$* $(BEFORE:%=--before=%) $(OPTIONS)
+	$(BIN)/python -m bench.$* $(OPTIONS)
 
 .PHONY: bench-large-state
 bench-large-state: install $(PEERS)/chat ## Measure chat, restart and member replacement with a state 10 times the memory limit (needs cgroups; OPTIONS=--help)
 	$(BIN)/python -m bench.large_state --generator=$(PEERS)/chat $(OPTIONS)
-
-.PHONY: bench-instructions
-bench-instructions: install ## Count a node's instructions per operation (needs Valgrind; BEFORE=path/to/older/kvraft)
-	$(BIN)/python -m bench.instructions $(BEFORE:%=--before=%)
-
-.PHONY: bench-cpu
-bench-cpu: install ## Measure the CPU time of each stage of put, send, deliver and acknowledge, compiled and interpreted
-	$(BIN)/python -m bench.cpu
-	KVRAFT_PURE_PYTHON=1 $(BIN)/python -m bench.cpu
-
-.PHONY: bench-hostile
-bench-hostile: install ## Measure the effect of request floods on a node and its other clients
-	$(BIN)/python -m tests.hostile
 
 USERS ?= 10000 100000
 
 .PHONY: bench-migration
 bench-migration: install ## Measure the time and peak heap of a migration from data format 2 (USERS="10000 100000")
 	$(BIN)/python -m bench.migration $(USERS:%=--users=%)
-
-.PHONY: scale
-scale: install ## Measure throughput, memory, disk and restart time by user count (USERS="10000 100000")
-	$(BIN)/python -m bench.scale $(foreach users,$(USERS),--users=$(users))
 
 .PHONY: check
 check: lint types protos-check protos-lint protos-breaking docs-check ## Run all read-only checks

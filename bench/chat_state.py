@@ -19,7 +19,7 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from bench.cpu import DEVICE, Node
+from bench.node import DEVICE, Node
 from kvraft.api.digest import MASK, row_hash
 from kvraft.machine.machine import Machine
 from kvraft.machine.users import due
@@ -50,7 +50,7 @@ class Template:
 
     def __init__(self, directory: Path, users: int, peers: int) -> None:
         self._users = users
-        with closing((node := Node(directory, 0)).state):
+        with closing((node := Node(directory)).state):
             node.now_ms = time.time_ns() // 1_000_000 - 7 * _DAY_MS
             _converse(node, [user_id(each % users) for each in range(-peers, peers + 1) if each])
             self.revision = node.machine.revision
@@ -119,7 +119,7 @@ def _converse(node: Node, peer_ids: Sequence[str]) -> None:
         for reader_id, other_id in ((own, peer_id), (peer_id, own)):
             marker = {"user_id": reader_id, "peer_id": other_id, "device_id": DEVICE}
             commands.append({"mark_read": marker | {"through_revision": 1 << 52}})
-        node.write("setup", [{"user_data": each} for each in commands])
+        node.write([{"user_data": each} for each in commands])
         for each in (own, peer_id):
             node.set_up(user_data={"purge_queue": {"user_id": each, "device_id": DEVICE}})
     expire(node, days=3)
@@ -131,7 +131,7 @@ def expire(node: Node, *, days: int) -> None:
     while due.exists(node.state, node.now_ms):
         node.set_up(expire={"term": node.term, "user_data": True})
         node.now_ms += 1_000
-    node.flush("setup")
+    node.state.flush_now()
 
 
 def install(template: Template, directories: Sequence[Path]) -> None:

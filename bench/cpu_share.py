@@ -21,18 +21,16 @@ def cpu_time_s(pid: int) -> float:
 
 
 @contextmanager
-def limited(pids: Sequence[int], share: float, *, cgroups: bool = True) -> Iterator[str]:
-    """Applies the limit during the block, and yields the name of the mechanism."""
+def limited(pids: Sequence[int], share: float) -> Iterator[None]:
+    """Applies the limit during the block, with cgroup CPU quotas if permitted, or else with SIGSTOP."""
     with ExitStack() as stack:
         try:
-            for pid in pids if cgroups else ():
+            for pid in pids:
                 stack.enter_context(_cgroup(pid, share))
         except OSError:
             stack.close()
-            cgroups = False
-        if not cgroups:
             stack.enter_context(_signals(pids, share))
-        yield "cgroup CPU quotas" if cgroups else "SIGSTOP/SIGCONT duty cycling"
+        yield
 
 
 @contextmanager

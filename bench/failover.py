@@ -12,11 +12,12 @@ import signal
 import tempfile
 import time
 from pathlib import Path
+from statistics import median
 
 import click
 
 from bench import kvraft_cluster
-from bench.load import PATIENCE_S, PAYLOAD_BYTES, Times, machine
+from bench.load import PATIENCE_S, PAYLOAD_BYTES, machine
 from kvraft.client import Client
 from kvraft.raft.settings import Settings
 
@@ -61,8 +62,7 @@ def main(kills: int) -> None:
         ):
             outages_s.append(asyncio.run(_outage_s(cluster)))
         click.echo(f"{number + 1}/{kills}: {outages_s[-1] * 1e3:,.0f} ms")
-    times = Times.of(outages_s)
-    click.echo(f"median {times.p50_ms:,.0f} ms, longest {times.most_ms:,.0f} ms")
+    click.echo(f"median {median(outages_s) * 1e3:,.0f} ms, longest {max(outages_s) * 1e3:,.0f} ms")
     click.echo(f"the election timeout is {Settings().election_timeout_ms} ms")
 
 

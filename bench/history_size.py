@@ -1,5 +1,6 @@
-"""The disk space of history for each message: the growth of the LMDB pages in use, with all indexes.
+"""`python -m bench.history_size`: the disk space of history for each message.
 
+It is the growth of the LMDB pages in use, with all indexes.
 Messages are acknowledged at once, and the clock then advances until their deduplication records have expired.
 A direct message is counted with both of its sides.
 """
@@ -17,7 +18,9 @@ from pathlib import Path
 from typing import Any, NamedTuple
 from unittest import mock
 
-from bench.cpu import DEVICE, Node
+import click
+
+from bench.node import DEVICE, Node, prepare
 from kvraft.api.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.users import due
@@ -121,7 +124,7 @@ def _send(workload: Workload, sent: Sent, message_id: str) -> dict[str, Any]:
 
 def _used_bytes(node: Node) -> int:
     settle(node, 3 * DAY_MS)
-    node.flush("setup")
+    node.state.flush_now()
     return node.state.usage.rows_bytes
 
 
@@ -129,7 +132,7 @@ def bytes_per_message(workload: Workload, *, is_packed: bool) -> float:
     """Runs a workload on a new state."""
     chance, messages, groups = random.Random(2), workload.messages, workload.groups
     with tempfile.TemporaryDirectory() as directory, packing(is_packed):
-        node = Node(Path(directory), 0)
+        node = Node(Path(directory))
         with closing(node.state):
             named = {name for each in messages for name in (each.sender_id, each.destination)}
             for user_id in sorted(named.union(*groups.values()) - set(groups)):
@@ -140,20 +143,24 @@ def bytes_per_message(workload: Workload, *, is_packed: bool) -> float:
             before, start_ms, unflushed = _used_bytes(node), node.now_ms, 0
             for batch in _batches(messages):
                 settle(node, max(0, start_ms + batch[0].time_ms - node.now_ms))
-                node.write("send", [_send(workload, each, new_uuid(chance)) for each in batch])
+                node.write([_send(workload, each, new_uuid(chance)) for each in batch])
                 recipients = {
                     user for each in batch for user in groups.get(each.destination, [each.destination])
                 }
                 for user_id in sorted(recipients):
                     _acknowledge(node, user_id)
                 if (unflushed := unflushed + len(batch)) >= _FLUSH_MESSAGES:
-                    node.flush("send")
+                    node.state.flush_now()
                     unflushed = 0
             return (_used_bytes(node) - before) / len(messages)
 
 
-def report(total: int, recording: Path | None) -> None:
-    """Prints the bytes for each message, without and with packing."""
+@click.command()
+@click.option("--messages", "total", default=4_000, show_default=True, help="Messages in each workload.")
+@click.option("--recording", type=click.Path(exists=True, path_type=Path), help="Real direct messages.")
+def main(total: int, recording: Path | None) -> None:
+    """Print the bytes for each message, without and with packing."""
+    prepare()
     workloads = (
         generated(total, length, has_uuids=has_uuids, is_group=is_group)
         for is_group, has_uuids in ((False, False), (False, True), (True, True))
@@ -162,3 +169,7 @@ def report(total: int, recording: Path | None) -> None:
     for workload in [recorded(recording)] if recording else workloads:
         unpacked, packed = (bytes_per_message(workload, is_packed=each) for each in (False, True))
         print(f"{workload.name:<46}{unpacked:6.0f} B unpacked{packed:6.0f} B packed{packed / unpacked:6.0%}")
+
+
+if __name__ == "__main__":
+    main()

@@ -14,7 +14,6 @@ from pathlib import Path
 
 import grpc.aio
 
-from bench.cpu_share import cpu_time_s
 from bench.processes import START_S, running
 from kvraft.api import recommended
 from kvraft.api.addresses import MemberAddresses
@@ -39,8 +38,6 @@ class Cluster:
 
     addresses: list[str]
     pids: list[int]
-    ops_addresses: list[str]
-    """Where each tells its metrics."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,9 +46,6 @@ class Cells:
 
     cells: Sequence[Members]
     pids: Sequence[int]
-
-    def cpu_s(self) -> float:
-        return sum(map(cpu_time_s, self.pids))
 
 
 def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
@@ -75,13 +69,11 @@ def _usage(*program: str) -> str:
 @contextlib.contextmanager
 def cluster(
     directory: Path,
-    ports: Sequence[int] | None = None,
     program: Sequence[str] = PROGRAM,
     flags: Callable[[int], Sequence[str]] = lambda _: (),
 ) -> Iterator[Cluster]:
-    """Runs three nodes. `ports`, six of them, for nodes that are started again on what they have.
-    `program`: the `kvraft` command. `flags`: returns additional flags for a node ID."""
-    ports = ports or free_ports(6)
+    """Runs three nodes. `program` is the `kvraft` command. `flags` returns further flags for a node ID."""
+    ports = free_ports(6)
     ops_addresses = [f"127.0.0.1:{port}" for port in free_ports(3)]
     members = {i + 1: MemberAddresses(f"127.0.0.1:{ports[i]}", f"127.0.0.1:{ports[i + 3]}") for i in range(3)}
     commands = [
@@ -100,7 +92,7 @@ def cluster(
         for node_id, ops_address in zip(members, ops_addresses, strict=True)
     ]
     with running(commands, ports[:3], directory) as pids:
-        yield Cluster([f"127.0.0.1:{port}" for port in ports[:3]], pids, ops_addresses)
+        yield Cluster([f"127.0.0.1:{port}" for port in ports[:3]], pids)
 
 
 @contextlib.contextmanager

@@ -33,9 +33,9 @@ from bench.chat import generator, kvraft, report
 from bench.chat.generator import GeneratorError
 from bench.chat.servers import Servers
 from bench.chat_state import Template, user_id
-from bench.cpu import prepare
 from bench.load import machine
 from bench.memory_limit import MemoryGroup, NoLimitError, evict, memory_group, own_cgroup
+from bench.node import prepare
 from bench.peers.system import NODES
 from bench.processes import START_S
 from kvraft.client import Role, Status, SyncClient
@@ -168,7 +168,7 @@ def _chat(options: Options, cell: Cell, servers: Servers, peers: int) -> Figures
     command = [str(options.generator), "--system=kvraft-device"]
     with generator.running(command, servers, list(map(user_id, range(options.users)))) as load:
         load.do("connect", users=options.users)
-        load.do("start", in_flight=options.in_flight, peers=peers, retry="backoff")
+        load.do("start", in_flight=options.in_flight, peers=peers)
         time.sleep(options.seconds / 4)
         load.do("reset")
         read_before = _read_bytes(servers)

@@ -19,9 +19,9 @@ import click
 
 from bench import chat_state
 from bench.chat_state import PAYLOAD_BYTES, Template, user_id
-from bench.cpu import prepare
 from bench.kvraft_cluster import PERIODIC_FLUSHES, archive_flags, recommended_flags
 from bench.load import machine
+from bench.node import prepare
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import File, Kind
 from kvraft.backup.archive.store import open_store

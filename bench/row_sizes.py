@@ -12,7 +12,7 @@ from random import Random
 from typing import Any
 
 from bench.chat_state import expire
-from bench.cpu import DEVICE, Node, prepare
+from bench.node import DEVICE, Node, prepare
 
 USERS, CONTACTS, MESSAGES = 2_000, 5, 10
 """The last two are per user."""
@@ -34,15 +34,15 @@ def main() -> None:
         ids = {"message_id": new_id(), "sender_id": random.choice(users), "user_id": user_id}
         return {"message": ids | {"content_type": "CONTENT_TYPE_OPAQUE", "payload": bytes(PAYLOAD_BYTES)}}
 
-    with tempfile.TemporaryDirectory() as directory, closing((node := Node(Path(directory), 0)).state):
+    with tempfile.TemporaryDirectory() as directory, closing((node := Node(Path(directory))).state):
 
         def growth(command: str, request_of: Callable[[str], dict[str, Any]], rounds: int = 1) -> float:
             before = node.state.usage.rows_bytes
             for _ in range(rounds):
                 for first in range(0, USERS, _BATCH):
                     batch = users[first : first + _BATCH]
-                    node.write("setup", [{"user_data": {command: request_of(each)}} for each in batch])
-                    node.flush("setup")
+                    node.write([{"user_data": {command: request_of(each)}} for each in batch])
+                    node.state.flush_now()
             return (node.state.usage.rows_bytes - before) / USERS
 
         def device(user_id: str) -> dict[str, Any]:

@@ -7,9 +7,9 @@ from contextlib import aclosing, suppress
 import pytest
 import uvloop
 
-from bench.listener import Listener
 from kvraft.local.ports import free_ports
 from tests.docs.network import Network
+from tests.listener import Listener
 
 
 @pytest.mark.parametrize("iterations", range(10))

@@ -64,7 +64,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=("saturation", "realistic", "fan-out", "idle"),
     type=click.Choice(list(SCENARIOS)),
-    help="Scenario to run. Only kvraft takes part in mixed, reconnect and overload.",
+    help="Scenario to run. Only kvraft takes part in reconnect.",
 )
 @click.option(
     "--contender",
@@ -72,9 +72,8 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=[each.key for each in CONTENDERS if each.is_peer or each.key in ("device", "rest")],
     type=click.Choice([each.key for each in CONTENDERS]),
-    help="Contender to measure. kvraft has six: its device protocol, the same with a subscription to the "
-    "change feed, with the log archive, or with a 20 ms authorization hook without or with cached "
-    "approvals, and REST with /v1/socket.",
+    help="Contender to measure. kvraft has four: its device protocol, the same with a 20 ms authorization "
+    "hook without or with cached approvals, and REST with /v1/socket.",
 )
 @click.option(
     "--before",
@@ -104,22 +103,6 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
 @click.option("--idle-seconds", default=45.0, type=_POSITIVE, help="idle: measured time at each count.")
 @click.option("--reconnecting", default=10_000, type=_USERS, help="reconnect: devices of the killed gateway.")
 @click.option("--reconnect-seconds", default=300.0, type=_POSITIVE, help="reconnect: time limit.")
-@click.option(
-    "--factor",
-    "factors",
-    multiple=True,
-    default=(0.5, 1, 2, 3),
-    type=_POSITIVE,
-    help="overload: offered load as a multiple of the capacity.",
-)
-@click.option("--backlog", default=4_000, type=_COUNT, help="overload: limit of messages in flight.")
-@click.option(
-    "--retry",
-    "retries",
-    multiple=True,
-    type=click.Choice(["backoff", "drop", "constant", "immediate"]),
-    help="How clients retry.  [default: backoff for reconnect; drop and immediate for overload]",
-)
 @click.option(
     "--generator",
     default=".venv/peers/chat",

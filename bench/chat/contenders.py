@@ -13,9 +13,9 @@ import jwt
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from bench.chat import kvraft
+from bench.chat.redis import replicated
 from bench.chat.servers import Servers
 from bench.peers.jetstream import OVER_WEBSOCKET
-from bench.peers.redis import REDIS
 from bench.processes import running
 from kvraft.local import issuer
 from kvraft.local.child_nodes import PROGRAM
@@ -49,7 +49,7 @@ def _centrifugo(directory: Path, _users: int, _workers: int) -> Iterator[Servers
     chat = {"history_size": 1_000, "history_ttl": "24h", "force_recovery": True}
     chat["allow_publish_for_client"] = True
     logs.mkdir()
-    with REDIS.nodes(directory) as redis:
+    with replicated(directory) as redis:
         configuration = {
             "http_server": {"address": "127.0.0.1", "port": port},
             "usage_stats": {"disabled": True},
@@ -96,8 +96,6 @@ def before(program: str) -> Contender:
 BEFORE = "before"
 CONTENDERS = (
     Contender(key="device", adapter="kvraft-device", servers=kvraft.servers),
-    Contender(key="subscribed", adapter="kvraft-device", servers=kvraft.subscribed_servers),
-    Contender(key="archived", adapter="kvraft-device", servers=kvraft.archiving_servers),
     Contender(key="hook", adapter="kvraft-device", servers=kvraft.hooked_servers),
     Contender(key="cached-hook", adapter="kvraft-device", servers=partial(kvraft.hooked_servers, cache_s=60)),
     Contender(key="rest", adapter="kvraft-rest", servers=kvraft.servers),

@@ -31,16 +31,12 @@ class Report:
 
     seconds: float
     online: int
-    offered: int
-    skipped: int
-    dropped: int
     crossing: int
     disconnects: int
     failures: Mapping[str, int]
     longest_gap_ms: float
     delivered: Latency
     completed: Latency
-    refused: Latency
     verdict: Mapping[str, int]
 
     @property
@@ -65,7 +61,7 @@ class Generator:
         if not (line := self._process.stdout.readline()):
             raise GeneratorError(f"the generator exited during `{command}`")
         fields = json.loads(line)
-        latencies = {name: Latency(**fields[name]) for name in ("delivered", "completed", "refused")}
+        latencies = {name: Latency(**fields[name]) for name in ("delivered", "completed")}
         return Report(**fields | latencies)
 
     def take_verdict(self) -> dict[str, int]:

@@ -13,7 +13,6 @@ from threading import Event
 
 from bench import kvraft_cluster
 from bench.chat import hook
-from bench.chat.generator import GeneratorError
 from bench.chat.servers import Servers
 from bench.kvraft_cluster import DEVICE
 from bench.peers.system import NODES
@@ -82,7 +81,7 @@ class Cluster:
             )
 
     @contextmanager
-    def subscribed(self) -> Iterator[None]:
+    def _subscribed(self) -> Iterator[None]:
         """Subscribes to every change with its payload, and runs a worker that acknowledges them."""
         with self._admin() as client:
             client.changes.subscribe("bench", include_payloads=True)
@@ -105,7 +104,7 @@ class Cluster:
                 if entries := client.push.lease(max_entries=PUSH_ENTRIES_MAX).entries:
                     client.push.acknowledge([each.result() for each in entries])
 
-            with self.subscribed(), _repeating(work):
+            with self._subscribed(), _repeating(work):
                 yield
 
     async def _equip(self, users: Sequence[str]) -> None:
@@ -155,11 +154,10 @@ def cluster(
     directory: Path,
     sizes: Sequence[int] = (NODES,),
     program: Sequence[str] = PROGRAM,
-    flags: Sequence[str] = (),
 ) -> Iterator[Cluster]:
     """Runs cells with these numbers of nodes. `program` is the `kvraft` command."""
     certificates = LocalCertificates(directory / "certs", range(1, sum(sizes) + 1))
-    with kvraft_cluster.cells(directory, sizes, certificates, program, flags=flags) as nodes:
+    with kvraft_cluster.cells(directory, sizes, certificates, program) as nodes:
         yield Cluster(directory, nodes, certificates, program)
 
 
@@ -167,13 +165,6 @@ def cluster(
 def servers(directory: Path, users: int, workers: int, program: Sequence[str] = PROGRAM) -> Iterator[Servers]:
     """Runs three nodes and a gateway."""
     with cluster(directory, program=program) as nodes, nodes.gateway(users, workers) as gateway:
-        yield gateway
-
-
-@contextmanager
-def subscribed_servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
-    """Like `servers`, with a subscription to the change feed and its worker."""
-    with cluster(directory) as nodes, nodes.subscribed(), nodes.gateway(users, workers) as gateway:
         yield gateway
 
 
@@ -186,13 +177,3 @@ def hooked_servers(directory: Path, users: int, workers: int, cache_s: int = 0) 
         nodes.gateway(users, workers, extra_flags=flags) as gateway,
     ):
         yield gateway
-
-
-@contextmanager
-def archiving_servers(directory: Path, users: int, workers: int) -> Iterator[Servers]:
-    """Like `servers`, with the log archive in a directory."""
-    flags = kvraft_cluster.archive_flags(directory)
-    with cluster(directory, flags=flags) as nodes, nodes.gateway(users, workers) as gateway:
-        yield gateway
-        if not any(directory.glob("bench.archive/*/*/*.log")):
-            raise GeneratorError("no log file was archived: raise --seconds")

@@ -44,9 +44,6 @@ class Options:
     idle_seconds: float
     reconnecting: int
     reconnect_seconds: float
-    factors: Sequence[float]
-    retries: Sequence[str]
-    backlog: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +55,11 @@ class Round:
     directory: Path
 
     @contextmanager
-    def started(self, users: int, *, queues_receipts: bool = False) -> Iterator[tuple[Servers, Generator]]:
+    def started(self, users: int) -> Iterator[tuple[Servers, Generator]]:
         """Runs the contender and a generator."""
         with (
             self.contender.servers(self.directory, users, self.options.workers) as servers,
-            self.generator(servers, users, queues_receipts=queues_receipts) as load,
+            self.generator(servers, users) as load,
         ):
             yield servers, load
 
@@ -98,18 +95,9 @@ class Round:
         time.sleep(self.options.seconds / 4)
         return meter.cores()
 
-    def measure(
-        self,
-        servers: Servers,
-        load: Generator,
-        in_flight: int,
-        rate: float = 0,
-        retry: str = "backoff",
-        *,
-        is_mixed: bool = False,
-    ) -> tuple[Report, dict[int, float]]:
+    def measure(self, servers: Servers, load: Generator) -> tuple[Report, dict[int, float]]:
         """Runs a load. Returns the report and the CPU use of the time after a warm-up."""
-        load.do("start", in_flight=in_flight, rate=rate, retry=retry, is_mixed=is_mixed)
+        load.do("start", in_flight=self.options.in_flight)
         time.sleep(self.options.seconds / 4)
         load.do("reset")
         meter = CpuMeter([*servers.pids, load.pid])
@@ -126,21 +114,7 @@ def saturation(run: Round) -> Cases:
     options = run.options
     with run.started(options.users) as (servers, load):
         load.do("connect", users=options.users)
-        yield _saturated(run, servers, load, is_mixed=False)
-
-
-def mixed(run: Round) -> Cases:
-    """Like `saturation`, with groups, new conversations, offline devices, blocks and a subscription."""
-    options = run.options
-    with (
-        kvraft.cluster(run.directory, program=run.contender.kvraft) as cluster,
-        cluster.mixed(generator.user_ids(options.users)),
-        cluster.gateway(options.users, options.workers) as servers,
-        run.generator(servers, options.users) as load,
-    ):
-        load.do("connect", users=options.users)
-        load.do("teams")
-        yield _saturated(run, servers, load, is_mixed=True)
+        yield _saturated(run, servers, load)
 
 
 def realistic(run: Round) -> Cases:
@@ -153,13 +127,13 @@ def realistic(run: Round) -> Cases:
     ):
         load.do("connect", users=options.users)
         load.do("teams")
-        yield _saturated(run, servers, load, is_mixed=False)
+        yield _saturated(run, servers, load)
 
 
-def _saturated(run: Round, servers: Servers, load: Generator, *, is_mixed: bool) -> tuple[str, Figures]:
+def _saturated(run: Round, servers: Servers, load: Generator) -> tuple[str, Figures]:
     options, idle = run.options, run.idle_cores(servers)
     run.announce(servers, load)
-    report, cores = run.measure(servers, load, options.in_flight, is_mixed=is_mixed)
+    report, cores = run.measure(servers, load)
     figures = _throughput(report) | _percentiles("delivered", report.delivered)
     if rate := report.messages_per_s:
         figures |= _cpu(servers, {pid: (cores[pid] - idle[pid]) / rate * 1e6 for pid in idle}, "µs")
@@ -226,29 +200,28 @@ def reconnect(run: Round) -> Cases:
         others = stack.enter_context(run.generator(second, options.users, "other", queues_receipts=True))
         load.do("connect", users=devices)
         others.do("connect", users=options.users)
-        for retry in options.retries or ["backoff"]:
-            load.do("start", in_flight=options.in_flight, retry=retry)
-            others.do("start", in_flight=max(1, options.in_flight // 10), retry="backoff")
-            time.sleep(options.seconds / 4)
-            others.do("reset")
-            time.sleep(options.seconds / 2)
-            before = others.do("report")
-            others.do("reset")
-            load.do("reset")
-            assert servers.gateway_pid is not None
-            kill(servers.gateway_pid)
-            port = int(servers.endpoints[0].rpartition(":")[2])
-            servers = stack.enter_context(cluster.gateway(devices, options.workers, port))
-            run.announce(servers, load)
-            figures = _await_return(load, devices, options.reconnect_seconds)
-            during = others.do("report")
-            figures["others before, messages/s"] = before.messages_per_s
-            figures["others meanwhile, messages/s"] = during.messages_per_s
-            figures["others' longest gap, ms"] = during.longest_gap_ms
-            figures["others' disconnects"] = during.disconnects
-            others.do("stop")
-            load.do("stop")
-            yield f"{devices:,} devices, {retry}", figures | _verdict(load, others)
+        load.do("start", in_flight=options.in_flight)
+        others.do("start", in_flight=max(1, options.in_flight // 10))
+        time.sleep(options.seconds / 4)
+        others.do("reset")
+        time.sleep(options.seconds / 2)
+        before = others.do("report")
+        others.do("reset")
+        load.do("reset")
+        assert servers.gateway_pid is not None
+        kill(servers.gateway_pid)
+        port = int(servers.endpoints[0].rpartition(":")[2])
+        servers = stack.enter_context(cluster.gateway(devices, options.workers, port))
+        run.announce(servers, load)
+        figures = _await_return(load, devices, options.reconnect_seconds)
+        during = others.do("report")
+        figures["others before, messages/s"] = before.messages_per_s
+        figures["others meanwhile, messages/s"] = during.messages_per_s
+        figures["others' longest gap, ms"] = during.longest_gap_ms
+        figures["others' disconnects"] = during.disconnects
+        others.do("stop")
+        load.do("stop")
+        yield f"{devices:,} devices", figures | _verdict(load, others)
 
 
 def _await_return(load: Generator, devices: int, limit_s: float) -> Figures:
@@ -259,34 +232,6 @@ def _await_return(load: Generator, devices: int, limit_s: float) -> Figures:
         if report.seconds > limit_s:
             return {"not back": devices - report.online}
         time.sleep(POLL_S)
-
-
-def overload(run: Round) -> Cases:
-    """Direct messages at fixed rates, as multiples of the throughput at saturation."""
-    options = run.options
-    with run.started(options.users, queues_receipts=True) as (servers, load):
-        load.do("connect", users=options.users)
-        run.announce(servers, load)
-        report, _ = run.measure(servers, load, options.in_flight)
-        if not (capacity := report.messages_per_s):
-            raise generator.GeneratorError("no message was completed")
-        yield "capacity", _throughput(report) | _verdict(load)
-        steps = []
-        for retry in options.retries or ["drop", "immediate"]:
-            for factor in sorted(options.factors):
-                report, cores = run.measure(servers, load, options.backlog, factor * capacity, retry)
-                figures = _throughput(report) | _percentiles("refused", report.refused)
-                figures["offered/s"] = report.offered / report.seconds
-                figures["over backlog/s"] = report.skipped / report.seconds
-                figures["refusals/s"] = report.refused.count / report.seconds
-                figures["other failures/s"] = (
-                    sum(report.failures.values()) - report.refused.count
-                ) / report.seconds
-                figures["generator, cores"] = cores[load.pid]
-                steps.append((f"{factor:g} x, {retry}", figures | _verdict(load)))
-        peak = max(capacity, *(figures["messages/s"] for _, figures in steps))
-        for case, figures in steps:
-            yield case, {"% of peak": figures["messages/s"] / peak * 100} | figures
 
 
 def _throughput(report: Report) -> Figures:
@@ -330,9 +275,7 @@ SCENARIOS = {
     "realistic": Scenario(
         realistic, 5, ("total, µs", "leader, µs", "messages/s"), adapters=("kvraft-device", "centrifugo")
     ),
-    "mixed": Scenario(mixed, 5, ("total, µs", "messages/s")),
     "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms"), has_peers=True),
     "idle": Scenario(idle, 1, ("memory, KiB",), has_peers=True),
     "reconnect": Scenario(reconnect, 1),
-    "overload": Scenario(overload, 1),
 }

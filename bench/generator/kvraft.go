@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,20 +10,15 @@ import (
 	pb "kvraft.dev/go/kvraft/v1"
 )
 
-// ConnectKvraft calls the leader, or a gateway, with a generated client: one unary call for each operation.
+// ConnectKvraft calls the leader with a generated client: one unary call for each operation.
 func connectKvraft(ctx context.Context, w work) (target, error) {
 	return w.toKvraft(ctx, func(leader string) (grpc.ClientConnInterface, error) {
-		connection, err := w.dial(cmp.Or(w.front, leader))
+		connection, err := w.dial(leader)
 		if err == nil {
 			connection.Connect()
 		}
 		return connection, err
 	})
-}
-
-// ConnectBalanced makes the same calls on all healthy nodes in turn, so that followers forward most of them.
-func connectBalanced(ctx context.Context, w work) (target, error) {
-	return w.toKvraft(ctx, func(string) (grpc.ClientConnInterface, error) { return w.dialAll() })
 }
 
 // ConnectPipeline makes the same calls through the library, which batches them and applies each write exactly once.
@@ -44,10 +38,8 @@ func (w *work) toKvraft(ctx context.Context, open func(leader string) (grpc.Clie
 		}
 		return w.over(connection)
 	}}
-	if to.call, err = to.reconnect(ctx); err != nil || w.operation != "deliver" {
-		return to, err
-	}
-	return withReceivers(ctx, *w, to)
+	to.call, err = to.reconnect(ctx)
+	return to, err
 }
 
 func (w *work) over(connection grpc.ClientConnInterface) (call, error) {
@@ -69,7 +61,6 @@ func (w *work) over(connection grpc.ClientConnInterface) (call, error) {
 			return err
 		},
 	}
-	calls["deliver"] = calls["send"] // withReceivers adds the rest
 	call, served := calls[w.operation]
 	if !served {
 		return nil, unserved(w.operation)
@@ -83,7 +74,7 @@ func (w *work) put(number uint64) *pb.PutRequest {
 
 // Message returns one that is queued once, however often it is sent.
 func (w *work) message(number uint64) *pb.SendMessageRequest {
-	return &pb.SendMessageRequest{KeepHistory: w.keepHistory, Message: &pb.Message{
+	return &pb.SendMessageRequest{Message: &pb.Message{
 		MessageId:   w.messageID(number),
 		SenderId:    "sender",
 		Destination: &pb.Message_UserId{UserId: userOf(number % w.mailboxes)},

@@ -1,4 +1,5 @@
-// Generator runs a closed-loop load against one system and prints the result as a line of JSON:
+// Generator runs a closed-loop load against one system and prints the lines "begin" and "end" around it, and then
+// the result as a line of JSON:
 //
 //	generator -system etcd -endpoints 127.0.0.1:2379,127.0.0.1:2380,127.0.0.1:2381 -operation put -callers 64
 //
@@ -10,7 +11,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -24,9 +24,7 @@ import (
 type work struct {
 	// Client address of each node.
 	endpoints []string
-	// Address of the gateway to call; if empty, calls go to the leader.
-	front string
-	// "put", "get", "send" or "deliver".
+	// "put", "get" or "send".
 	operation string
 	callers   int
 	value     []byte
@@ -35,10 +33,6 @@ type work struct {
 	// Unique per run, so that no message is deduplicated against an earlier run.
 	run      string
 	security security
-	// File with the gRPC service config of "kvraft-balanced".
-	serviceConfig string
-	// Whether kvraft stores each message in the conversation history.
-	keepHistory bool
 }
 
 // Call performs the operation with this number and returns when it is complete.
@@ -49,41 +43,30 @@ type target struct {
 	call call
 	// Index of the leader in the endpoints.
 	leader int
-	// Opens one more connection to the same server. Nil if the client manages its own connections.
+	// Opens one more connection to the same server.
 	reconnect func(context.Context) (call, error)
-	// Returns the number of messages that the system still holds as unacknowledged. Nil except for "deliver".
-	unacknowledged func(context.Context) (uint64, error)
 }
 
 var systems = map[string]func(context.Context, work) (target, error){
 	"etcd":            connectEtcd,
 	"jetstream":       connectJetStream,
-	"jetstream-dedup": connectJetStreamWithIDs,
 	"kvraft":          connectKvraft,
-	"kvraft-balanced": connectBalanced,
 	"kvraft-pipeline": connectPipeline,
-	"rabbitmq":        connectRabbitMQ,
-	"redis":           connectRedis,
 }
 
 var (
 	system      = flag.String("system", "", strings.Join(slices.Sorted(maps.Keys(systems)), ", "))
 	connections = flag.Int("connections", 1, "number of connections that the callers share")
 	seconds     = flag.Float64("seconds", 2, "measured time, after a warm-up of a quarter of it")
-	setup       = flag.Float64("setup-seconds", patience.Seconds(), "time limit for connecting and creating consumers")
-	phases      = flag.Bool("phases", false, `print the lines "begin" and "end" before and after the load`)
 )
 
 func parseFlags() work {
 	w := work{run: rand.Text()[:10]}
 	endpoints := flag.String("endpoints", "", "comma-separated host:port of each node")
 	valueBytes := flag.Int("value-bytes", 256, "size of values and messages")
-	flag.StringVar(&w.front, "front", "", "host:port of a gateway to call instead of the leader")
-	flag.StringVar(&w.operation, "operation", "put", "put, get, send or deliver (send, receive and acknowledge)")
+	flag.StringVar(&w.operation, "operation", "put", "put, get or send")
 	flag.IntVar(&w.callers, "callers", 64, "number of concurrent callers")
 	flag.Uint64Var(&w.mailboxes, "mailboxes", 1, "number of mailboxes")
-	flag.StringVar(&w.serviceConfig, "service-config", "", "file with the gRPC service config of kvraft-balanced")
-	flag.BoolVar(&w.keepHistory, "keep-history", false, "send to kvraft with keep_history")
 	flag.StringVar(&w.security.caFile, "ca-file", "", "CA certificate that verifies kvraft's nodes; enables TLS")
 	flag.StringVar(&w.security.certFile, "cert-file", "", "client certificate for mTLS with kvraft")
 	flag.StringVar(&w.security.keyFile, "key-file", "", "private key of the client certificate")
@@ -101,16 +84,11 @@ func parseFlags() work {
 
 func main() {
 	result, err := run(parseFlags())
-	var late incomplete
-	switch {
-	case errors.As(err, &late):
-		_ = json.NewEncoder(os.Stdout).Encode(map[string]string{"incomplete": late.Error()})
-	case err != nil:
+	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", *system, err)
 		os.Exit(1)
-	default:
-		_ = json.NewEncoder(os.Stdout).Encode(result)
 	}
+	_ = json.NewEncoder(os.Stdout).Encode(result)
 }
 
 func run(w work) (measured, error) {
@@ -121,23 +99,16 @@ func run(w work) (measured, error) {
 	duration := time.Duration(*seconds * float64(time.Second))
 	ctx, cancel := context.WithTimeout(context.Background(), 2*duration+patience)
 	defer cancel()
-	announce("begin")
+	fmt.Println("begin")
 	result := drive(ctx, calls, w.callers, duration)
-	announce("end")
+	fmt.Println("end")
 	result.Leader = to.leader
-	if to.unacknowledged != nil {
-		left, err := awaitEmpty(to.unacknowledged)
-		if err != nil {
-			return measured{}, fmt.Errorf("checking the mailboxes: %w", err)
-		}
-		result.Failures += left
-	}
 	return result, nil
 }
 
 // Connect returns the target and one call per connection.
 func connect(w work) (target, []call, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(*setup*float64(time.Second)))
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	to, err := systems[*system](ctx, w)
 	if err != nil {
@@ -145,9 +116,6 @@ func connect(w work) (target, []call, error) {
 	}
 	calls := []call{to.call}
 	for len(calls) < *connections {
-		if to.reconnect == nil {
-			return target{}, nil, errors.New("-connections is not supported for this system and operation")
-		}
 		next, err := to.reconnect(ctx)
 		if err != nil {
 			return target{}, nil, err
@@ -155,10 +123,4 @@ func connect(w work) (target, []call, error) {
 		calls = append(calls, next)
 	}
 	return to, calls, nil
-}
-
-func announce(phase string) {
-	if *phases {
-		fmt.Println(phase)
-	}
 }

@@ -52,10 +52,9 @@ def _measure(
     "variants",
     multiple=True,
     default=("plain",),
-    type=click.Choice(["plain", "replies", "devices", "groups", "realistic"]),
-    help="Each message gets a quick reply, each user has a second device, or a fifth of the messages go to "
-    "groups of 10. `realistic` has groups, second devices, receipts and the SDK's calls, with a fifth of the "
-    "depth and messages.",
+    type=click.Choice(["plain", "replies", "realistic"]),
+    help="With `replies`, each message gets a quick reply. `realistic` has groups, second devices, receipts "
+    "and the SDK's calls, with a fifth of the depth and messages.",
 )
 @click.option(
     "--placed",

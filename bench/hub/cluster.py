@@ -19,7 +19,6 @@ from bench.chat.servers import Servers
 from bench.hub import load
 from bench.hub.load import TEAM_SIZE
 from bench.hub.meter import Meter, MeterError
-from bench.instructions import SERVE_UNDER_VALGRIND
 from kvraft.client import KvraftError, SyncClient, TlsFiles
 from kvraft.client.cluster import Role
 from kvraft.local.cells import Members, endpoints_of, join_cells
@@ -39,6 +38,12 @@ device then synchronizes once during the measurement."""
 _CYCLE = 20
 """The realistic load repeats after so many messages."""
 _FLAGS = ("--election-timeout-ms=3000", "--segment-bytes=8388608")
+_SERVE_UNDER_VALGRIND = (
+    "import runpy, lmdb; real = lmdb.open; "
+    "lmdb.open = lambda *args, **options: real(*args, **options | {'map_size': 1 << 30}); "
+    "runpy.run_module('kvraft', run_name='__main__')"
+)
+"""Valgrind cannot map the 256 GiB of address space that a node reserves for its state."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,13 +88,11 @@ class Hub:
                 1 + case.crossing,
             )
             users, in_flight = users[: len(users) - len(users) % TEAM_SIZE], round(case.depth * scale)
-            in_flight -= in_flight % TEAM_SIZE if case.variant == "groups" else 0  # at most one for each user
             warm_up, messages = len(users), case.messages
-        has_tablets = is_realistic or case.variant == "devices"
-        with generator.running(command, servers, users, has_tablets=has_tablets) as chat:
+        with generator.running(command, servers, users, has_tablets=is_realistic) as chat:
             for count in (*range(_CONNECTING, len(users), _CONNECTING), len(users)):
                 chat.do("connect", users=count)
-            if is_realistic or case.variant == "groups":
+            if is_realistic:
                 chat.do("teams")
             self._run(chat, case, warm_up, in_flight)  # the first message of a conversation costs more
             meter.sleep(FLUSH_S)
@@ -111,8 +114,8 @@ class Hub:
 
     @staticmethod
     def _run(chat: Generator, case: Case, count: int, in_flight: int) -> int:
-        shape = {"is_mixed": case.variant == "groups", "has_replies": case.variant == "replies"}
-        return chat.do("run", count=count, in_flight=in_flight, retry="backoff", **shape).completed.count
+        shape = {"has_replies": case.variant == "replies"}
+        return chat.do("run", count=count, in_flight=in_flight, **shape).completed.count
 
 
 @contextmanager
@@ -127,7 +130,7 @@ def running(directory: Path, python: str, cells: int, gateways: int) -> Iterator
         for cell, members in enumerate(layout):
             for node_id in members:
                 if cell == hub_cell and node_id == min(members):
-                    command = [*meter.as_hub(), *program, "-c", SERVE_UNDER_VALGRIND]
+                    command = [*meter.as_hub(), *program, "-c", _SERVE_UNDER_VALGRIND]
                 else:
                     delay_s = FOLLOWER_DELAY_S if cell == hub_cell else PEER_DELAY_S
                     command = [*meter.on_clock(delay_s), *program, "-m", "kvraft"]

@@ -1,15 +1,15 @@
-"""Compares kvraft with etcd, JetStream, RabbitMQ and Redis: `make bench-peers`.
+"""Compares kvraft with etcd and JetStream: `make bench-peers`.
 
     contenders  the systems and clients that are compared, and their guarantees; read this first
     workloads   the operations and concurrency levels, and the `core` suite
     comparison  interleaved rounds of one workload
     results     the measurements and their file
-    report      tables and the plot
+    report      tables
     system      a three-node cluster of any system
-    etcd, jetstream, rabbitmq, redis, kvraft    start each system
+    etcd, jetstream, kvraft    start each system
 
-The nodes, the load generator and the gateway share one machine, and systems are idle while another is
-measured. One Go program (`bench/generator`) drives every system through its usual Go client; the Python
-library has its own driver. Each round starts with a different contender, so that drift in the machine's speed
-affects all of them. Every ratio is the median of the per-round ratios.
+The nodes and the load generator share one machine, and systems are idle while another is measured. One Go
+program (`bench/generator`) drives every system through its usual Go client. Each round starts with a
+different contender, so that drift in the machine's speed affects all of them. Every ratio is the median of
+the per-round ratios.
 """

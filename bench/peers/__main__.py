@@ -42,14 +42,15 @@ def _run(
     measured = []
     with closing(bench):
         for workload, keys in plan:
-            if able := [each for each in contenders if each.key in keys and each.supports(workload)]:
+            if able := [
+                each for each in contenders if each.key in keys and workload.operation in each.operations
+            ]:
                 measured.append(bench.compare(able, workload))
                 results.keep(directory / "peers.json", measured[-1])
     if not measured:
         raise click.UsageError("none of the selected contenders supports a selected workload")
     comparisons = results.load(directory / "peers.json")
     (directory / "peers.md").write_text(report.document(comparisons))
-    report.plot(comparisons, directory / "peers.png")
     click.echo(report.document(measured))
 
 
@@ -58,19 +59,18 @@ def _run(
     "--operation",
     "operations",
     multiple=True,
-    default=("put", "get", "send"),
+    default=workloads.OPERATIONS,
     type=click.Choice(workloads.OPERATIONS),
-    help="Operation to measure. deliver is a send, its delivery and its acknowledgement.",
+    help="Operation to measure.",
 )
 @click.option(
     "--callers", multiple=True, default=(1, 64, 256, 1_000), type=_COUNT, help="Concurrent callers."
 )
 @click.option("--connections", multiple=True, default=(1,), type=_COUNT, help="Connections for all callers.")
-@click.option("--mailboxes", multiple=True, default=(1_000,), type=_COUNT, help="Consumers for deliver.")
 @click.option(
     "--suite",
     type=click.Choice(["core"]),
-    help="Run the suite's workloads for the selected operations; ignores the three options above.",
+    help="Run the suite's workloads for the selected operations; ignores the two options above.",
 )
 @click.option("--contender", "keys", multiple=True, type=click.Choice(KEYS), help="Contender (default: all).")
 @click.option("--only", "names", multiple=True, help="Select the contenders whose name contains this text.")
@@ -78,8 +78,7 @@ def _run(
     "--before", "program", metavar="PROGRAM", help="The kvraft command of a version to compare with."
 )
 @click.option("--runs", default=5, type=_COUNT, help="Number of rounds.")
-@click.option("--seconds", default=2.0, help="Measured time per contender and round; doubled for deliver.")
-@click.option("--setup-seconds", default=60.0, help="Time limit for preparing the consumers of deliver.")
+@click.option("--seconds", default=2.0, help="Measured time per contender and round.")
 @click.option(
     "--to",
     "directory",
@@ -92,24 +91,22 @@ def main(
     operations: tuple[str, ...],
     callers: tuple[int, ...],
     connections: tuple[int, ...],
-    mailboxes: tuple[int, ...],
     suite: str | None,
     keys: tuple[str, ...],
     names: tuple[str, ...],
     program: str | None,
     runs: int,
     seconds: float,
-    setup_seconds: float,
     directory: Path,
 ) -> None:
-    """Runs the comparisons and writes peers.json, peers.md and peers.png."""
+    """Runs the comparisons and writes peers.json and peers.md."""
     # Raise an exception, as Ctrl-C does, so that the nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     if suite:
         plan = [(each, its) for each, its in workloads.core_suite() if each.operation in operations]
     else:
-        plan = [(each, KEYS) for each in workloads.combinations(operations, callers, connections, mailboxes)]
-    bench = Bench(runs=runs, seconds=seconds, setup_seconds=setup_seconds, say=click.echo)
+        plan = [(each, KEYS) for each in workloads.combinations(operations, callers, connections)]
+    bench = Bench(runs=runs, seconds=seconds, say=click.echo)
     _run(bench, plan, _chosen(keys, names, program), directory)
 
 

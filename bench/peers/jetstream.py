@@ -19,12 +19,12 @@ from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path, *, sync_interval: str, websocket: bool = False) -> Iterator[Nodes]:
+def _nodes(directory: Path, *, websocket: bool = False) -> Iterator[Nodes]:
     ports = free_ports(3 * NODES)
     clients, routes, sockets = ports[:NODES], ports[NODES:-NODES], ports[-NODES:]
     for i in range(NODES):
         listener = f'websocket {{ listen: "127.0.0.1:{sockets[i]}", no_tls: true }}\n' if websocket else ""
-        (directory / f"n{i}.conf").write_text(f"jetstream {{ sync_interval: {sync_interval} }}\n{listener}")
+        (directory / f"n{i}.conf").write_text(f"jetstream {{ sync_interval: always }}\n{listener}")
     commands = [
         [
             "nats-server",
@@ -46,8 +46,5 @@ def _nodes(directory: Path, *, sync_interval: str, websocket: bool = False) -> I
 
 
 _VERSION = ["nats-server", "--version"]
-FSYNCED = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="always"))
-OVER_WEBSOCKET = System(
-    name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="always", websocket=True)
-)
-BY_DEFAULT = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, sync_interval="2m"))
+JETSTREAM = System(name="JetStream", version_command=_VERSION, nodes=_nodes)
+OVER_WEBSOCKET = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, websocket=True))

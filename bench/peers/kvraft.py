@@ -1,19 +1,17 @@
-"""kvraft, three nodes on loopback, and a gateway in front of them."""
+"""kvraft, three nodes on loopback."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from bench import kvraft_cluster
-from bench.kvraft_cluster import DEVICE, SENDER
+from bench.kvraft_cluster import SENDER
 from bench.peers.system import NODES, Nodes, System
-from bench.processes import running
 from kvraft.client import Client, Grant, TlsFiles
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM
@@ -27,36 +25,10 @@ _GRANTS = ("write:keys:key", "write:users:user", f"write:users:{SENDER}")
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path) -> Iterator[Nodes]:
-    with (
-        _bare_nodes(PROGRAM, directory) as nodes,
-        kvraft_cluster.gateway(directory, nodes.endpoints) as (front, front_pid),
-    ):
-        yield replace(nodes, front=front, front_pid=front_pid)
-
-
-@contextlib.contextmanager
-def _bare_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
+def _nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
     with kvraft_cluster.cluster(directory, program=program) as cluster:
         asyncio.run(_register(cluster.addresses))
         yield Nodes(endpoints=cluster.addresses, pids=cluster.pids)
-
-
-@contextlib.contextmanager
-def _messenger_nodes(directory: Path) -> Iterator[Nodes]:
-    """Runs nodes whose mailboxes are offline devices with push tokens, and a worker that drains the feed."""
-    with _bare_nodes(PROGRAM, directory) as nodes:
-        endpoints, logs = ",".join(nodes.endpoints), directory / "worker"
-        asyncio.run(_enable_push(endpoints))
-        logs.mkdir()
-        with running([[sys.executable, "-m", "bench.push_worker", endpoints]], [], logs):
-            yield nodes
-
-
-async def _enable_push(endpoints: str) -> None:
-    async with Client(endpoints, timeout_s=30) as client:
-        await kvraft_cluster.register(client, [SENDER])  # a registered sender has a history too
-        await asyncio.gather(*(client.push.set_token(user, DEVICE, user.ljust(64, "t")) for user in _USERS))
 
 
 @contextlib.contextmanager
@@ -88,7 +60,7 @@ async def _enable_rbac(endpoints: list[str], tls: TlsFiles) -> str:
 def before(program: str) -> System:
     """Returns another version, by its `kvraft` command."""
     return System(
-        name="kvraft before", version_command=[program, "--version"], nodes=partial(_bare_nodes, [program])
+        name="kvraft before", version_command=[program, "--version"], nodes=partial(_nodes, [program])
     )
 
 
@@ -98,12 +70,11 @@ async def _register(endpoints: list[str]) -> None:
         await kvraft_cluster.register(client, _USERS)
 
 
-KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=_nodes)
+KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=partial(_nodes, PROGRAM))
 SECURED = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_secured_nodes)
-MESSENGER = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_messenger_nodes)
-WITH_LEASE_READS = replace(KVRAFT, nodes=partial(_bare_nodes, ["env", "KVRAFT_LEASE_READS=true", *PROGRAM]))
+WITH_LEASE_READS = replace(KVRAFT, nodes=partial(_nodes, ["env", "KVRAFT_LEASE_READS=true", *PROGRAM]))
 ON_GRPCIO = System(
     name="kvraft",
     version_command=KVRAFT.version_command,
-    nodes=partial(_bare_nodes, ["env", "KVRAFT_TRANSPORT=grpcio", *PROGRAM]),
+    nodes=partial(_nodes, ["env", "KVRAFT_TRANSPORT=grpcio", *PROGRAM]),
 )

@@ -1,21 +1,20 @@
-"""The table and the plot of what was measured."""
+"""The tables of what was measured."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from pathlib import Path
 
 from bench.load import PAYLOAD_BYTES
 from bench.peers.contenders import PAIRS
 from bench.peers.results import Comparison
 
-_HEADS = ("callers", "", "ops/s", "ratio", "p50 ms", "p99 ms", "leader", "follower", "gateway", "caller")
-_TITLES = {"put": "put", "get": "linearizable get", "send": "send", "deliver": "send, deliver, acknowledge"}
+_HEADS = ("callers", "", "ops/s", "ratio", "p50 ms", "p99 ms", "leader", "follower", "caller")
+_TITLES = {"put": "put", "get": "linearizable get", "send": "send"}
 
 
 def document(comparisons: Sequence[Comparison]) -> str:
     """Returns the complete report as Markdown."""
-    return "\n".join(filter(None, (table(comparisons), _memory(comparisons), summary(comparisons))))
+    return "\n".join(filter(None, (table(comparisons), summary(comparisons))))
 
 
 def summary(comparisons: Sequence[Comparison]) -> str:
@@ -41,15 +40,6 @@ def _summary_rows(comparison: Comparison) -> Iterator[str]:
                 f"| {comparison.ratio(name, other):.2f} | {min(ratios):.2f}-{max(ratios):.2f} "
                 f"| {comparison.ratio(name, other, 'p50_ms'):.2f} |"
             )
-    for name, progress in comparison.incomplete.items():
-        yield f"{start} | {name} | INCOMPLETE in {progress} | | | |"
-
-
-def _memory(comparisons: Sequence[Comparison]) -> str:
-    sizes = {name: size for each in comparisons for name, size in each.idle_bytes.items()}
-    head = ["### Idle memory", "", "| | RSS of the largest node before any load, MiB |", "|---|--:|"]
-    rows = [f"| {name} | {size / 2**20:.0f} |" for name, size in sizes.items()]
-    return "\n".join([*head, *rows, ""]) if rows else ""
 
 
 def _label(comparison: Comparison, name: str) -> str:
@@ -65,7 +55,7 @@ def table(comparisons: Sequence[Comparison]) -> str:
             f"### {_TITLES[operation].capitalize()}",
             "",
             f"{PAYLOAD_BYTES} bytes. The ratio is the median per-round throughput ratio to the first row of "
-            "the same workload. The last four columns are CPU time per operation in µs.",
+            "the same workload. The last three columns are CPU time per operation in µs.",
             "",
             f"| {' | '.join(_HEADS)} |",
             f"|--:|---|{'--:|' * (len(_HEADS) - 2)}",
@@ -91,50 +81,10 @@ def _rows(comparison: Comparison) -> Iterator[str]:
             "" if name == first else f"{comparison.ratio(name, first):.2f}",
             f"{comparison.median_of(name, 'p50_ms'):.1f}",
             f"{comparison.median_of(name, 'p99_ms'):.1f}",
-            *(
-                _us(comparison.median_of(name, f"{who}_us"))
-                for who in ("leader", "follower", "front", "client")
-            ),
+            *(_us(comparison.median_of(name, f"{who}_us")) for who in ("leader", "follower", "client")),
         ]
         yield f"| {' | '.join(cells)} |"
 
 
 def _us(time_us: float) -> str:
     return f"{time_us:,.0f}" if time_us else ""
-
-
-def _names(comparisons: Sequence[Comparison]) -> Sequence[str]:
-    return list(dict.fromkeys(name for each in comparisons for name in each.rounds))
-
-
-def plot(comparisons: Sequence[Comparison], file: Path) -> None:
-    """Plots throughput by number of callers for put, get and send on one connection."""
-    comparisons = [each for each in comparisons if each.connections == 1 and not each.mailboxes]
-    if not comparisons:
-        return
-    import matplotlib as mpl
-
-    mpl.use("agg")
-    from matplotlib import pyplot
-
-    operations = list(_by_operation(comparisons))
-    palette = mpl.colormaps["tab20"]
-    colors = {name: palette(2 * number % 19) for number, name in enumerate(_names(comparisons))}
-    figure, axes = pyplot.subplots(1, len(operations), figsize=(5 * len(operations), 4.6), squeeze=False)
-    for (operation, found), axis in zip(operations, axes[0], strict=True):
-        for name in _names(found):
-            points = [
-                (each.callers, each.median_of(name, "operations_per_s"))
-                for each in found
-                if name in each.rounds
-            ]
-            label = name.replace("`", "")
-            axis.plot(*zip(*points, strict=True), color=colors[name], marker="o", markersize=4, label=label)
-        axis.set(title=_TITLES[operation], xscale="log", yscale="log", xlabel="callers")
-        callers = [each.callers for each in found]
-        axis.set_xticks(callers, [f"{each:,}" for each in callers])
-        axis.grid(visible=True, alpha=0.3)
-        axis.legend(fontsize=7)
-    axes[0][0].set_ylabel("ops/s")
-    figure.tight_layout()
-    figure.savefig(file, dpi=110)

@@ -5,12 +5,27 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from statistics import median
 
-from bench.load import Measured
 from bench.peers.workloads import Workload
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Measured:
+    """What `bench/generator` prints."""
+
+    operations_per_s: float
+    p50_ms: float
+    p99_ms: float
+    operations: int
+    """All of them, with those of the warm-up."""
+    failures: int = 0
+    cpu_s: float = 0.0
+    """CPU time of the generator."""
+    leader: int = 0
+    """Its position among the endpoints."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -22,8 +37,6 @@ class Round:
     leader_us: float
     follower_us: float
     """The mean of both."""
-    front_us: float
-    """Of the gateway, where calls go through it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -33,21 +46,16 @@ class Comparison:
     operation: str
     callers: int
     connections: int = 1
-    mailboxes: int = 0
     seconds: float
     """Of each round."""
     machine: str
     versions: Sequence[str]
     rounds: dict[str, list[Round]]
     """By the name of the contender."""
-    incomplete: dict[str, str] = field(default_factory=dict)
-    """For each contender that exceeded the setup time limit, its progress. It ran no further rounds."""
-    idle_bytes: dict[str, int] = field(default_factory=dict)
-    """For each contender, the resident memory of its largest node before the first load."""
 
     @property
     def workload(self) -> Workload:
-        return Workload(self.operation, self.callers, self.connections, self.mailboxes)
+        return Workload(self.operation, self.callers, self.connections)
 
     def median_of(self, name: str, what: str) -> float:
         """Returns the median of one number of a contender."""

@@ -19,9 +19,6 @@ class Nodes:
 
     endpoints: Sequence[str]
     pids: Sequence[int]
-    front: str = ""
-    """Where a gateway of theirs serves."""
-    front_pid: int | None = None
     credentials: Sequence[str] = ()
     """Flags with which the load generator authenticates."""
 

@@ -87,7 +87,7 @@ def _run(workload: Workload, directory: Path, program: Sequence[str], load_progr
             if workload.is_mixed:
                 load.do("teams")
             for count in (WARM_UP_MESSAGES, workload.messages):
-                load.do("run", count=count, in_flight=IN_FLIGHT, retry="backoff", is_mixed=workload.is_mixed)
+                load.do("run", count=count, in_flight=IN_FLIGHT, is_mixed=workload.is_mixed)
                 time.sleep(_SETTLE_S)
                 marks.append(list(cluster.leaders().values()))
             verdict = load.take_verdict()

@@ -1,9 +1,8 @@
-"""A well-behaved client beside a flood: how long its calls take, which fail, and how large the node gets."""
+"""A well-behaved client beside a flood: which of its calls fail, and how large the node gets."""
 
 from __future__ import annotations
 
 import asyncio
-import time
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -29,36 +28,24 @@ def resident_mib(process_id: int) -> float:
 class Measured:
     """What the neighbour saw."""
 
-    seconds: list[float] = field(default_factory=list)
     failures: list[KvraftError] = field(default_factory=list)
     most_mib: float = 0.0
     """Of the leader, while the flood went on."""
-    after_mib: float = 0.0
-    """A while after it."""
-
-    @property
-    def p99_ms(self) -> float:
-        return 1_000 * sorted(self.seconds)[len(self.seconds) * 99 // 100]
 
 
-async def measure(cluster: Cluster, flood: Flood | None, *, calls: int, settle_s: float = 3.0) -> Measured:
+async def measure(cluster: Cluster, flood: Flood, *, calls: int) -> Measured:
     """Floods the leader until the neighbour has made so many calls, each a put and a get."""
     leader = await cluster.leader()
     process_id = cluster.processes[leader].pid
     measured = Measured()
     async with cluster.client() as client:
         await client.kv.put(LARGE_KEY, bytes(1 << 20))
-        if flood is None:
+        attack = Attack(flood, cluster.members[leader].client_address)
+        await asyncio.to_thread(attack.__enter__)
+        try:
             await _call(client, measured, calls, process_id)
-        else:
-            attack = Attack(flood, cluster.members[leader].client_address)
-            await asyncio.to_thread(attack.__enter__)
-            try:
-                await _call(client, measured, calls, process_id)
-            finally:
-                await asyncio.to_thread(attack.__exit__)
-        await asyncio.sleep(settle_s)
-        measured.after_mib = resident_mib(process_id)
+        finally:
+            await asyncio.to_thread(attack.__exit__)
     assert cluster.processes[leader].poll() is None, cluster.log(leader)[-2_000:]
     return measured
 
@@ -67,7 +54,6 @@ async def _call(client: Client, measured: Measured, calls: int, process_id: int)
     async def caller(number: int) -> None:
         for each in range(calls // CALLERS):
             key = b"%d/%d" % (number, each)
-            began_s = time.perf_counter()
             try:
                 await client.kv.put(key, b"value")
                 found = (await client.kv.get(key)).kv
@@ -75,7 +61,6 @@ async def _call(client: Client, measured: Measured, calls: int, process_id: int)
                 assert found.value == b"value"
             except KvraftError as error:
                 measured.failures.append(error)
-            measured.seconds.append(time.perf_counter() - began_s)
             measured.most_mib = max(measured.most_mib, resident_mib(process_id))
             await asyncio.sleep(PACE_S)
 

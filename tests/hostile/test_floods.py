@@ -44,6 +44,6 @@ def cluster(
 def test_flood_keeps_memory_bounded_and_other_clients_served(
     runner: asyncio.Runner, cluster: Cluster, name: str
 ) -> None:
-    measured = runner.run(measure(cluster, FLOODS[name], calls=CALLS, settle_s=0))
+    measured = runner.run(measure(cluster, FLOODS[name], calls=CALLS))
     assert measured.failures == []
     assert measured.most_mib < MEMORY_MIB_MAX

@@ -28,14 +28,13 @@ func idsOf(users []*user) (ids []string) {
 }
 
 // KvraftError classifies an error. isUnavailable is whether its status means overload, a timeout or no leader.
-func kvraftError(reason, detail string, isUnavailable, mayBeApplied bool, retryAfter time.Duration) error {
+func kvraftError(reason, detail string, isUnavailable bool, retryAfter time.Duration) error {
 	// A new cell can lack the token's issuer for a moment, and a session can expire under load.
 	retried := []string{"CREDENTIALS_INVALID", "NOT_LEADER", "SESSION_EXPIRED", "SESSION_CLOSED", "LEASE_NOT_FOUND"}
 	if !isUnavailable && !slices.Contains(retried, reason) {
 		return fmt.Errorf("%s: %s", reason, detail)
 	}
-	isRefusal := !mayBeApplied && (reason == "OVERLOADED" || reason == "RATE_LIMITED")
-	return &transient{reason: reason, isRefusal: isRefusal, retryAfter: retryAfter}
+	return &transient{reason: reason, retryAfter: retryAfter}
 }
 
 func dialGateway(url string, subprotocols ...string) (*websocket.Conn, error) {
@@ -53,9 +52,9 @@ func dialGateway(url string, subprotocols ...string) (*websocket.Conn, error) {
 
 // Problem is the gateway's error document.
 type problem struct {
-	Status                  int
-	Reason, Detail, Applied string
-	retryAfter              time.Duration
+	Status         int
+	Reason, Detail string
+	retryAfter     time.Duration
 }
 
 func problemOf(response *http.Response) *problem {
@@ -68,5 +67,5 @@ func problemOf(response *http.Response) *problem {
 
 func (p *problem) asError() error {
 	isUnavailable := slices.Contains([]int{408, 429, 502, 503, 504}, p.Status)
-	return kvraftError(p.Reason, p.Detail, isUnavailable, p.Applied == "unknown", p.retryAfter)
+	return kvraftError(p.Reason, p.Detail, isUnavailable, p.retryAfter)
 }

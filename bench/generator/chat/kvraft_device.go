@@ -267,5 +267,5 @@ func deviceError(e *kvraftv1.DeviceError) error {
 	unavailable := []codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted}
 	isUnavailable := e.RetryAfterMs > 0 || slices.Contains(unavailable, codes.Code(e.Code))
 	retryAfter := time.Duration(e.RetryAfterMs) * time.Millisecond
-	return kvraftError(e.Reason, e.Message, isUnavailable, e.Applied == "unknown", retryAfter)
+	return kvraftError(e.Reason, e.Message, isUnavailable, retryAfter)
 }

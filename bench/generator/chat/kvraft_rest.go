@@ -148,7 +148,7 @@ func (d *restDevice) readFrame(socket *websocket.Conn, isReconnect bool) error {
 		case event.Closed != nil:
 			return &transient{reason: event.Closed.Reason}
 		case event.CommandRefused != nil:
-			return kvraftError(event.CommandRefused.Reason, event.CommandRefused.Message, false, false, 0)
+			return kvraftError(event.CommandRefused.Reason, event.CommandRefused.Message, false, 0)
 		}
 	}
 	if throughSeq > 0 {
@@ -231,8 +231,8 @@ func (d *restDevice) persist(method, path string, body object, result any) error
 		if !ok || failure.reason == "LEASE_NOT_FOUND" {
 			return err
 		}
-		d.workload.meter.connectionFailed(failure)
-		time.Sleep(d.workload.retryPolicy().delay(failure, attempt))
+		d.workload.meter.failed(failure)
+		time.Sleep(failure.delay(attempt))
 	}
 }
 

@@ -44,7 +44,7 @@ type verdict struct {
 	Duplicated int `json:"duplicated"`
 	// First delivered after a higher sequence number.
 	Reordered int `json:"reordered"`
-	// Delivered with another payload, or although the send was refused.
+	// Delivered with another payload.
 	Unexpected int `json:"unexpected"`
 	// Delivered again with an old sequence number, by which clients discard it. This is no violation.
 	Redelivered int `json:"redelivered"`
@@ -61,8 +61,6 @@ type ledger struct {
 	cursors map[[2]string]uint64
 	// By sender and recipient, until the read receipt arrives.
 	inFlight map[[2]string]*progress
-	// Numbers of the messages that were refused and dropped.
-	dropped map[uint64]bool
 	// The messages that second devices have yet to receive.
 	copies map[tabletCopy]*message
 }
@@ -89,7 +87,7 @@ type progress struct {
 
 func newLedger() *ledger {
 	return &ledger{
-		cursors: map[[2]string]uint64{}, inFlight: map[[2]string]*progress{}, dropped: map[uint64]bool{},
+		cursors: map[[2]string]uint64{}, inFlight: map[[2]string]*progress{},
 		copies: map[tabletCopy]*message{},
 	}
 }
@@ -158,12 +156,9 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 	l.cursors[queue] = max(l.cursors[queue], d.seq)
 	p := l.inFlight[pair]
 	if p == nil || !p.awaits(d) {
-		switch {
-		case !d.isReceipt && l.dropped[numberOf(d.payload)]:
-			l.verdict.Unexpected++
-		case isOld:
+		if isOld {
 			l.verdict.Redelivered++
-		default:
+		} else {
 			l.verdict.Duplicated++
 		}
 		return nil
@@ -188,18 +183,6 @@ func (p *progress) awaits(d delivery) bool {
 		return p.isDelivered && d.position >= p.position
 	}
 	return !p.isDelivered && numberOf(d.payload) == p.message.number
-}
-
-// Drop records that the system refused a message, which must therefore not arrive.
-func (l *ledger) drop(m *message) {
-	l.mutex.Lock()
-	defer l.mutex.Unlock()
-	l.dropped[m.number] = true
-	for _, p := range l.remove(m) {
-		if p.isDelivered {
-			l.verdict.Unexpected++
-		}
-	}
 }
 
 // Abandon records that the generator no longer waits for a message.

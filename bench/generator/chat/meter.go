@@ -9,12 +9,6 @@ import (
 
 // Counts covers one measurement interval.
 type counts struct {
-	// Messages that were due, including the next two.
-	Offered int `json:"offered"`
-	// Not sent, because the limit of messages in flight was reached.
-	Skipped int `json:"skipped"`
-	// Refused and not retried.
-	Dropped int `json:"dropped"`
 	// Completed messages with a recipient in another cell than the sender's.
 	Crossing int `json:"crossing"`
 	// Established connections that ended.
@@ -39,18 +33,16 @@ type report struct {
 	// From the time at which a message was due until a recipient had it, and until it was complete.
 	Delivered latency `json:"delivered"`
 	Completed latency `json:"completed"`
-	// From a call until its refusal.
-	Refused latency `json:"refused"`
-	Verdict verdict `json:"verdict"`
+	Verdict   verdict `json:"verdict"`
 }
 
 // Meter collects the figures of the current measurement interval.
 type meter struct {
-	mutex                             sync.Mutex
-	counts                            counts
-	online                            int
-	began, lastCompletion             time.Time
-	deliveries, completions, refusals []time.Duration
+	mutex                   sync.Mutex
+	counts                  counts
+	online                  int
+	began, lastCompletion   time.Time
+	deliveries, completions []time.Duration
 }
 
 func (m *meter) update(change func()) {
@@ -63,14 +55,11 @@ func (m *meter) reset() {
 	m.update(func() {
 		m.counts = counts{Failures: map[string]int{}}
 		m.began, m.lastCompletion = time.Now(), time.Now()
-		m.deliveries, m.completions, m.refusals = nil, nil, nil
+		m.deliveries, m.completions = nil, nil
 	})
 }
 
-func (m *meter) offered()      { m.update(func() { m.counts.Offered++ }) }
-func (m *meter) skipped()      { m.update(func() { m.counts.Skipped++ }) }
 func (m *meter) crossed()      { m.update(func() { m.counts.Crossing++ }) }
-func (m *meter) dropped()      { m.update(func() { m.counts.Dropped++ }) }
 func (m *meter) connected()    { m.update(func() { m.online++ }) }
 func (m *meter) disconnected() { m.update(func() { m.online--; m.counts.Disconnects++ }) }
 
@@ -85,17 +74,8 @@ func (m *meter) completed(after time.Duration) {
 	})
 }
 
-func (m *meter) connectionFailed(failure *transient) {
+func (m *meter) failed(failure *transient) {
 	m.update(func() { m.counts.Failures[failure.reason]++ })
-}
-
-func (m *meter) callFailed(failure *transient, after time.Duration) {
-	m.update(func() {
-		m.counts.Failures[failure.reason]++
-		if failure.isRefusal {
-			m.refusals = append(m.refusals, after)
-		}
-	})
 }
 
 func (m *meter) longestGapMs() float64 {
@@ -106,7 +86,7 @@ func (m *meter) report() (r report) {
 	m.update(func() {
 		r = report{counts: m.counts, Seconds: time.Since(m.began).Seconds(), Online: m.online}
 		r.Failures, r.LongestGapMs = maps.Clone(r.Failures), m.longestGapMs()
-		r.Delivered, r.Completed, r.Refused = summarize(m.deliveries), summarize(m.completions), summarize(m.refusals)
+		r.Delivered, r.Completed = summarize(m.deliveries), summarize(m.completions)
 	})
 	return r
 }

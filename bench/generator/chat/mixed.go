@@ -61,7 +61,7 @@ func (w *workload) createTeams() error {
 func (w *workload) onEachDevice(call func(context.Context, *user) error) error {
 	return w.prepare(w.users[:w.active], func(ctx context.Context, owner *user) error {
 		for _, u := range owner.devices() {
-			if err := u.retry(ctx, false, func() error { return call(ctx, u) }); err != nil {
+			if err := u.retry(ctx, func() error { return call(ctx, u) }); err != nil {
 				return err
 			}
 		}

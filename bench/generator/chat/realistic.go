@@ -104,7 +104,7 @@ func (w *workload) runTimers(ctx context.Context, now time.Duration, running *sy
 		for _, u := range w.users[int(w.clock.ticks.Add(1))%w.active].devices() {
 			if d, ok := u.device.(timed); ok {
 				if call := d.advance(now); call != nil {
-					running.Go(func() { _ = u.retry(ctx, false, func() error { return call(ctx) }) })
+					running.Go(func() { _ = u.retry(ctx, func() error { return call(ctx) }) })
 				}
 			}
 		}

@@ -55,9 +55,7 @@ func receiptFor(d delivery) []byte {
 
 // Transient is a failure that a client retries.
 type transient struct {
-	reason string
-	// Whether the server refused the request under load, without applying it.
-	isRefusal  bool
+	reason     string
 	retryAfter time.Duration
 }
 
@@ -65,26 +63,10 @@ func (t *transient) Error() string { return t.reason }
 
 var errConnectionLost = &transient{reason: "CONNECTION_LOST"}
 
-// RetryPolicy is a client's reaction to a transient failure.
-type retryPolicy string
-
-const (
-	// Waits for the server's retry delay plus an exponential backoff with jitter.
-	backoff retryPolicy = "backoff"
-	// Like backoff, but discards a message whose first send is refused.
-	drop retryPolicy = "drop"
-	// Waits 250 to 750 ms, whatever the server asks for.
-	constant retryPolicy = "constant"
-	// Retries calls at once. Reconnects as constant does.
-	immediate retryPolicy = "immediate"
-)
-
-func (p retryPolicy) delay(failure *transient, attempt int) time.Duration {
+// Delay returns the server's retry delay plus an exponential backoff with jitter.
+func (t *transient) delay(attempt int) time.Duration {
 	jittered := time.Second/4 + rand.N(time.Second/2)
-	if p == constant || p == immediate {
-		return jittered
-	}
-	return failure.retryAfter + jittered<<min(attempt, 4)
+	return t.retryAfter + jittered<<min(attempt, 4)
 }
 
 type user struct {
@@ -131,8 +113,8 @@ func (u *user) stayConnected() {
 		default:
 		}
 		u.mutex.Unlock()
-		u.workload.meter.connectionFailed(failure)
-		time.Sleep(u.workload.retryPolicy().delay(failure, attempt))
+		u.workload.meter.failed(failure)
+		time.Sleep(failure.delay(attempt))
 	}
 }
 
@@ -178,7 +160,7 @@ func (u *user) deliver(d delivery) {
 	}
 	d.earlier = read[:len(read)-1]
 	go func() {
-		if u.retry(m.ctx, false, func() error { return u.device.markRead(m.ctx, d) }) == nil {
+		if u.retry(m.ctx, func() error { return u.device.markRead(m.ctx, d) }) == nil {
 			for _, each := range read {
 				u.workload.ledger.markedRead(each.message, u.id)
 			}
@@ -186,27 +168,19 @@ func (u *user) deliver(d delivery) {
 	}()
 }
 
-var errDropped = errors.New("the message was refused and dropped")
-
-// Retry repeats a call while the device is connected, until it succeeds, is dropped or the context ends.
-func (u *user) retry(ctx context.Context, mayDrop bool, call func() error) error {
+// Retry repeats a call while the device is connected, until it succeeds or the context ends.
+func (u *user) retry(ctx context.Context, call func() error) error {
 	for attempt := 0; ; attempt++ {
 		if err := u.awaitOnline(ctx); err != nil {
 			return err
 		}
-		began := time.Now()
 		err := call()
 		if err == nil || ctx.Err() != nil {
 			return ctx.Err()
 		}
-		failure, policy := u.asTransient(err), u.workload.retryPolicy()
-		u.workload.meter.callFailed(failure, time.Since(began))
-		if mayDrop && policy == drop && failure.isRefusal && attempt == 0 {
-			return errDropped
-		}
-		if policy != immediate {
-			time.Sleep(policy.delay(failure, attempt))
-		}
+		failure := u.asTransient(err)
+		u.workload.meter.failed(failure)
+		time.Sleep(failure.delay(attempt))
 	}
 }
 

@@ -22,11 +22,8 @@ const (
 
 // Load describes direct messages among the connected users.
 type load struct {
-	// Without a rate, the constant number of messages in flight (closed loop). With a rate, their limit.
+	// The constant number of messages in flight.
 	InFlight int `json:"in_flight"`
-	// Messages per second, offered regardless of completions (open loop).
-	Rate  float64     `json:"rate"`
-	Retry retryPolicy `json:"retry"`
 	// If set, each user writes to so many others, and the conversations take turns in random order.
 	Peers int `json:"peers"`
 	// Whether some messages go to groups and to new conversations (`mixed.go`).
@@ -46,7 +43,6 @@ type workload struct {
 	ledger   *ledger
 	meter    meter
 	numbers  atomic.Uint64
-	policy   atomic.Value
 
 	// The newest group.
 	group   string
@@ -63,7 +59,6 @@ type workload struct {
 func newWorkload(payloadBytes int) *workload {
 	w := &workload{payload: make([]byte, payloadBytes), patience: defaultPatience, ledger: newLedger(), stop: func() {}}
 	_, _ = rand.Read(w.payload)
-	w.policy.Store(backoff)
 	w.meter.reset()
 	return w
 }
@@ -74,8 +69,6 @@ func (w *workload) addUser(id, token string, newDevice func(*user) device) *user
 	w.users = append(w.users, u)
 	return u
 }
-
-func (w *workload) retryPolicy() retryPolicy { return w.policy.Load().(retryPolicy) }
 
 func (w *workload) report() report {
 	r := w.meter.report()
@@ -127,7 +120,7 @@ func (w *workload) prepare(users []*user, step func(context.Context, *user) erro
 	return nil
 }
 
-// Exchange sends a message and waits until it is complete, it is dropped or the context ends.
+// Exchange sends a message and waits until it is complete or the context ends.
 func (w *workload) exchange(ctx context.Context, due time.Time, sender *user, group string, recipients ...*user) {
 	w.complete(&message{ctx: ctx, due: due, sender: sender, group: group, recipients: recipients})
 }
@@ -137,12 +130,7 @@ func (w *workload) complete(m *message) {
 	m.number, m.payload = w.numbers.Add(1), slices.Clone(w.payload)
 	binary.BigEndian.PutUint64(m.payload, m.number)
 	w.ledger.expect(m)
-	switch err := sender.retry(ctx, true, func() error { return sender.device.send(ctx, m) }); {
-	case errors.Is(err, errDropped):
-		w.ledger.drop(m)
-		w.meter.dropped()
-		return
-	case err == nil:
+	if sender.retry(ctx, func() error { return sender.device.send(ctx, m) }) == nil {
 		w.ledger.accepted(m)
 	}
 	select {
@@ -177,9 +165,6 @@ func (w *workload) conversations(count int, isShuffled bool) (chan [2]*user, err
 // Chatter ends the running load, and returns the function that exchanges one message of the next. A direct conversation
 // has one message in flight at a time, so that a system cannot save work by merging read markers or receipts.
 func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), error) {
-	if !slices.Contains([]retryPolicy{backoff, drop, constant, immediate}, l.Retry) {
-		return nil, fmt.Errorf("unknown retry policy %q", l.Retry)
-	}
 	if (l.IsMixed || w.isRealistic) && (w.teams == nil || l.InFlight > w.active || l.Peers > 0) {
 		return nil, errors.New("this load needs teams, and at most one conversation per user")
 	}
@@ -188,7 +173,6 @@ func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), er
 		return nil, err
 	}
 	w.stop()
-	w.policy.Store(l.Retry)
 	return func(due time.Time) {
 		if w.isRealistic {
 			w.exchangeRealistic(ctx, due, idle)
@@ -219,7 +203,6 @@ func (w *workload) run(l load) error {
 	for range l.InFlight {
 		running.Go(func() {
 			for started.Add(1) <= l.Count {
-				w.meter.offered()
 				chat(time.Now())
 			}
 		})
@@ -238,41 +221,18 @@ func (w *workload) start(l load) error {
 	}
 	var running sync.WaitGroup
 	var isStopped atomic.Bool
-	if l.Rate > 0 {
-		running.Go(func() { w.offer(l, &isStopped, &running, chat) })
-	} else {
-		for range l.InFlight {
-			running.Go(func() {
-				for !isStopped.Load() {
-					w.meter.offered()
-					chat(time.Now())
-				}
-			})
-		}
+	for range l.InFlight {
+		running.Go(func() {
+			for !isStopped.Load() {
+				chat(time.Now())
+			}
+		})
 	}
 	w.stop = func() {
 		isStopped.Store(true)
-		w.policy.Store(backoff) // the remaining messages must complete even if retries had caused a collapse
 		w.drain(&running, abandon)
 	}
 	return nil
-}
-
-// Offer starts messages at a constant rate.
-func (w *workload) offer(l load, isStopped *atomic.Bool, running *sync.WaitGroup, chat func(due time.Time)) {
-	slots := make(chan struct{}, l.InFlight)
-	began := time.Now()
-	for count := 0.0; !isStopped.Load(); count++ {
-		due := began.Add(time.Duration(count / l.Rate * float64(time.Second)))
-		time.Sleep(time.Until(due))
-		w.meter.offered()
-		select {
-		case slots <- struct{}{}:
-			running.Go(func() { chat(due); <-slots })
-		default:
-			w.meter.skipped()
-		}
-	}
 }
 
 // Drain waits for the running messages, and abandons them if none is delivered or completed within the patience.
@@ -300,7 +260,7 @@ func (w *workload) createGroup(size int) error {
 	}
 	w.group, w.members = "group-"+rand.Text()[:8], w.users[:size]
 	return w.prepare(w.members, func(ctx context.Context, u *user) error {
-		return u.retry(ctx, false, func() error { return u.device.join(ctx, w.group, w.members) })
+		return u.retry(ctx, func() error { return u.device.join(ctx, w.group, w.members) })
 	})
 }
 
@@ -311,7 +271,6 @@ func (w *workload) broadcast() error {
 	w.stop()
 	ctx, abandon := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	w.meter.offered()
 	running.Go(func() { w.exchange(ctx, time.Now(), w.members[0], w.group, w.members[1:]...) })
 	w.drain(&running, abandon)
 	return nil

@@ -20,9 +20,9 @@ type faultySystem struct {
 	seen        int
 	// So many messages do not reach a second device.
 	lostCopies int
-	// Whether the first send is refused, and whether it is delivered nevertheless.
-	refuses, deliversRefused bool
-	hasRefused               atomic.Bool
+	// Whether the first send is refused.
+	refuses    bool
+	hasRefused atomic.Bool
 	// The sequence numbers leave gaps, so that a fault can assign others.
 	seq   uint64
 	mutex sync.Mutex
@@ -42,10 +42,7 @@ func (d faultyDevice) receive() error {
 func (d faultyDevice) send(_ context.Context, m *message) error {
 	time.Sleep(time.Millisecond)
 	if d.system.refuses && !d.system.hasRefused.Swap(true) {
-		if d.system.deliversRefused {
-			time.AfterFunc(time.Millisecond/2, func() { d.system.enqueue(m.recipients[0], d.id, m.payload) })
-		}
-		return kvraftError("OVERLOADED", "", true, false, time.Second)
+		return kvraftError("OVERLOADED", "", true, time.Second)
 	}
 	for _, recipient := range m.recipients {
 		d.system.enqueue(recipient, d.id, m.payload)
@@ -104,7 +101,7 @@ func TestVerification(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/receipt=%t", name, hitsReceipt), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := &faultySystem{hitsReceipt: hitsReceipt, fault: each.fault}
-					if got := chatThrough(t, s, backoff).Verdict; got != each.want {
+					if got := chatThrough(t, s).Verdict; got != each.want {
 						t.Errorf("got %+v, want %+v", got, each.want)
 					}
 				})
@@ -113,25 +110,13 @@ func TestVerification(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	for _, each := range []struct {
-		policy          retryPolicy
-		deliversRefused bool
-		dropped         int
-		want            verdict
-	}{{backoff, false, 0, verdict{}}, {drop, false, 1, verdict{}}, {drop, true, 1, verdict{Unexpected: 1}}} {
-		synctest.Test(t, func(t *testing.T) {
-			s := &faultySystem{refuses: true, deliversRefused: each.deliversRefused}
-			s.fault = func(d delivery) []delivery { return []delivery{d} }
-			got := chatThrough(t, s, each.policy)
-			if got.Refused.Count != 1 || got.Dropped != each.dropped || got.Verdict != each.want {
-				t.Errorf("%+v: got %+v", each, got)
-			}
-			if hasWaited := got.Completed.MaxMs > 1_000; hasWaited != (each.policy == backoff) {
-				t.Errorf("%+v: the slowest message took %g ms", each, got.Completed.MaxMs)
-			}
-		})
-	}
+func TestARefusedSendIsRetriedAfterTheDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		got := chatThrough(t, &faultySystem{refuses: true, fault: func(d delivery) []delivery { return []delivery{d} }})
+		if got.Failures["OVERLOADED"] != 1 || got.Completed.MaxMs < 1_000 || got.Verdict != (verdict{}) {
+			t.Errorf("got %+v", got)
+		}
+	})
 }
 
 func TestMixedRun(t *testing.T) {
@@ -141,7 +126,7 @@ func TestMixedRun(t *testing.T) {
 		for i := range 40 {
 			w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} }).cell = fmt.Sprint(i % 2)
 		}
-		run := command{Do: "run", load: load{InFlight: 8, Retry: backoff, IsMixed: true, Count: 100}}
+		run := command{Do: "run", load: load{InFlight: 8, IsMixed: true, Count: 100}}
 		for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
 			if err := w.execute(c); err != nil {
 				t.Fatal(err)
@@ -164,7 +149,7 @@ func TestRealisticRun(t *testing.T) {
 			for i := range 40 {
 				w.addUser(fmt.Sprint("user", i), "", newDevice).addTablet("", newDevice)
 			}
-			run := command{Do: "run", load: load{InFlight: 8, Retry: backoff, Count: 100}}
+			run := command{Do: "run", load: load{InFlight: 8, Count: 100}}
 			for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
 				if err := w.execute(c); err != nil {
 					t.Fatal(err)
@@ -177,12 +162,12 @@ func TestRealisticRun(t *testing.T) {
 	}
 }
 
-func chatThrough(t *testing.T, s *faultySystem, policy retryPolicy) report {
+func chatThrough(t *testing.T, s *faultySystem) report {
 	w := newWorkload(256)
 	for i := range 5 {
 		w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} })
 	}
-	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3, Retry: policy}}} {
+	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3}}} {
 		if err := w.execute(c); err != nil {
 			t.Fatal(err)
 		}

@@ -20,7 +20,6 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench import seaweed
 from kvraft.api.shards import shard_of
 from kvraft.backup.archive import catalog, files
 from kvraft.backup.archive.names import File, Kind, format_time
@@ -40,6 +39,7 @@ from kvraft.restore.replay import replay
 from kvraft.restore.source import Source
 from kvraft.storage.state import open_received
 from tests.cli.served import run_at
+from tests.cluster.support import seaweed
 from tests.cluster.support.archives import newest_history
 from tests.cluster.support.cell_admin import kvctl, restore_cell
 from tests.cluster.support.cells import Cells

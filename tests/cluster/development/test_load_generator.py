@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bench.kvraft_cluster import DEVICE
-from bench.python_load import KEYS
+from bench.peers.comparison import KEYS
 from kvraft.client import Put, SyncClient
 from kvraft.testing import LocalCluster
 
@@ -28,7 +28,7 @@ def generator(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return program
 
 
-@pytest.mark.nightly(covered_by="unit/bench/test_load.py::test_a_call_that_fails_fails_the_run")
+@pytest.mark.nightly(covered_by="unit/bench/test_peers.py::test_benchmark_failures_are_reported")
 def test_every_call_is_answered_and_every_message_is_queued_once(generator: Path) -> None:
     sent = 0
     with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
@@ -45,31 +45,12 @@ def test_every_call_is_answered_and_every_message_is_queued_once(generator: Path
                     f"--mailboxes={MAILBOXES}",
                     f"--operation={operation}",
                 ]
-                told = json.loads(
-                    subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout
-                )
+                printed = subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout
+                told = json.loads(printed.splitlines()[-1])
                 assert told["operations"] > told["failures"] == 0, system
                 sent += told["operations"] if operation == "send" else 0
         queues = [client.messages.queue(f"user{number}", DEVICE).queue for number in range(MAILBOXES)]
     assert sum(queue.live for queue in queues) == sent
-
-
-@pytest.mark.nightly(covered_by="unit/bench/test_load.py::test_a_call_that_fails_fails_the_run")
-def test_every_delivery_that_counts_was_acknowledged(generator: Path) -> None:
-    with LocalCluster() as cluster, SyncClient(cluster.endpoints) as client:
-        command = [
-            str(generator),
-            "--system=kvraft",
-            f"--endpoints={cluster.endpoints}",
-            "--operation=deliver",
-        ]
-        options = ["--callers=8", "--seconds=1", f"--mailboxes={MAILBOXES}"]
-        result = json.loads(subprocess.run([*command, *options], check=True, stdout=subprocess.PIPE).stdout)
-        queues = [client.messages.queue(f"user{number}", DEVICE).queue for number in range(MAILBOXES)]
-    assert result["operations"] > result["failures"] == 0
-    assert sum(queue.live for queue in queues) == 0
-    # The setup delivers one more message to each mailbox.
-    assert sum(queue.acked for queue in queues) == result["operations"] + MAILBOXES
 
 
 @pytest.mark.nightly(covered_by="unit/bench/test_chat.py::test_a_loss_in_one_round_fails_the_verification")

@@ -13,10 +13,10 @@ from dataclasses import dataclass
 import grpc
 import pytest
 
-from bench import seaweed
 from kvraft.api import media_uris
 from kvraft.testing import LocalCluster
 from kvraft.v1 import admin_pb2
+from tests.cluster.support import seaweed
 from tests.cluster.support.fronts import Answer, Front, bearer, secured_front
 from tests.cluster.support.harness import until
 from tests.cluster.support.media_site import (

@@ -13,7 +13,6 @@ from pathlib import Path
 import grpc.aio
 import pytest
 
-from bench.links import SLOW_BYTES_PER_S, Link
 from bench.processes import resident_bytes
 from kvraft.client import AlarmKind, Client, RefusedError, SyncClient
 from kvraft.local.child_nodes import environment, loopback_members, serve_command
@@ -37,6 +36,7 @@ from tests.cluster.support.media_site import (
     refusal,
     stub_of,
 )
+from tests.cluster.support.slow_link import SLOW_BYTES_PER_S, Link
 
 DATA = content(5 * MIB)
 

@@ -14,9 +14,9 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from bench.listener import Listener, abort
 from kvraft.local.ports import free_ports
 from tests.cluster.support.harness import Cluster
+from tests.listener import Listener, abort
 
 
 class Wan:

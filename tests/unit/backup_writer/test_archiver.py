@@ -12,7 +12,6 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.bucket import Bucket, serving
 from kvraft.backup.archive import catalog, reader, store
 from kvraft.backup.archive.names import Kind
 from kvraft.backup.errors import BackupError
@@ -21,6 +20,7 @@ from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
 from kvraft.media.settings import MediaSettings
 from kvraft.restore import source
+from tests.unit.backup_writer.bucket import Bucket, serving
 from tests.unit.restore.sites import KEEP_MS, Site, World, erase, register
 
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from bench.load import Measured
 from bench.peers import report, results, workloads
 from bench.peers.contenders import KEYS, PAIRS
-from bench.peers.results import Comparison, Round
+from bench.peers.results import Comparison, Measured, Round
 
 
 def _round(rate: float, failures: int = 0, p50_ms: float = 1) -> Round:
     measured = Measured(operations_per_s=rate, p50_ms=p50_ms, p99_ms=2, operations=10, failures=failures)
-    return Round(measured=measured, client_us=3, leader_us=4, follower_us=5, front_us=0)
+    return Round(measured=measured, client_us=3, leader_us=4, follower_us=5)
 
 
 def _comparison(callers: int = 64, **rounds: list[Round]) -> Comparison:
@@ -30,7 +29,7 @@ def test_a_ratio_is_the_median_of_those_of_the_rounds() -> None:
     assert found.ratio("ours", "theirs") == 2
     (theirs, ours) = report.table([found]).splitlines()[-2:]
     assert "| theirs | 1,000 |  |" in theirs
-    assert "| ours | 1,000 | 2.00 | 1.0 | 2.0 | 4 | 5 |  | 3 |" in ours
+    assert "| ours | 1,000 | 2.00 | 1.0 | 2.0 | 4 | 5 | 3 |" in ours
 
 
 def test_benchmark_failures_are_reported() -> None:
@@ -63,17 +62,5 @@ def test_the_summary_has_per_round_ratios_of_throughput_and_latency() -> None:
     assert f"| put | 64 | {name} | {reference} | 2.00 | 0.50-3.00 | 3.00 |" in summary
 
 
-def test_an_incomplete_setup_is_reported_as_the_result() -> None:
-    found = replace(_comparison(), incomplete={"theirs": "round 1: 3 of 9 consumers were created"})
-    assert "| theirs | INCOMPLETE in round 1: 3 of 9 consumers were created |" in report.document([found])
-
-
 def test_the_suite_names_existing_contenders() -> None:
     assert {key for _, keys in workloads.core_suite() for key in keys} <= set(KEYS)
-
-
-def test_published_results_can_be_read() -> None:
-    files = list((Path(__file__).parents[3] / "bench" / "results").glob("*/peers.json"))
-    assert files
-    for file in files:
-        assert "### Ratios" in report.document(results.load(file))

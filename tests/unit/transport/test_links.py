@@ -1,4 +1,4 @@
-"""Windows and keepalive on distant and slow links. `make bench-links` compares them with grpcio."""
+"""Windows and keepalive on distant and slow links."""
 
 from __future__ import annotations
 

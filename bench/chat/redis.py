@@ -8,13 +8,14 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from bench.peers.system import NODES, Nodes, System
+from bench.peers.system import NODES, Nodes
 from bench.processes import START_S, running
 from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path) -> Iterator[Nodes]:
+def replicated(directory: Path) -> Iterator[Nodes]:
+    """Runs them. The primary is the first."""
     primary, *replicas = ports = free_ports(NODES)
     for i in range(NODES):
         (directory / f"n{i}").mkdir()
@@ -47,6 +48,3 @@ def _await_replication(port: int) -> None:
         if time.monotonic() > deadline:
             raise RuntimeError(f"the Redis replica on port {port} did not synchronize")
         time.sleep(0.05)
-
-
-REDIS = System(name="Redis", version_command=["redis-server", "--version"], nodes=_nodes)

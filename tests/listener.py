@@ -1,4 +1,4 @@
-"""The accepting side of the TCP proxies that tests and benchmarks put between programs.
+"""The accepting side of the TCP proxies that tests put between programs.
 
 `asyncio.start_server` takes several iterations of the event loop to hand a connection to its handler, and
 leaks it if the server or the loop ends meanwhile. The ResourceWarning then fails an unrelated later test.

@@ -1,4 +1,4 @@
-"""SeaweedFS as an S3-compatible server on loopback, for the media tests and benchmark."""
+"""SeaweedFS as an S3-compatible server on loopback."""
 
 from __future__ import annotations
 
