@@ -388,6 +388,11 @@ $(PEERS)/.installed-chat: $(GENERATOR)/go.mod
 		micromamba create --yes --quiet --prefix $(PEERS)/redis --channel conda-forge redis-server
 	@touch $@
 
+$(PEERS)/.installed-ejabberd: | $(VENV)/.installed
+	@echo "unpacking Debian's ejabberd and PostgreSQL ..."
+	@$(BIN)/python -m bench.chat.debian
+	@touch $@
+
 $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR)/internal/*/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $@ ./chat
 
@@ -396,7 +401,7 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR
 #   make bench-chat SCENARIOS=saturation CONTENDERS="device cached-hook hook" OPTIONS=--in-flight=300
 #   make bench-chat SCENARIOS=saturation CONTENDERS=device OPTIONS="--rounds=1 --seconds=30 --pids"
 .PHONY: bench-chat
-bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) ## Compare chat through a gateway with Centrifugo and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo jetstream" OPTIONS=--help)
+bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) $(if $(filter ejabberd,$(or $(CONTENDERS),ejabberd)),$(PEERS)/.installed-ejabberd) ## Compare chat through a gateway with Centrifugo, ejabberd and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo ejabberd" OPTIONS=--help)
 	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
 		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(BEFORE:%=--before=%) $(OPTIONS)
 

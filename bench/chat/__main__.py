@@ -125,7 +125,7 @@ def main(
     directory: Path,
     **fields: Any,
 ) -> None:
-    """Measure users who chat through kvraft's gateway, Centrifugo and JetStream."""
+    """Measure users who chat through kvraft's gateway and through other systems."""
     # Raise an exception, as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
     options, installed, has_failed = Options(**fields), list(_installed(keys)), False

@@ -12,7 +12,7 @@ from pathlib import Path
 import jwt
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from bench.chat import kvraft
+from bench.chat import ejabberd, kvraft
 from bench.chat.redis import replicated
 from bench.chat.servers import Servers
 from bench.peers.jetstream import OVER_WEBSOCKET
@@ -102,5 +102,6 @@ CONTENDERS = (
     Contender(
         key="centrifugo", adapter="centrifugo", servers=_centrifugo, programs=("centrifugo", "redis-server")
     ),
+    Contender(key="ejabberd", adapter="ejabberd", servers=ejabberd.servers, programs=(ejabberd.ERL,)),
     Contender(key="jetstream", adapter="jetstream", servers=_jetstream, programs=("nats-server",)),
 )

@@ -252,30 +252,32 @@ def _verdict(*loads: Generator) -> Figures:
     return {name: sum(each[name] for each in verdicts) for name in verdicts[0]}
 
 
+_KVRAFT = ("kvraft-device", "kvraft-rest")
+
+
 @dataclass(frozen=True, slots=True)
 class Scenario:
     """A scenario and its defaults."""
 
     run: Callable[[Round], Cases]
     rounds: int
+    adapters: Sequence[str]
+    """Those that implement its load."""
     compared: Sequence[str] = ()
     """The figures whose ratios to the peers and to another version are reported."""
-    has_peers: bool = False
-    adapters: Sequence[str] = ()
-    """If set, only these implement its load."""
 
     def admits(self, contender: Contender) -> bool:
-        if self.adapters:
-            return contender.adapter in self.adapters
-        return self.has_peers or not contender.is_peer
+        return contender.adapter in self.adapters
 
 
 SCENARIOS = {
-    "saturation": Scenario(saturation, 5, ("total, µs", "messages/s"), has_peers=True),
-    "realistic": Scenario(
-        realistic, 5, ("total, µs", "leader, µs", "messages/s"), adapters=("kvraft-device", "centrifugo")
+    "saturation": Scenario(
+        saturation, 5, (*_KVRAFT, "centrifugo", "ejabberd", "jetstream"), ("total, µs", "messages/s")
     ),
-    "fan-out": Scenario(fan_out, 1, ("total, ms", "all receipts, ms"), has_peers=True),
-    "idle": Scenario(idle, 1, ("memory, KiB",), has_peers=True),
-    "reconnect": Scenario(reconnect, 1),
+    "realistic": Scenario(
+        realistic, 5, ("kvraft-device", "centrifugo"), ("total, µs", "leader, µs", "messages/s")
+    ),
+    "fan-out": Scenario(fan_out, 1, (*_KVRAFT, "centrifugo"), ("total, ms", "all receipts, ms")),
+    "idle": Scenario(idle, 1, (*_KVRAFT, "centrifugo"), ("memory, KiB",)),
+    "reconnect": Scenario(reconnect, 1, _KVRAFT),
 }

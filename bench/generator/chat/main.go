@@ -22,6 +22,7 @@ import (
 // Systems maps a name to a function that prepares the system and returns the constructor of its devices.
 var systems = map[string]func(endpoints []string) (func(*user) device, error){
 	"centrifugo":    centrifugoDevices,
+	"ejabberd":      xmppDevices,
 	"jetstream":     jetStreamDevices,
 	"kvraft-rest":   restDevices,
 	"kvraft-device": protocolDevices,
