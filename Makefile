@@ -409,8 +409,14 @@ bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONT
 bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat message, and fail above the budget (needs Go and Valgrind; BEFORE=path/to/older/kvraft)
 	$(BIN)/python -m bench.replay --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
+.PHONY: build-sdk
+build-sdk:
+	@for each in clients/chat examples/encrypted; do \
+		npm --silent --prefix $$each ci && npm --silent --prefix $$each run build || exit; \
+	done
+
 .PHONY: bench-hub
-bench-hub: install $(PEERS)/chat ## Measure a leader's work per message as one of many cells (needs Go, GCC and Valgrind; BEFORE=path/to/older/kvraft OPTIONS=--help)
+bench-hub: install $(PEERS)/chat $(if $(findstring sdk,$(OPTIONS)),build-sdk) ## Measure a leader's work per message as one of many cells (needs Go, GCC and Valgrind; BEFORE=path/to/older/kvraft OPTIONS=--help)
 	$(BIN)/python -m bench.hub --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
 $(PEERS)/overload: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/overload/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)

@@ -28,7 +28,9 @@ def _needed(pattern: str, *options: str) -> set[str]:
 
 def _unpack(directory: Path) -> None:
     programs = _needed(r"ejabberd|erlang-|postgresql-(?:client-)?\d", "--option=Dir::State::status=/dev/null")
-    subprocess.run(["apt-get", "download", "--quiet=2", *programs, *_needed("lib")], cwd=directory, check=True)
+    subprocess.run(
+        ["apt-get", "download", "--quiet=2", *programs, *_needed("lib")], cwd=directory, check=True
+    )
     for package in directory.glob("*.deb"):
         subprocess.run(["dpkg-deb", "--extract", package, directory / "root"], check=True)
     shutil.rmtree(ROOT, ignore_errors=True)

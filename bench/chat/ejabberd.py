@@ -19,8 +19,9 @@ _LIMITS = ("+K", "true", "+P", "250000", "+Q", "32000")
 """As `ejabberdctl` sets them. It is not used, because it would open Erlang's distribution ports."""
 _NO_BUSY_WAITING = ("+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none")
 """Idle schedulers would spin, which counts as CPU time and takes it from the other servers."""
-_ARCHIVED = "SELECT DISTINCT count(*) FROM archive WHERE txt <> '' GROUP BY txt"
-"""The numbers of rows that messages have."""
+_UNPAIRED = (
+    "SELECT count(*) FROM (SELECT FROM archive WHERE txt <> '' GROUP BY txt HAVING count(*) <> 2) AS rows"
+)
 
 
 def _configuration(port: int, database: postgresql.Database) -> dict[str, object]:

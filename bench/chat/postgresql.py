@@ -55,7 +55,13 @@ class Database:
 def _command(program: str) -> list[str]:
     """PostgreSQL must not run as root."""
     user = ["setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups"] if os.geteuid() == 0 else []
-    return [*user, "env", "--chdir=/", debian.LIBRARY_PATH, str(next(debian.ROOT.glob(f"usr/lib/postgresql/*/bin/{program}")))]
+    return [
+        *user,
+        "env",
+        "--chdir=/",
+        debian.LIBRARY_PATH,
+        str(next(debian.ROOT.glob(f"usr/lib/postgresql/*/bin/{program}"))),
+    ]
 
 
 @contextmanager
@@ -68,7 +74,12 @@ def replicated(parent: Path) -> Iterator[Database]:
         shutil.chown(directory, "nobody")
     (directory / "password").write_text(password)
     primary, *standbys = places = [directory / f"n{number}" for number in range(NODES)]
-    flags = [f"--username={NAME}", f"--pwfile={directory}/password", "--auth=scram-sha-256", "--encoding=UTF8"]
+    flags = [
+        f"--username={NAME}",
+        f"--pwfile={directory}/password",
+        "--auth=scram-sha-256",
+        "--encoding=UTF8",
+    ]
     subprocess.check_output([*_command("initdb"), *flags, "--no-locale", "--no-sync", primary])
     for standby in standbys:
         subprocess.run(["cp", "--archive", primary, standby], check=True)

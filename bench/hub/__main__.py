@@ -15,7 +15,7 @@ import click
 
 from bench.chat.generator import GeneratorError
 from bench.hub import cluster
-from bench.hub.cluster import Case
+from bench.hub.cluster import VARIANTS, Case
 from bench.hub.meter import MeterError
 from bench.load import machine
 
@@ -52,9 +52,10 @@ def _measure(
     "variants",
     multiple=True,
     default=("plain",),
-    type=click.Choice(["plain", "replies", "realistic"]),
+    type=click.Choice(list(VARIANTS)),
     help="With `replies`, each message gets a quick reply. `realistic` has groups, second devices, receipts "
-    "and the SDK's calls, with a fifth of the depth and messages.",
+    "and the SDK's calls, with a fifth of the depth and messages. `sdk` runs that load on instances of the chat "
+    "SDK. `realistic-encrypted` requests the receipts that encryption needs, and `sdk-encrypted` uses MLS.",
 )
 @click.option(
     "--placed",
@@ -91,7 +92,7 @@ def main(
     """Measure a leader's work per chat message, as one of many cells."""
     # Raise an exception, as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
-    if placed and "realistic" in variants:
+    if placed and any("--realistic" in VARIANTS[each] for each in variants):
         raise click.UsageError("the realistic load has no placed users")
     pythons, is_exceeded = [sys.executable, *([str(before.with_name("python"))] if before else [])], False
     for python in pythons:

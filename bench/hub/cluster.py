@@ -44,6 +44,22 @@ _SERVE_UNDER_VALGRIND = (
     "runpy.run_module('kvraft', run_name='__main__')"
 )
 """Valgrind cannot map the 256 GiB of address space that a node reserves for its state."""
+_DEVICE = "--system=kvraft-device"
+_REALISTIC = (_DEVICE, "--realistic", "--pings=false")  # the generator is not on the virtual clock
+_SDK = (
+    "--system=kvraft-sdk",
+    "--realistic",
+    f"--sdk={Path(__file__).parents[1]}/generator/chat/sdk/main.mjs",
+)
+VARIANTS = {
+    "plain": (_DEVICE,),
+    "replies": (_DEVICE,),
+    "realistic": _REALISTIC,
+    "realistic-encrypted": (*_REALISTIC, "--encrypted"),
+    "sdk": _SDK,
+    "sdk-encrypted": (*_SDK, "--encrypted"),
+}
+"""The generator's flags for each load."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +72,10 @@ class Case:
     crossing: float
     """The share of messages that go to another cell."""
     messages: int
+
+    @property
+    def is_realistic(self) -> bool:
+        return "--realistic" in VARIANTS[self.variant]
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,9 +93,8 @@ class Hub:
         new. Raises MeterError, GeneratorError."""
         meter, servers = self.meter, self.servers
         hub_pid = servers.cells[load.cell_id(self.cells)][0]
-        command, is_realistic = [str(load_program), "--system=kvraft-device"], case.variant == "realistic"
+        command, is_realistic = [str(load_program), *VARIANTS[case.variant]], case.is_realistic
         if is_realistic:
-            command += ["--realistic", "--pings=false"]  # the generator is not on the virtual clock
             users, scale = (
                 load.spread(self.cells, _REALISTIC_USERS, servers.cell_of, prefix),
                 float(self.cells),

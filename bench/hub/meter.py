@@ -11,6 +11,8 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from bench.processes import family
+
 _SOURCES = Path(__file__).parent
 _THREADS_MAX = 512
 _ACTIVE_SLICES = 8
@@ -95,7 +97,9 @@ class Meter:
     def stepped(self, hub_pid: int, generator_pid: int, pids: Iterable[int]) -> Iterator[None]:
         """Makes the hub wait for all other threads of these processes. Raises MeterError if one has hung."""
         page, stalls = self._page, self._page.stalls
-        threads = [int(task.name) for task in Path(f"/proc/{generator_pid}/task").iterdir()]
+        threads = [
+            int(task.name) for pid in family(generator_pid) for task in Path(f"/proc/{pid}/task").iterdir()
+        ]
         for task in (each for pid in (*pids, os.getpid()) for each in Path(f"/proc/{pid}/task").iterdir()):
             with suppress(OSError):  # it has exited
                 slices = int((task / "schedstat").read_text().split()[2])

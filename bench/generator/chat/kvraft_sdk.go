@@ -66,14 +66,17 @@ func (d *protocolDevice) settle(ctx context.Context) error {
 	err := d.synchronize(ctx, false)
 	d.mutex.Lock()
 	defer d.mutex.Unlock()
-	d.isRequested, d.due = false, synchronizeInterval*time.Duration(d.index+1)/time.Duration(d.workload.active)
+	d.isRequested, d.due = false, d.synchronizePhase()
 	return err
+}
+
+func (u *user) synchronizePhase() time.Duration {
+	return synchronizeInterval * time.Duration(u.index+1) / time.Duration(u.workload.active)
 }
 
 // NoteChange schedules the call after a message or an event. Unlike the SDK, it defers no `synchronize` event. The
 // caller holds the mutex.
 func (d *protocolDevice) noteChange(m *kvraftv1.Message, lacksCount bool) {
-	d.due = min(d.due, d.now+*synchronizeAfter)
 	d.isRequested = d.isRequested || m.Event.GetSynchronize() != nil || lacksCount && m.Receipt == nil
 	if m.ContentType == kvraftv1.ContentType_CONTENT_TYPE_TEXT {
 		conversation := m.GetGroupId() + m.GetUserId()

@@ -24,6 +24,7 @@ var systems = map[string]func(endpoints []string) (func(*user) device, error){
 	"centrifugo":    centrifugoDevices,
 	"ejabberd":      xmppDevices,
 	"jetstream":     jetStreamDevices,
+	"kvraft-sdk":    appDevices,
 	"kvraft-rest":   restDevices,
 	"kvraft-device": protocolDevices,
 }
@@ -37,7 +38,8 @@ var (
 	deliveryReceipts = flag.Bool("delivery-receipts", false, "also request a delivery receipt from kvraft")
 	realistic        = flag.Bool("realistic", false, "run the load of realistic.go, which needs teams and two devices")
 	pings            = flag.Bool("pings", true, "with -realistic: whether kvraft's idle devices ping")
-	synchronizeAfter = flag.Duration("synchronize-after", synchronizeInterval, "with -realistic: the delay of Synchronize after a delivery; 30s in the SDK of 0.6.0")
+	encrypted        = flag.Bool("encrypted", false, "with -realistic: whether kvraft's devices act as those of an encrypted chat")
+	sdkScript        = flag.String("sdk", "", "for kvraft-sdk: the path of sdk/main.mjs")
 )
 
 type command struct {
@@ -68,7 +70,7 @@ func main() {
 }
 
 func fatal(err error) {
-	fmt.Fprintf(os.Stderr, "%s: %v\n", *system, err)
+	fmt.Fprintln(os.Stderr, "generator:", err)
 	os.Exit(1)
 }
 
