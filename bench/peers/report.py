@@ -25,8 +25,8 @@ def summary(comparisons: Sequence[Comparison]) -> str:
         "",
         "Medians of the per-round ratios. The range is that of the throughput ratio.",
         "",
-        "| operation | callers | contender | reference | throughput | range | p50 latency |",
-        "|---|--:|---|---|--:|--:|--:|",
+        "| operation | callers | contender | reference | throughput | range | p50 latency | leader's CPU |",
+        "|---|--:|---|---|--:|--:|--:|--:|",
     ]
     return "\n".join([*head, *rows, ""]) if rows else ""
 
@@ -38,7 +38,8 @@ def _summary_rows(comparison: Comparison) -> Iterator[str]:
             yield (
                 f"{start} | {_label(comparison, name)} | {_label(comparison, other)} "
                 f"| {comparison.ratio(name, other):.2f} | {min(ratios):.2f}-{max(ratios):.2f} "
-                f"| {comparison.ratio(name, other, 'p50_ms'):.2f} |"
+                f"| {comparison.ratio(name, other, 'p50_ms'):.2f} "
+                f"| {comparison.ratio(name, other, 'leader_us'):.2f} |"
             )
 
 

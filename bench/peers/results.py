@@ -38,6 +38,10 @@ class Round:
     follower_us: float
     """The mean of both."""
 
+    def figure(self, name: str) -> float:
+        """Returns one of its fields, or of `measured`."""
+        return float(getattr(self.measured if hasattr(self.measured, name) else self, name))
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
@@ -59,13 +63,12 @@ class Comparison:
 
     def median_of(self, name: str, what: str) -> float:
         """Returns the median of one number of a contender."""
-        of = (each.measured if hasattr(each.measured, what) else each for each in self.rounds[name])
-        return float(median(getattr(each, what) for each in of))
+        return median(each.figure(what) for each in self.rounds[name])
 
     def ratios(self, name: str, other: str, what: str = "operations_per_s") -> list[float]:
         """Returns a figure of `name` divided by that of `other`, for each round in which both have one."""
         pairs = zip(self.rounds[name], self.rounds[other], strict=False)
-        figures = [(getattr(one.measured, what), getattr(two.measured, what)) for one, two in pairs]
+        figures = [(one.figure(what), two.figure(what)) for one, two in pairs]
         return [one / two for one, two in figures if two]
 
     def ratio(self, name: str, other: str, what: str = "operations_per_s") -> float:

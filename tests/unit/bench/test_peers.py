@@ -52,14 +52,15 @@ def test_workloads_with_other_connections_are_kept_apart(tmp_path: Path) -> None
     assert [each.connections for each in results.keep(tmp_path / "peers.json", shared)] == [1, 64]
 
 
-def test_the_summary_has_per_round_ratios_of_throughput_and_latency() -> None:
+def test_the_summary_has_per_round_ratios_of_throughput_latency_and_cpu_time() -> None:
     name, reference = PAIRS[0]
+    ours = [_round(200, p50_ms=3), _round(30, p50_ms=24), _round(100, p50_ms=1)]
     rounds = {
         reference: [_round(100, p50_ms=1), _round(10, p50_ms=8), _round(200, p50_ms=2)],
-        name: [_round(200, p50_ms=3), _round(30, p50_ms=24), _round(100, p50_ms=1)],
+        name: [replace(each, leader_us=3) for each in ours],
     }
     summary = report.summary([replace(_comparison(), rounds=rounds)])
-    assert f"| put | 64 | {name} | {reference} | 2.00 | 0.50-3.00 | 3.00 |" in summary
+    assert f"| put | 64 | {name} | {reference} | 2.00 | 0.50-3.00 | 3.00 | 0.75 |" in summary
 
 
 def test_the_suite_names_existing_contenders() -> None:
