@@ -19,9 +19,8 @@ _LIMITS = ("+K", "true", "+P", "250000", "+Q", "32000")
 """As `ejabberdctl` sets them. It is not used, because it would open Erlang's distribution ports."""
 _NO_BUSY_WAITING = ("+sbwt", "none", "+sbwtdcpu", "none", "+sbwtdio", "none")
 """Idle schedulers would spin, which counts as CPU time and takes it from the other servers."""
-_UNPAIRED = (
-    "SELECT count(*) FROM (SELECT FROM archive WHERE txt <> '' GROUP BY txt HAVING count(*) <> 2) AS rows"
-)
+_ARCHIVED = "SELECT DISTINCT count(*) FROM archive WHERE txt <> '' GROUP BY txt"
+"""The numbers of rows that messages have."""
 
 
 def _configuration(port: int, database: postgresql.Database) -> dict[str, object]:
@@ -50,7 +49,7 @@ def _configuration(port: int, database: postgresql.Database) -> dict[str, object
 
 @contextmanager
 def servers(directory: Path, users: int, _workers: int) -> Iterator[Servers]:
-    """Runs both. Raises GeneratorError at the end if a message is not in the archives of both of its users."""
+    """Runs both. Raises GeneratorError at the end if a message is not in both of its users' archives."""
     (port,), file = free_ports(1), directory / "ejabberd.yml"
     with postgresql.replicated(directory) as database:
         accounts = ", ".join(f"('{user}', '{_PASSWORD}')" for user in generator.user_ids(users))

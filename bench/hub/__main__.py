@@ -53,9 +53,7 @@ def _measure(
     multiple=True,
     default=("plain",),
     type=click.Choice(list(VARIANTS)),
-    help="With `replies`, each message gets a quick reply. `realistic` has groups, second devices, receipts "
-    "and the SDK's calls, with a fifth of the depth and messages. `sdk` runs that load on instances of the chat "
-    "SDK. `realistic-encrypted` requests the receipts that encryption needs, and `sdk-encrypted` uses MLS.",
+    help="The load. bench/README.md describes each.",
 )
 @click.option(
     "--placed",

@@ -58,6 +58,7 @@ VARIANTS = {
     "realistic-encrypted": (*_REALISTIC, "--encrypted"),
     "sdk": _SDK,
     "sdk-encrypted": (*_SDK, "--encrypted"),
+    "sdk-new-devices": (*_SDK, "--encrypted", "--new-devices"),
 }
 """The generator's flags for each load."""
 

@@ -173,6 +173,8 @@ func (d *protocolDevice) open(socket *websocket.Conn) {
 		Hello: &kvraftv1.ConnectDeviceRequest_Hello{
 			Token: d.token, ProcessedThroughSeq: d.processedSeq, DeviceRevision: d.deviceRevision,
 			EphemeralReadReceipts: !*queuedReceipts, SilentMessages: d.workload.isRealistic,
+			// An older server ignores these.
+			ReceiptMarkers: d.workload.isRealistic, AdvanceCursor: d.workload.isRealistic, ReceiptTimes: *encrypted,
 		},
 		WatchPresence: &kvraftv1.ConnectDeviceRequest_Subscription{UserIds: d.contacts()},
 	}
@@ -234,7 +236,7 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 
 func (d *protocolDevice) process(received *kvraftv1.Delivery) {
 	m := received.Message
-	d.noteChange(m, received.Unread == nil && !received.Ephemeral)
+	d.noteChange(m, received.Unread == nil && (!received.Ephemeral || m.SenderId == d.id))
 	each := delivery{seq: received.Seq, sender: m.SenderId, group: m.GetGroupId()}
 	if read := m.Event.GetRead(); read != nil {
 		each.isReceipt, each.position = true, read.ThroughRevision

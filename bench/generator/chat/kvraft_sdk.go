@@ -55,6 +55,12 @@ func (d *protocolDevice) synchronize(ctx context.Context, isPeriodic bool) error
 		if err := d.query(ctx, "Synchronize", request, &response); err != nil {
 			return err
 		}
+		d.mutex.Lock()
+		isDoubtful := d.isRequested || len(d.pending) > 0
+		d.mutex.Unlock()
+		if response.Advanced && isDoubtful {
+			return nil
+		}
 		if d.cursor = response.Cursor; !response.HasMore {
 			return nil
 		}
@@ -77,7 +83,7 @@ func (u *user) synchronizePhase() time.Duration {
 // NoteChange schedules the call after a message or an event. Unlike the SDK, it defers no `synchronize` event. The
 // caller holds the mutex.
 func (d *protocolDevice) noteChange(m *kvraftv1.Message, lacksCount bool) {
-	d.isRequested = d.isRequested || m.Event.GetSynchronize() != nil || lacksCount && m.Receipt == nil
+	d.isRequested = d.isRequested || m.Event.GetSynchronize() != nil || lacksCount && m.Receipt == nil && m.Event.GetDelivered() == nil
 	if m.ContentType == kvraftv1.ContentType_CONTENT_TYPE_TEXT {
 		conversation := m.GetGroupId() + m.GetUserId()
 		if conversation == d.id {
