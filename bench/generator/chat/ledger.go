@@ -22,11 +22,13 @@ type message struct {
 	// Latencies are measured from this time.
 	due   time.Time
 	burst *burst
+	// In a burst, it is closed when only the steps remain that wait for a later message.
+	settled chan struct{}
 
 	// The ledger owns the remaining fields.
-	isAccepted bool
-	stepsLeft  int
-	complete   chan struct{}
+	isAccepted               bool
+	stepsLeft, deferredSteps int
+	complete                 chan struct{}
 }
 
 func numberOf(payload []byte) uint64 {
@@ -95,9 +97,12 @@ func newLedger() *ledger {
 func (l *ledger) expect(m *message) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	m.stepsLeft, m.complete = 1+2*len(m.recipients), make(chan struct{})
+	m.stepsLeft, m.complete = 1+3*len(m.recipients), make(chan struct{})
 	for _, recipient := range m.recipients {
 		l.inFlight[[2]string{m.sender.id, recipient.id}] = &progress{message: m}
+		if m.burst.defers(recipient, m) {
+			m.deferredSteps += 2
+		}
 	}
 	for _, each := range m.copies() {
 		l.copies[each] = m
@@ -139,7 +144,10 @@ func (l *ledger) markedRead(m *message, reader string) {
 }
 
 func (m *message) step() {
-	if m.stepsLeft--; m.stepsLeft == 0 {
+	if m.stepsLeft--; m.burst != nil && m.stepsLeft == m.deferredSteps {
+		close(m.settled)
+	}
+	if m.stepsLeft == 0 {
 		close(m.complete)
 	}
 }
@@ -175,6 +183,7 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 		l.verdict.Unexpected++
 	}
 	p.isDelivered, p.position = true, d.position
+	p.message.step()
 	return p.message
 }
 

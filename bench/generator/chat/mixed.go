@@ -21,6 +21,8 @@ type mixed struct {
 	// Those without a message in flight.
 	teams            chan *team
 	messages, firsts atomic.Int64
+	// The teams of a realistic load.
+	bursts rotation[*team]
 }
 
 type team struct {
@@ -50,6 +52,7 @@ func (w *workload) createTeams() error {
 	if err != nil || !w.isRealistic {
 		return err
 	}
+	w.bursts = rotationOf(w.teams)
 	return w.onEachDevice(func(ctx context.Context, u *user) error {
 		if d, ok := u.device.(timed); ok {
 			return d.settle(ctx)

@@ -11,7 +11,7 @@ import (
 // The realistic load. Users have two devices, which send delivery receipts and make the chat SDK's other calls. A
 // fifth of the messages go to groups of 10, in bursts. Direct conversations alternate between their two users.
 const (
-	// So many members of a group write at the same time.
+	// So many members of a group write one after the other.
 	burstSize = 4
 	// Every third member reads each message of a burst. The others read once, after the last.
 	attentiveEvery = 3
@@ -34,7 +34,7 @@ type simulatedClock struct {
 	turns, ticks atomic.Int64
 }
 
-// Burst collects the deliveries of messages that were sent together, until their recipients read them.
+// Burst collects the deliveries of consecutive group messages, until their recipients read them.
 type burst struct {
 	senders []*user
 	mutex   sync.Mutex
@@ -46,42 +46,71 @@ type unread struct {
 	message *message
 }
 
+// Defers returns whether a recipient reads a message only together with a later one.
+func (b *burst) defers(reader *user, m *message) bool {
+	if b == nil || (reader.index+b.senders[0].index)%attentiveEvery == 0 {
+		return false
+	}
+	later := b.senders[slices.Index(b.senders, m.sender)+1:]
+	return slices.ContainsFunc(later, func(u *user) bool { return u != reader })
+}
+
 // Take adds a delivery, and returns those that its recipient reads now.
 func (b *burst) take(reader *user, each unread) []unread {
-	if b == nil || (reader.index+b.senders[0].index)%attentiveEvery == 0 {
+	if b == nil {
 		return []unread{each}
 	}
 	b.mutex.Lock()
 	defer b.mutex.Unlock()
-	b.unread[reader] = append(b.unread[reader], each)
-	expected := len(b.senders)
-	if slices.Contains(b.senders, reader) {
-		expected--
-	}
-	if len(b.unread[reader]) < expected {
+	all := append(b.unread[reader], each)
+	if b.defers(reader, each.message) {
+		b.unread[reader] = all
 		return nil
 	}
-	return b.unread[reader]
+	return all
+}
+
+// Rotation lends its items in a fixed order. A queue would favor those that are returned soonest, so a slow cell
+// would get less than its share of the load.
+type rotation[T any] []chan T
+
+// RotationOf takes the items of a queue.
+func rotationOf[T any](queue chan T) (r rotation[T]) {
+	for range len(queue) {
+		slot := make(chan T, 1)
+		slot <- <-queue
+		r = append(r, slot)
+	}
+	return r
+}
+
+func (r rotation[T]) lend(turn int64, use func(T) T) {
+	slot := r[turn%int64(len(r))]
+	slot <- use(<-slot)
 }
 
 // ExchangeRealistic takes the turn of one message. The first turn of a burst sends all of its messages.
-func (w *workload) exchangeRealistic(ctx context.Context, due time.Time, idle chan [2]*user) {
+func (w *workload) exchangeRealistic(ctx context.Context, due time.Time, pairs rotation[[2]*user]) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	turn := w.clock.turns.Add(1) - 1
 	w.runTimers(ctx, time.Duration(turn)*messageInterval/time.Duration(w.active), &running)
-	switch position := turn % (groupEvery * burstSize); {
+	switch cycle, position := turn/(groupEvery*burstSize), turn%(groupEvery*burstSize); {
 	case position == 0:
-		t := <-w.teams
-		w.exchangeBurst(ctx, due, t)
-		w.teams <- t
+		w.bursts.lend(cycle, func(t *team) *team {
+			w.exchangeBurst(ctx, due, t)
+			return t
+		})
 	case position >= burstSize:
-		pair := <-idle
-		w.exchange(ctx, due, pair[0], "", pair[1])
-		idle <- [2]*user{pair[1], pair[0]}
+		pairs.lend(turn-(cycle+1)*burstSize, func(pair [2]*user) [2]*user {
+			w.exchange(ctx, due, pair[0], "", pair[1])
+			return [2]*user{pair[1], pair[0]}
+		})
 	}
 }
 
+// ExchangeBurst lets each member write when the previous message has reached all devices, and the receipts of those who
+// read it at once have arrived. Simultaneous messages would share their frames and acknowledgements.
 func (w *workload) exchangeBurst(ctx context.Context, due time.Time, t *team) {
 	b := &burst{unread: map[*user][]unread{}}
 	for range burstSize {
@@ -89,13 +118,20 @@ func (w *workload) exchangeBurst(ctx context.Context, due time.Time, t *team) {
 		t.sent++
 	}
 	var running sync.WaitGroup
+	defer running.Wait()
 	for _, sender := range b.senders {
 		others := slices.DeleteFunc(slices.Clone(t.members), func(u *user) bool { return u == sender })
-		running.Go(func() {
-			w.complete(&message{ctx: ctx, due: due, sender: sender, group: t.id, recipients: others, burst: b})
-		})
+		m := &message{
+			ctx: ctx, due: due, sender: sender, group: t.id, recipients: others, burst: b, settled: make(chan struct{}),
+		}
+		running.Go(func() { w.complete(m) })
+		select {
+		case <-m.settled:
+			due = time.Now()
+		case <-ctx.Done():
+			return
+		}
 	}
-	running.Wait()
 }
 
 // RunTimers advances the next devices in rotation, and starts their calls.

@@ -173,11 +173,11 @@ func (w *workload) chatter(ctx context.Context, l load) (func(due time.Time), er
 		return nil, err
 	}
 	w.stop()
+	if w.isRealistic {
+		pairs := rotationOf(idle)
+		return func(due time.Time) { w.exchangeRealistic(ctx, due, pairs) }, nil
+	}
 	return func(due time.Time) {
-		if w.isRealistic {
-			w.exchangeRealistic(ctx, due, idle)
-			return
-		}
 		if l.IsMixed && w.exchangeMixed(ctx, due) {
 			return
 		}

@@ -23,6 +23,8 @@ type faultySystem struct {
 	// Whether the first send is refused.
 	refuses    bool
 	hasRefused atomic.Bool
+	// If set, it is called during each send.
+	onSend func(*message)
 	// The sequence numbers leave gaps, so that a fault can assign others.
 	seq   uint64
 	mutex sync.Mutex
@@ -41,6 +43,9 @@ func (d faultyDevice) receive() error {
 
 func (d faultyDevice) send(_ context.Context, m *message) error {
 	time.Sleep(time.Millisecond)
+	if d.system.onSend != nil {
+		d.system.onSend(m)
+	}
 	if d.system.refuses && !d.system.hasRefused.Swap(true) {
 		return kvraftError("OVERLOADED", "", true, time.Second)
 	}
@@ -143,23 +148,59 @@ func TestMixedRun(t *testing.T) {
 func TestRealisticRun(t *testing.T) {
 	for _, lost := range []int{0, 1} {
 		synctest.Test(t, func(t *testing.T) {
-			s := &faultySystem{fault: func(d delivery) []delivery { return []delivery{d} }, lostCopies: lost}
-			w, newDevice := newWorkload(256), func(u *user) device { return faultyDevice{u, s} }
-			w.isRealistic = true
-			for i := range 40 {
-				w.addUser(fmt.Sprint("user", i), "", newDevice).addTablet("", newDevice)
-			}
-			run := command{Do: "run", load: load{InFlight: 8, Count: 100}}
-			for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
-				if err := w.execute(c); err != nil {
-					t.Fatal(err)
-				}
-			}
-			if got := w.report(); got.Delivered.Count != 80+20*9 || got.Verdict != (verdict{Lost: lost, Unfinished: lost}) {
+			got := runRealistic(t, &faultySystem{lostCopies: lost}, 100)
+			if got.Verdict.Lost != lost || (got.Verdict == verdict{} && got.Delivered.Count == 80+20*9) != (lost == 0) {
 				t.Errorf("got %+v", got)
 			}
 		})
 	}
+}
+
+func TestASlowCellGetsItsShareOfTheRealisticLoad(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var direct, toGroups atomic.Int64
+		runRealistic(t, &faultySystem{onSend: func(m *message) {
+			switch {
+			case m.group == "" && m.recipients[0].index < 4:
+				direct.Add(1)
+			case m.group == "team-user0":
+				toGroups.Add(1)
+			default:
+				return
+			}
+			time.Sleep(time.Second)
+		}}, 800)
+		// It has a tenth of the users, and one of the 4 groups.
+		if direct.Load() != 640/10 || toGroups.Load() != 160/4 {
+			t.Errorf("got %d direct and %d group messages", direct.Load(), toGroups.Load())
+		}
+	})
+}
+
+func TestTheWritersOfAGroupTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var sends sync.Map
+		runRealistic(t, &faultySystem{onSend: func(m *message) {
+			if _, isRepeated := sends.LoadOrStore(fmt.Sprint(m.group, time.Now()), true); isRepeated && m.group != "" {
+				t.Errorf("two members of %s wrote at once", m.group)
+			}
+		}}, 100)
+	})
+}
+
+func runRealistic(t *testing.T, s *faultySystem, count int64) report {
+	s.fault = func(d delivery) []delivery { return []delivery{d} }
+	w, newDevice := newWorkload(256), func(u *user) device { return faultyDevice{u, s} }
+	w.isRealistic = true
+	for i := range 40 {
+		w.addUser(fmt.Sprint("user", i), "", newDevice).addTablet("", newDevice)
+	}
+	for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, {Do: "run", load: load{InFlight: 8, Count: count}}} {
+		if err := w.execute(c); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return w.report()
 }
 
 func chatThrough(t *testing.T, s *faultySystem) report {
