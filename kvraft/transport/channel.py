@@ -173,7 +173,7 @@ class Channel:
             failure = connection.close_reason or "the server is stopping"
         return failure
 
-    def _open(self, host: str) -> _ClientConnection:
+    def _open(self, host: str) -> Any:
         return _ClientConnection(
             self._limits, self._windows, None if self._tls is None else Tls(self._tls, server_name=host)
         )

@@ -36,8 +36,9 @@ STALL_GRACE_S = 0.25
 _log = structlog.get_logger(__name__)
 
 
-class Connection(asyncio.Protocol):
-    """Moves bytes between a socket and an HTTP/2 session. Subclasses handle the streams without an owner.
+class Connection:
+    """Moves bytes between a socket and an HTTP/2 session. Subclasses handle the streams without an owner. It
+    implements `asyncio.Protocol`, from which a compiled class cannot inherit.
 
     Invariants: once `close_reason` is set, it never changes, all streams are closed, and input is discarded.
     `_timer` serves one purpose at a time: the handshake, keepalive or lingering.
@@ -91,6 +92,10 @@ class Connection(asyncio.Protocol):
     def _on_received(self) -> None:
         """Called after the streams were dispatched for a read."""
 
+    def _delays_output(self) -> bool:
+        """Returns whether the output that a read has caused will be flushed later."""
+        return False
+
     def _on_flushed(self) -> None:
         """Called when everything is written that can be."""
 
@@ -134,7 +139,9 @@ class Connection(asyncio.Protocol):
         self._on_received()
         if tls is not None and tls.is_closed:
             self.close("the peer closed the connection")
-        elif session.has_output or session.is_over or (tls is not None and tls.has_output):
+        elif (tls is not None and tls.has_output) or (
+            not self._delays_output() if session.has_output else session.is_over
+        ):
             self.flush()
         else:
             self._on_flushed()

@@ -102,6 +102,8 @@ class Session:
     has_settings: bool
     has_goaway: bool
     has_output: bool
+    has_only_ping_ack: bool
+    """Whether the output is the acknowledgement of one ping, and no stream waits for its window."""
     is_over: bool
     """Whether nothing more will be sent or received."""
 

@@ -387,7 +387,7 @@ cdef class Session:
     cdef list changed
     cdef Buffer block
     cdef size_t block_cost, metadata_bytes_max, continuations, continuations_max
-    cdef uint64_t received_bytes, framed_bytes
+    cdef uint64_t received_bytes, framed_bytes, unanswered_pings
     cdef double now_s, timeout_s
 
     def __cinit__(
@@ -443,6 +443,16 @@ cdef class Session:
         return self.handle != NULL and nghttp2_session_want_write(self.handle) != 0
 
     @property
+    def has_only_ping_ack(self):
+        cdef Stream stream
+        if self.unanswered_pings != 1 or nghttp2_session_get_outbound_queue_size(self.live()) != 1:
+            return False
+        for stream in self.streams.values():
+            if stream.is_sending:
+                return False
+        return True
+
+    @property
     def is_over(self):
         return self.handle == NULL or not (nghttp2_session_want_read(self.handle) or nghttp2_session_want_write(self.handle))
 
@@ -462,6 +472,7 @@ cdef class Session:
         cdef Buffer output = Buffer(NULL, 0, 0, 0)
         cdef const uint8_t *data
         cdef Py_ssize_t size
+        self.unanswered_pings = 0
         try:
             while self.handle != NULL and output.size < size_max:
                 size = check(nghttp2_session_mem_send(self.handle, &data))
@@ -626,6 +637,7 @@ cdef int on_frame(void *handle, const frame_t *frame, Session session) except -9
     cdef Stream stream
     if frame.type == PING:
         session.ping_acks += frame.flags & ACK
+        session.unanswered_pings += not frame.flags & ACK
     elif frame.type == SETTINGS:
         session.has_settings = True
         if frame.flags & ACK:  # the library refuses a second one

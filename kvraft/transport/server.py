@@ -8,7 +8,7 @@ import socket
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Any
+from typing import Any, cast
 
 import grpc
 import structlog
@@ -25,6 +25,8 @@ from kvraft.transport.windows import Windows
 ENDED_CALLS_PER_TURN = 64
 """For all connections together, because those of a gateway break together. Ending thousands of calls in one
 turn of the event loop can take longer than the election timeout."""
+PING_ACK_DELAY_S = 0.1
+"""The longest wait of a ping's acknowledgement for other output."""
 _CERTIFICATE_EXPIRED = "TLS failed: certificate has expired"
 """OpenSSL reports it only for a certificate that a trusted CA has signed."""
 
@@ -50,6 +52,7 @@ class Server(BatchingServer):
         self._tasks: set[asyncio.Task[None]] = set()
         self._lost: list[Stream] = []
         """The streams of closed connections whose calls have not been notified yet."""
+        self._unflushed: set[ServerConnection] = set()
         self._has_no_connections = asyncio.Event()
         self._has_no_connections.set()
         self._is_stopping = False
@@ -116,7 +119,7 @@ class Server(BatchingServer):
         """Returns the protocol for a new socket. A refused one costs no TLS or HTTP/2 state."""
         if self._is_stopping or len(self._connections) >= self.limits.connections_max:
             return _Refused()
-        return ServerConnection(self, None if tls is None else Tls(tls()))
+        return cast(asyncio.Protocol, ServerConnection(self, None if tls is None else Tls(tls())))
 
     # --- for connections ----------------------------------------------------------------------
 
@@ -167,6 +170,17 @@ class Server(BatchingServer):
         for stream in streams:
             if stream.owner is not None:
                 stream.owner.on_change()
+
+    def flush_later(self, connection: ServerConnection) -> None:
+        """Flushes a connection within `PING_ACK_DELAY_S`. One timer serves all."""
+        if not self._unflushed:
+            connection.loop.call_later(PING_ACK_DELAY_S, self._flush_delayed)
+        self._unflushed.add(connection)
+
+    def _flush_delayed(self) -> None:
+        connections, self._unflushed = self._unflushed, set()
+        for connection in connections:
+            connection.flush()
 
     def account(self, change_bytes: int) -> None:
         """Closes the connections with the largest buffers while the total is over the limit."""

@@ -54,6 +54,8 @@ class Port(Protocol):
 
     def account(self, change_bytes: int) -> None: ...
 
+    def flush_later(self, connection: ServerConnection) -> None: ...
+
 
 class ServerConnection(Connection):
     """The server's side of one connection."""
@@ -73,6 +75,8 @@ class ServerConnection(Connection):
         self._goaway_timer: asyncio.TimerHandle | None = None
         self._goaway_acks = inf
         """The number of ping acknowledgements at which the client has seen the first GOAWAY."""
+        self._is_batching = False
+        """Whether a batched call has ended since the last task started."""
         self._opened_streams = 0
         self._active_s = monotonic()
 
@@ -143,6 +147,7 @@ class ServerConnection(Connection):
     def start_task(self, stream: Stream, head: RequestHead) -> None:
         """Serves a call with the ordinary handler of its method."""
         self._incomplete.pop(stream, None)
+        self._is_batching = False
         if stream.is_finished:
             return
         refusal = _OVERSIZED if stream.is_oversized else head.refusal
@@ -156,10 +161,18 @@ class ServerConnection(Connection):
 
     def flush_responses(self) -> None:
         """Writes at once, unless other calls may complete in this iteration of the event loop."""
+        self._is_batching = True
         if self.session.stream_count == 1:
             self.flush()
         else:
             self.flush_soon()
+
+    def _delays_output(self) -> bool:
+        """Lets the acknowledgement of a ping wait for the next response. gRPC clients send a ping after each,
+        to estimate the bandwidth, which would double the writes for a caller with its own connection."""
+        if is_delayed := self._is_batching and self.session.has_only_ping_ack:
+            self._port.flush_later(self)
+        return is_delayed
 
     # --- deadlines ----------------------------------------------------------------------------
 

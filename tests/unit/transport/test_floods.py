@@ -73,6 +73,33 @@ async def test_pings_are_allowed_at_a_steady_rate_and_in_proportion_to_work(monk
         assert peer.ping_acks == 10 * floods.CONTROL_PER_S + 300
 
 
+async def test_the_ping_of_a_unary_caller_is_acknowledged_with_its_next_response_or_soon():
+    async with serving() as port:
+        peer = await port.peer()
+        await peer.send(PING_FRAME)
+        assert peer.ping_acks == 1
+        await peer.call("Echo", HELLO)
+        await peer.send(PING_FRAME, window_update(0, 10))
+        assert peer.ping_acks == 1
+        await peer.call("Echo", HELLO)
+        assert peer.ping_acks == 2
+        for expected in (3, 4):
+            await peer.send(PING_FRAME)
+            await asyncio.sleep(0.1)
+            assert peer.ping_acks == expected
+        await peer.call("Chat", HELLO, end=False)
+        await peer.send(PING_FRAME)
+        assert peer.ping_acks == 5, "the bandwidth estimate of a stream needs the true round-trip time"
+
+
+async def test_a_ping_does_not_delay_a_response_that_its_window_has_held():
+    async with serving() as port:
+        peer = await port.peer(window_bytes=1)
+        echo = await peer.call("Echo", HELLO)
+        await peer.send(PING_FRAME, window_update(1, 100))
+        assert (echo.data, echo.code, peer.ping_acks) == (HELLO, StatusCode.OK, 1)
+
+
 async def test_rapid_resets_close_the_connection():
     async with serving() as port:
         peer = await port.peer()
