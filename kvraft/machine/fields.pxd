@@ -28,11 +28,14 @@ cdef enum:
     Effect_Enqueue_conversations=13, Effect_Enqueue_revisions=14
     Effect_Marker_after_revision=1, Effect_Marker_notifies=2, Effect_Marker_blocked_ids=3
     Effect_Marker_spans=4
+    GetResponse_header=1, GetResponse_kv=2
     HistoryEntry_revision=1, HistoryEntry_message=2, HistoryEntry_accept_time=3, HistoryEntry_deleted=4
+    KeyValue_key=1, KeyValue_value=2, KeyValue_create_revision=3, KeyValue_mod_revision=4, KeyValue_version=5
+    KeyValue_lease_id=6
     LeaseChangesResult_batches=1
     MarkReadRequest_user_id=1, MarkReadRequest_peer_id=2, MarkReadRequest_group_id=3
     MarkReadRequest_through_revision=4, MarkReadRequest_device_id=5, MarkReadRequest_suppress_receipt=6
-    MarkReadResponse_header=1, MarkReadResponse_read_revision=2, MarkReadResponse_unread_count=3
+    MarkReadResponse_read_revision=2, MarkReadResponse_unread_count=3
     Message_message_id=1, Message_sender_id=2, Message_sender_device_id=3, Message_user_id=4
     Message_group_id=5, Message_content_type=6, Message_payload=7, Message_media=8, Message_conversation_id=9
     Message_client_time=10, Message_request_receipt=11, Message_event=12, Message_receipt=15
@@ -46,7 +49,7 @@ cdef enum:
     OutboxEntry_source=1, OutboxEntry_destination=2, OutboxEntry_seq=3, OutboxEntry_effect=4
     OutboxEntry_is_urgent=5, OutboxEntry_previous_seq=6
     PipelineResponse_results=3
-    PutCommand_key=1, PutCommand_value=2
+    PutCommand_key=1, PutCommand_value=2, PutCommand_return_previous=3, PutCommand_lease_id=4
     Receipt_user_id=1, Receipt_device_id=2, Receipt_message_ids=3, Receipt_acknowledge_time=4
     ReceiveEvent_attachment_id=1, ReceiveEvent_delivery=3, ReceiveEvent_ack_confirmed=4
     ReceiveEvent_AckConfirmed_ack_floor=1, ReceiveEvent_AckConfirmed_seqs=2

@@ -14,6 +14,7 @@ from kvraft.v1 import (
     device_pb2,
     gateway_pb2,
     history_pb2,
+    kv_pb2,
     message_pb2,
     pipeline_pb2,
     user_data_pb2,
@@ -33,6 +34,6 @@ def _define(messages: Any, outer: str = "") -> None:
         _define(message.nested_types_by_name, f"{outer}{message.name}_")
 
 
-_PUBLIC = (common_pb2, device_pb2, gateway_pb2, history_pb2, message_pb2, pipeline_pb2, user_data_pb2)
+_PUBLIC = (common_pb2, device_pb2, gateway_pb2, history_pb2, kv_pb2, message_pb2, pipeline_pb2, user_data_pb2)
 for _module in (*_PUBLIC, cell_pb2, command_pb2, timestamp_pb2):
     _define(_module.DESCRIPTOR.message_types_by_name)

@@ -7,15 +7,16 @@ from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
-from kvraft.machine import keys
+from kvraft.machine import fields, keys
+from kvraft.machine.protowire import Writer
 from kvraft.machine.records import HEADER
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
 from kvraft.rpc.batching.call_group import CallGroup
-from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.kv.kv_requests import check_key
-from kvraft.v1 import common_pb2, kv_pb2
+from kvraft.v1 import kv_pb2
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -51,7 +52,7 @@ class BatchedReads:
         if len(gets) < len(requests):
             group.settle()
         if gets and self._node.is_fresh():
-            self._read(group, gets, self._headers.at(self._node.revision), None)
+            self._read(group, gets, header_field(self._headers.encoded(), self._node.revision), None)
             group.settle()
         elif gets:
             self._collected.append((group, gets))
@@ -67,7 +68,7 @@ class BatchedReads:
         self, collected: list[tuple[CallGroup, Gets]], began_ms: int, error: RequestError | None
     ) -> None:
         """Serves the Gets once the state is linearizable, or fails them all with `error`."""
-        header = self._headers.at(self._node.revision)
+        header = header_field(self._headers.encoded(), self._node.revision)
         stages = {"fresh_ms": self._node.now_ms() - began_ms}
         for group, gets in collected:
             self._in_flight -= len(gets)
@@ -75,26 +76,15 @@ class BatchedReads:
             self._read(group, gets, header, error)
             group.settle()
 
-    def _read(
-        self, group: CallGroup, gets: Gets, header: common_pb2.ResponseHeader, refusal: RequestError | None
-    ) -> None:
-        """Responds to a group's Gets. One response object is reused, and the credentials and the connection's
-        limit are checked only at first and after a large response."""
-        response = kv_pb2.GetResponse(header=header)
-        not_found, kv = response.SerializeToString(), response.kv
+    def _read(self, group: CallGroup, gets: Gets, header: bytes, refusal: RequestError | None) -> None:
+        """Responds to a group's Gets. The credentials and the connection's limit are checked only at first
+        and after a large response."""
         state_get, must_check = self._node.state.get, refusal is None
         for stream, key in gets:
             try:
                 if must_check:
                     refusal = group.refusal()
-                if refusal is not None:
-                    answer: bytes | Exception = refusal
-                elif (row := state_get(keys.KV + key)) is None:
-                    answer = not_found
-                else:
-                    kv.key, kv.value = key, row[HEADER.size :]
-                    kv.create_revision, kv.mod_revision, kv.version, kv.lease_id = HEADER.unpack_from(row)
-                    answer = response.SerializeToString()
+                answer: bytes | Exception = refusal or _response(header, key, state_get(keys.KV + key))
             except Exception as error:  # noqa: BLE001 - becomes the status of this call
                 answer = error
             if isinstance(answer, bytes):
@@ -102,3 +92,22 @@ class BatchedReads:
                 must_check = len(answer) > SMALL_RESPONSE_BYTES  # it may have filled the connection
             else:
                 group.fail(stream, answer)
+
+
+def _response(header: bytes, key: bytes, row: bytes | None) -> bytes:
+    """Returns an encoded `GetResponse`."""
+    if row is None:
+        return header
+    create_revision, mod_revision, version, lease_id = HEADER.unpack_from(row)
+    writer = Writer()
+    writer.data(fields.KeyValue_key, key)
+    if value := row[HEADER.size :]:
+        writer.data(fields.KeyValue_value, value)
+    writer.integer(fields.KeyValue_create_revision, create_revision)
+    writer.integer(fields.KeyValue_mod_revision, mod_revision)
+    writer.integer(fields.KeyValue_version, version)
+    writer.integer(fields.KeyValue_lease_id, lease_id)
+    kv = writer.take()
+    writer.fields(header)
+    writer.data(fields.GetResponse_kv, kv)
+    return writer.take()

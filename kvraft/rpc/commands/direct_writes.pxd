@@ -1,9 +1,9 @@
-from kvraft.machine cimport fields
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport Answer, UserDataResult
 from kvraft.machine.send_result cimport SendResult
 from kvraft.node.admission.submissions cimport Submission
 from kvraft.rpc.admission cimport policy
+from kvraft.rpc.core.header cimport header_field
 
 cdef class DirectWrite(Submission):
     cdef object request
@@ -12,4 +12,3 @@ cdef class DirectWrite(Submission):
     cpdef response(self, outcome, bytes header)
 
 cdef bytes _encoded(request, Answer answer, bytes header)
-cdef bytes _header_field(bytes header, revision)

@@ -6,7 +6,6 @@ from typing import Any
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
-from kvraft.machine import fields
 from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
@@ -17,6 +16,7 @@ from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import Call
 from kvraft.rpc.commands.writes import TRANSLATIONS
+from kvraft.rpc.core.header import header_field
 from kvraft.v1.message_pb2 import SEND_VIEW_SERVICE
 
 
@@ -53,22 +53,12 @@ def _encoded(request: Any, answer: Answer, header: bytes) -> bytes:
         result.write_for_sender(writer, header)
         return writer.take()
     if isinstance(result, PutResult) and result.previous is None:
-        return _header_field(header, answer.revision)
+        return header_field(header, answer.revision)
     if isinstance(result, UserDataResult) and result.kind == "mark_read":
-        return _header_field(header, answer.revision) + result.encoded()
+        return header_field(header, answer.revision) + result.encoded()
     if isinstance(result, Failed):
         raise request_error(result)
     response: Any = TRANSLATIONS[type(request)].to_response(request, result)
     response.header.MergeFromString(header)
     response.header.revision = response.header.revision or answer.revision  # a duplicate has its first one
     return bytes(response.SerializeToString())
-
-
-def _header_field(header: bytes, revision: int) -> bytes:
-    """Returns a response's `header` field: the cached encoding, followed by `ResponseHeader.revision`."""
-    writer = Writer()
-    start = writer.begin(fields.MarkReadResponse_header)  # also that of a PutResponse
-    writer.fields(header)
-    writer.integer(fields.ResponseHeader_revision, revision)
-    writer.end(start)
-    return writer.take()

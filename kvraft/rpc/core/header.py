@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from kvraft.machine import fields
+from kvraft.machine.protowire import Writer
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.serving import Serving
 from kvraft.raft.configuration import Configuration, NodeId
@@ -45,3 +47,13 @@ class ResponseHeaders:
         """Returns a member's client address; empty if the member is unknown."""
         member = self._node.members.member(NodeId(node_id))
         return "" if member is None else self._address_book.addresses_of(member).client_address
+
+
+def header_field(header: bytes, revision: int) -> bytes:
+    """Returns a response's `header` field: `ResponseHeaders.encoded`, followed by the revision."""
+    writer = Writer()
+    start = writer.begin(fields.GetResponse_header)  # the same number in every response
+    writer.fields(header)
+    writer.integer(fields.ResponseHeader_revision, revision)
+    writer.end(start)
+    return writer.take()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sized
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from google.protobuf.message import Message
 
@@ -48,6 +48,15 @@ def within(prefix: str, error: RequestError) -> RequestError:
     field = f"{prefix}.{error.field}" if error.field else prefix
     problem = str(error).removeprefix(error.field).lstrip()
     return RequestError(error.reason, f"{field} {problem}", field=field)
+
+
+def encoded_request_id(request: Any) -> bytes:
+    """Returns the fields that `set_request_id` sets for a request. They follow the command's own field."""
+    if not request.HasField("request_id"):
+        return b""
+    command = command_pb2.Command()
+    set_request_id(command, request.request_id)
+    return command.SerializeToString()
 
 
 def set_request_id(command: command_pb2.Command, request_id: common_pb2.RequestId) -> None:

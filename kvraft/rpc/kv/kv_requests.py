@@ -17,10 +17,20 @@ from kvraft.api.limits import (
 )
 from kvraft.api.operations import operations
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import fields
 from kvraft.machine.keys import prefix_end
+from kvraft.machine.protowire import Writer
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
-from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid, set_request_id, to_write
+from kvraft.rpc.core.rules import (
+    Write,
+    check_count,
+    check_request_size,
+    encoded_request_id,
+    invalid,
+    set_request_id,
+    to_write,
+)
 from kvraft.v1 import kv_pb2
 
 _OPERATIONS = operations()
@@ -38,11 +48,16 @@ def put_command(request: kv_pb2.PutRequest) -> Write:
     key, value = request.key, request.value
     check_key("key", key)
     check_value("value", value)
-    command = command_pb2.Command()
-    put = command.put  # assignments cost less than keyword arguments
-    put.key, put.value = key, value
-    put.return_previous, put.lease_id = request.return_previous, request.lease_id
-    return to_write(command, request, request.request_id, work=1)
+    writer = Writer()
+    start = writer.begin(fields.Command_put)
+    writer.data(fields.PutCommand_key, key)
+    if value:
+        writer.data(fields.PutCommand_value, value)
+    writer.integer(fields.PutCommand_return_previous, request.return_previous)
+    writer.integer(fields.PutCommand_lease_id, request.lease_id)
+    writer.end(start)
+    writer.fields(encoded_request_id(request))
+    return Write(writer.take(), _OPERATIONS[type(request)].grows, 1)
 
 
 def delete_command(request: kv_pb2.DeleteRequest) -> Write:

@@ -16,7 +16,7 @@ from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
-from kvraft.v1 import kv_pb2, kv_pb2_grpc, message_pb2, message_pb2_grpc
+from kvraft.v1 import kv_pb2, kv_pb2_grpc, lease_pb2, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
 
@@ -139,6 +139,18 @@ def test_gets_of_several_connections_share_one_read_index(run):
         )
         assert (a.kv.value, missing.HasField("kv"), b.kv.key, b.kv.value) == (b"1", False, b"b", b"")
         assert batch.node.waits == ["fresh"]
+
+    run(story)
+
+
+def test_a_batched_get_has_the_response_of_its_ordinary_handler(run):
+    async def story(batch):
+        await batch.port.ask("admin", lease_pb2.GrantLeaseRequest(ttl_ms=60_000, lease_id=7))
+        for key, value, lease_id in ((b"a", b"", 0), (b"b", b"1", 0), (b"b", bytes(300), 7)):
+            await batch.outcomes([put(batch.kv[0], key, value, lease_id=lease_id)])
+        for key in (b"a", b"b", b"missing"):
+            stale = kv_pb2.GetRequest(key=key, consistency="CONSISTENCY_STALE")
+            assert await batch.outcomes([get(batch.kv[0], key)]) == [await batch.port.ask("admin", stale)]
 
     run(story)
 
