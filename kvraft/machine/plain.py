@@ -484,7 +484,7 @@ def of_write_batch(encoded: bytes, count: int) -> list[Plain | None]:
 
 
 def of_send_request(request: message_pb2.SendMessageRequest) -> Outgoing | None:
-    """Returns the message of a plain send without a request ID; None for any other."""
+    """Returns the message of a send without a request ID that is plain but for its group; else None."""
     reader = Reader(request.SerializeToString())
     message = _send(reader)
     return message if reader.at == reader.end else None
@@ -518,7 +518,7 @@ def _user_data(reader: Reader) -> Plain | None:
     """Reads a send, an acknowledgement or a read marker from a `UserDataCommand`."""
     command: Plain | None
     if outer := reader.enter(fields.UserDataCommand_send_message):
-        command = _send(reader)
+        command = None if (message := _send(reader)) is None or message.group_id else message
     elif outer := reader.enter(fields.UserDataCommand_acknowledge_messages):
         user_id = reader.text(fields.AcknowledgeMessagesRequest_user_id)
         device_id = reader.text(fields.AcknowledgeMessagesRequest_device_id)
@@ -547,7 +547,7 @@ def _mark_read(reader: Reader) -> MarkRead | None:
 def _send(reader: Reader) -> Outgoing | None:
     """Reads a `SendMessageRequest`."""
     message = _message(reader, fields.SendMessageRequest_message)
-    if message is None or message.group_id or message.read_revision or message.has_receipt:
+    if message is None or message.read_revision or message.has_receipt:
         return None
     message.view = reader.integer(fields.SendMessageRequest_view, _VIEW_MAX)
     message.keep_history = reader.integer(fields.SendMessageRequest_keep_history, 1) == 1

@@ -17,14 +17,15 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, operations
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import fields
+from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import fixed_work
-from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.auth import auth_requests
-from kvraft.rpc.core.rules import Write, invalid, set_request_id, within
+from kvraft.rpc.core.rules import Write, encoded_request_id, invalid, within
 from kvraft.rpc.users.accounts import contact_requests, prekey_requests, settings_requests
 from kvraft.rpc.users.admin import admin_requests
 from kvraft.rpc.users.feeds import change_requests, push_requests
@@ -40,21 +41,26 @@ from kvraft.v1 import message_pb2, user_data_pb2
 
 _CHECKS = {kind: check_of(request) for kind, request in carried(user_data_pb2.UserDataCommand).items()}
 """The validator of each command, by its field name in `UserDataCommand`."""
-
+_NUMBERS = {field.name: field.number for field in user_data_pb2.UserDataCommand.DESCRIPTOR.fields}
 _OPERATIONS = operations()
 
 
 def user_data_command(kind: str, request: Any) -> Write:
     """Validates a unary request and returns its command. A plain send is encoded directly. Raises
     RequestError."""
-    if kind == "send_message" and (encoded := message_requests.plain_command(request)) is not None:
-        return Write(encoded, _OPERATIONS[type(request)].grows, RECIPIENT_WORK)
-    command = command_pb2.Command()
-    request_id = request.request_id if request.HasField("request_id") else None
-    _fill(command.user_data, kind, request)
-    if request_id is not None:
-        set_request_id(command, request_id)
-    return Write(command.SerializeToString(), _OPERATIONS[type(request)].grows, fixed_work(kind))
+    if kind == "send_message" and (write := message_requests.plain_command(request)) is not None:
+        return write
+    _check(kind, request, _is_stored)
+    request_id = encoded_request_id(request)
+    if request.HasField("request_id"):
+        request = type(request).FromString(request.SerializeToString())
+        request.ClearField("request_id")
+    request.DiscardUnknownFields()
+    encoded, number, writer = request.SerializeToString(), _NUMBERS[kind], Writer()
+    writer.header(fields.Command_user_data, field_size(number, len(encoded)))
+    writer.data(number, encoded)
+    writer.fields(request_id)
+    return Write(writer.take(), _OPERATIONS[type(request)].grows, fixed_work(kind))
 
 
 def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb2.UserDataCommand) -> bool:
@@ -78,14 +84,14 @@ def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb
 
 def fill_batched_send(command: command_pb2.Command, request: message_pb2.SendMessageRequest) -> None:
     """Like `fill_pipelined`, for a send. A plain one is not checked and copied field by field."""
-    if (encoded := message_requests.plain_command(request)) is None:
+    if (write := message_requests.plain_command(request)) is None:
         fill_pipelined(command.user_data, user_data_pb2.UserDataCommand(send_message=request))
         return
     try:
         policy.admit_part(request)
     except RequestError as error:
         raise within("send_message", error) from None
-    command.MergeFromString(encoded)
+    command.MergeFromString(write.command)
 
 
 def check_command(command: user_data_pb2.UserDataCommand) -> None:
@@ -131,11 +137,3 @@ def response_of(request: Any, result: Result) -> Message:
     response = type(result.response)()
     response.CopyFrom(result.response)
     return response
-
-
-def _fill(command: user_data_pb2.UserDataCommand, kind: str, request: Message) -> None:
-    _check(kind, request, _is_stored)
-    filled = getattr(command, kind)
-    filled.CopyFrom(request)
-    filled.ClearField("request_id")
-    filled.DiscardUnknownFields()

@@ -17,7 +17,8 @@ from kvraft.api.limits import DEVICES_MAX, NACK_DELAY_S_MAX, NACK_REASON_BYTES_M
 from kvraft.machine import features, fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.protowire import Writer, field_size
-from kvraft.rpc.core.rules import check_count, check_request_size, invalid
+from kvraft.machine.work import RECIPIENT_WORK
+from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid
 from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, seconds
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import (
@@ -169,7 +170,10 @@ def is_valid_plain(message: Outgoing) -> bool:
     takes the general route, which reports the error or accepts an ID that is already stored."""
     try:
         _check_origin(message.message_id, message.sender_id, message.sender_device_id)
-        check_user_id("message.user_id", message.user_id)
+        if message.group_id:
+            check_group_id("message.group_id", message.group_id)
+        else:
+            check_user_id("message.user_id", message.user_id)
         _check_content(message.content_type, message.payload)
         check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
         if message.keep_history or message.copy_to_sender:
@@ -183,15 +187,15 @@ def is_valid_plain(message: Outgoing) -> bool:
     return True
 
 
-def plain_command(request: message_pb2.SendMessageRequest) -> bytes | None:
-    """Returns the encoded `Command` of a valid plain send, built without protobuf objects; None for any
-    other."""
+def plain_command(request: message_pb2.SendMessageRequest) -> Write | None:
+    """Returns the command of a valid send that `of_send_request` reads, built without protobuf objects; None
+    for any other."""
     message = of_send_request(request)
     if message is None or not is_valid_plain(message):
         return None
     writer = Writer()
     write_plain_command(writer, message)
-    return writer.take()
+    return Write(writer.take(), True, 0 if message.group_id else RECIPIENT_WORK)
 
 
 def write_plain_command(writer: Writer, message: Outgoing) -> None:

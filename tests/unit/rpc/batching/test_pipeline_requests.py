@@ -33,7 +33,8 @@ def random_command(random: Random, now_ms: int) -> WriteCommand:
     message = command.user_data.send_message.message
     message.content_type = random.choice((-1, message.content_type, *[1] * 18))
     if random.random() < 0.1:
-        name = random.choice(("message_id", "sender_id", "sender_device_id", "user_id", "conversation_id"))
+        ids = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "conversation_id")
+        name = random.choice(ids)
         setattr(message, name, random.choice(("", "a\0", "\u202e", "é" * 200)))
     return command
 
