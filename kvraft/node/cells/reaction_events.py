@@ -123,6 +123,8 @@ class ReactionEvents:
         cells = self._cells
         if user_id not in self._node.replica.deliveries.reaction_devices:
             return False
+        if not cells.is_sharded:
+            return True
         others = set(map(cells.owner_of, group_rows.of_user(cells.state, user_id))) - {cells.cell_id}
         streams, since_s = cells.frames.streams, cells.now_s() - for_s
         return all(each in streams and streams[each].opened_s <= since_s for each in others)

@@ -1,5 +1,6 @@
 cimport cython
 
+from kvraft.rpc.admission cimport policy
 from kvraft.rpc.commands.direct_writes cimport DirectWrite
 from kvraft.rpc.devices.device cimport Device
 
@@ -21,9 +22,10 @@ cdef class _Write(DirectWrite):
 
 @cython.final
 cdef class DeviceCalls:
-    cdef object _host, _node
+    cdef object _history, _host, _node
     cdef dict _methods, _writes
 
+    cdef bint _advance(self, Device device, call_id, method, bytes encoded) except -1
     @cython.locals(write=_Write, writes=_Writes)
     cdef _accept(self, Device device, call_id, method, request, timeout_ms)
     @cython.locals(write=_Write, writes=_Writes)

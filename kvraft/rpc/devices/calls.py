@@ -1,7 +1,7 @@
 """Executes the calls of devices.
 
-A write that is one command is proposed without a task, with the permissions that its device already has.
-Every other call enters the gate as if gRPC had brought it.
+A write that is one command, and a `Synchronize` that only advances its cursor, are served without a task,
+with the permissions that their device already has. Every other call enters the gate as if gRPC had sent it.
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextvars import Context
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from google.protobuf import message_factory
 from google.protobuf.message import DecodeError
@@ -23,20 +23,24 @@ from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.writes.stages import STAGES, TRACES
+from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.commands.writes import needs_no_task
-from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED, CallMeter
+from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED, CallMeter, Running
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.devices import own_writes
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event
 from kvraft.rpc.registry import client_services
-from kvraft.v1 import message_pb2
+from kvraft.rpc.users.history.history_service import HistoryServicer
+from kvraft.v1 import history_pb2, message_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceRequest
 from kvraft.wire.status import encode_status, from_status
+
+_SYNCHRONIZE = operations()[history_pb2.SynchronizeRequest]
 
 
 class _Method(NamedTuple):
@@ -102,6 +106,7 @@ class DeviceCalls:
     def __init__(self, host: DeviceHost) -> None:
         self._host = host
         self._node = host.node
+        self._history = cast(HistoryServicer, host.servicers["HistoryService"])
         self._methods: dict[str, _Method] = {}
         self._writes: dict[Device, _Writes] = {}
         for service in client_services():
@@ -123,6 +128,8 @@ class DeviceCalls:
         method, call_id, encoded = self._methods.get(call.method), call.id, call.request
         if method is None or not call_id:
             self._fail(device, call_id, invalid("method", "is not a unary RPC, or the call has no ID"))
+            return
+        if method.operation is _SYNCHRONIZE and self._advance(device, call_id, method, encoded):
             return
         try:
             request = method.decode(encoded) if method.is_direct else None
@@ -153,6 +160,30 @@ class DeviceCalls:
     def submit(self) -> None:
         """Has the accepted writes proposed in the node's next turn."""
         self._node.submissions.schedule(len(self._writes))
+
+    def _advance(self, device: Device, call_id: int, method: _Method, encoded: bytes) -> bool:
+        """Serves a `Synchronize` that only advances the device's cursor. Returns False, without any effect,
+        for another one. A trace needs the context of a task."""
+        if device.call.meters.tracer is not None or not self._node.cells.serves(device.user_id):
+            return False
+        began_s = time.perf_counter()
+        try:
+            request = method.decode(encoded)
+            is_own = request.user_id == device.user_id and request.watching_device_id == device.device_id
+            response = self._history.advance_now(request) if is_own else None
+        except (DecodeError, RequestError):  # the gate reports it
+            return False
+        if response is None:
+            return False
+        outcome = SUCCEEDED
+        method.meter.begin(None)
+        try:
+            policy.admit(method.operation, request, device.call)
+            device.carrier.output.response(device.handle, call_id, response.SerializeToString())
+        except RequestError as error:
+            outcome = self._fail(device, call_id, error)
+        method.meter.end(outcome, Running(began_s, None))
+        return True
 
     async def _in_task(
         self, device: Device, call_id: int, path: str, context: EmbeddedCall, timeout_ms: int

@@ -23,6 +23,7 @@ from kvraft.machine.users.history import (
     reaction_reads,
     unread,
 )
+from kvraft.node.deliveries.attachment import Attachment
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import PAGE_BYTES_MAX, PAGE_SIZE_DEFAULT, Page, last_id
@@ -210,12 +211,15 @@ class HistoryServicer(UserService):
     async def Synchronize(
         self, request: history_pb2.SynchronizeRequest, _context: Context
     ) -> history_pb2.SynchronizeResponse:
-        check_fields(request)
-        user_id, size = request.user_id, check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
-        cursor = sync_cursor.decode(user_id, request.cursor)
-        device_id = request.watching_device_id
-        if request.periodic and device_id and cursor and (advanced := await self._advance(request, cursor)):
-            return advanced
+        (cursor, size), user_id, device_id = _parse(request), request.user_id, request.watching_device_id
+        for _ in range(_SENDING_TURNS):
+            if cursor is None or (watched := self._watched(request, cursor)) is None:
+                break
+            if watched.has_sent_all():
+                if (advanced := self._advance(user_id, cursor)) is not None:
+                    return advanced
+                break
+            await asyncio.sleep(0)
         # The watch precedes the read, so that no change falls between them.
         is_watching = bool(device_id) and self._node.cells.reaction_events.watch(user_id, device_id)
         await self._await_few_pending(user_id)
@@ -239,24 +243,31 @@ class HistoryServicer(UserService):
         response.header.CopyFrom(self._header())
         return response
 
-    async def _advance(
+    def advance_now(self, request: history_pb2.SynchronizeRequest) -> history_pb2.SynchronizeResponse | None:
+        """Returns the response of `Synchronize` if that would advance the cursor without waiting. It changes
+        nothing. Raises RequestError."""
+        cursor, _ = _parse(request)
+        if cursor is None or (watched := self._watched(request, cursor)) is None:
+            return None
+        return self._advance(request.user_id, cursor) if watched.has_sent_all() else None
+
+    def _watched(
         self, request: history_pb2.SynchronizeRequest, cursor: sync_cursor.Cursor
-    ) -> history_pb2.SynchronizeResponse | None:
-        """Advances the cursor of a device that has been sent every change, without reading any. It does not
-        suspend after its checks, so the response follows those deliveries. A pass a day stays necessary."""
-        node, user_id, last_pass = self._node, request.user_id, cursor.last_pass()
-        device = user_id, request.watching_device_id
+    ) -> Attachment | None:
+        """Returns the attachment of a periodic call's device, if its deliveries show every change."""
         is_between_passes = cursor == sync_cursor.Cursor(cursor.since, deferred_since=cursor.deferred_since)
-        if not is_between_passes or node.feature_level < features.ADVANCING_CURSORS:
+        if (
+            not (request.periodic and is_between_passes)
+            or self._node.feature_level < features.ADVANCING_CURSORS
+        ):
             return None
-        for _ in range(_SENDING_TURNS):
-            if (watched := node.deliveries.watched_since(device, cursor.since.revision)) is None:
-                return None
-            if watched.has_sent_all():
-                break
-            await asyncio.sleep(0)
-        else:
-            return None
+        device = request.user_id, request.watching_device_id
+        return self._node.deliveries.watched_since(device, cursor.since.revision)
+
+    def _advance(self, user_id: str, cursor: sync_cursor.Cursor) -> history_pb2.SynchronizeResponse | None:
+        """Advances the cursor of a device that has been sent every change, without reading any. The caller
+        must not suspend, so that the response follows those deliveries. A pass a day stays necessary."""
+        node, last_pass = self._node, cursor.last_pass()
         now, age_ms = sync_cursor.Position(*read_memory(node.state)), node.time_ms() - last_pass.clock_ms
         if (
             now.revision < cursor.since.revision
@@ -430,3 +441,10 @@ def _add_unread(
             count += 0 if conversation is None else conversation.unread_count()
             is_approximate |= is_unavailable
     return _Sum(count, is_approximate, uncounted, b"")
+
+
+def _parse(request: history_pb2.SynchronizeRequest) -> tuple[sync_cursor.Cursor | None, int]:
+    """Returns the cursor and the page size. Raises RequestError."""
+    check_fields(request)
+    size = check_page_size(request.page_size, PAGE_SIZE_DEFAULT)
+    return sync_cursor.decode(request.user_id, request.cursor), size

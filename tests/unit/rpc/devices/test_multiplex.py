@@ -34,6 +34,9 @@ class Stream:
     async def ask(self, handle: int, **command: Any) -> MultiplexResponse.Event:
         """Sends a command, and returns the next event of its handle, other than `queue_empty`."""
         await self.call.write(MultiplexRequest(commands=[{"handle": handle, **command}]))
+        return await self.next(handle)
+
+    async def next(self, handle: int) -> MultiplexResponse.Event:
         while True:
             while not self._events:
                 self._events = list((await self.call.read()).events)
