@@ -34,6 +34,8 @@ class AttachOrder:
     """Whether an attachment that breaks off counts as a failed delivery."""
     fail_on_detach: bool = False
     """Whether a detach does too. Libraries detach when an exception ends the loop of a worker."""
+    wants_confirmations: bool = True
+    """Whether applied acknowledgements cause `AckConfirmed`."""
     wants_reactions: bool = False
     wants_silent: bool = False
     own_writes: list[object] | None = None

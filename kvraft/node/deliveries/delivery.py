@@ -533,9 +533,11 @@ class DeliveryHub:
                 item.attachment.unconfirmed -= 1
                 if isinstance(each, Failed):
                     self._acknowledgement_refused(item.attachment, each)
-                else:
+                elif item.attachment.order.wants_confirmations or item.refusals:
                     assert isinstance(each, UserDataResult), each
                     self._applied(item, each.encoded())
+                else:  # `publish` has scheduled the refill of its window
+                    self._end_if_detached(item.attachment)
 
     def _is_attached(self, attachment: Attachment) -> bool:
         """Returns whether an attachment is still its device's current one."""

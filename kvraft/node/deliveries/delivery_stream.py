@@ -68,7 +68,8 @@ class DeliveryStream:
         event = self._queue.popleft()
         if isinstance(event, Delivered):
             self._queued_bytes -= event.size_bytes
-        self._stalled.has_taken(self)
+        if self._stalled.get(self) != self._stalled.now_ms:
+            self._stalled.has_taken(self)
         return event
 
     @property

@@ -269,6 +269,7 @@ class Device:
             epoch=self.epoch,
             window_messages=hello.window_messages or WINDOW_MESSAGES_DEFAULT,
             window_bytes=WINDOW_BYTES,
+            wants_confirmations=False,
             wants_reactions=hello.ephemeral_read_receipts,
             wants_silent=hello.silent_messages,
             own_writes=self.own_writes if hello.ephemeral_read_receipts else None,
