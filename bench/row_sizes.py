@@ -1,5 +1,5 @@
 """`python -m bench.row_sizes`: the bytes of LMDB pages that a user, a contact, a queued message and a
-deduplication record take. `bench.history --bytes` measures history."""
+deduplication record take. `bench.history_size` measures history."""
 
 from __future__ import annotations
 

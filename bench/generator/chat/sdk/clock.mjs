@@ -6,11 +6,19 @@ let now = Date.now();
 
 Date.now = () => now;
 globalThis.clearTimeout = (timer) => timers.delete(timer);
-globalThis.setTimeout = (callback, delayMs = 0) => {
-  const timer = { callback, time: now + delayMs };
-  timers.add(timer);
-  if (delayMs <= 0) setImmediate(advanceTo, now);
-  return timer;
+globalThis.setTimeout = (callback, delayMs = 0, ...args) => {
+  // Node's `fetch` calls `unref` and `refresh` on its own timers.
+  const timer = {
+    callback: () => callback(...args),
+    unref: () => timer,
+    refresh() {
+      timer.time = now + delayMs;
+      timers.add(timer);
+      if (delayMs <= 0) setImmediate(advanceTo, now);
+      return timer;
+    },
+  };
+  return timer.refresh();
 };
 
 /** Runs the timers that are due. An earlier time does not move the clock. */
