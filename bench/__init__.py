@@ -19,6 +19,7 @@ migration_data  writes its data
 year            `make bench-year`: the size and disk I/O of aged states
 history_size    the disk space of a message in history
 row_sizes       the bytes of a user, a contact and a message
+encrypted_size  the bytes that end-to-end encryption adds
 node            a state machine in this process
 load            the payload size, and a description of the machine
 kvraft_cluster  nodes and gateways of kvraft

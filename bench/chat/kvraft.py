@@ -66,7 +66,7 @@ class Cluster:
         if workers > 1:
             flags.append(f"--workers={workers}")
         endpoints, pids = endpoints_of(self._nodes.cells[0]).split(","), iter(self._nodes.pids)
-        with self._admin() as client:
+        with self.admin() as client:
             shard_map = client.cells.shard_map()
         with kvraft_cluster.gateway(self._directory, endpoints, flags, port, self._program) as (address, pid):
             yield Servers(
@@ -83,7 +83,7 @@ class Cluster:
     @contextmanager
     def _subscribed(self) -> Iterator[None]:
         """Subscribes to every change with its payload, and runs a worker that acknowledges them."""
-        with self._admin() as client:
+        with self.admin() as client:
             client.changes.subscribe("bench", include_payloads=True)
 
             def work() -> None:
@@ -98,7 +98,7 @@ class Cluster:
         """Gives each user an offline device with a push token, and two blocks. Runs the workers of the push
         feed and of a subscription."""
         asyncio.run(self._equip(users))
-        with self._admin() as client:
+        with self.admin() as client:
 
             def work() -> None:
                 if entries := client.push.lease(max_entries=PUSH_ENTRIES_MAX).entries:
@@ -119,7 +119,7 @@ class Cluster:
 
             await asyncio.gather(*map(equip, users))
 
-    def _admin(self) -> SyncClient:
+    def admin(self) -> SyncClient:
         return SyncClient(endpoints_of(self._nodes.cells[0]), tls=self._auth.admin_tls, timeout_s=START_S)
 
     def leaders(self) -> dict[int, Status]:
