@@ -5,6 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.machine.users.queues import queues
+from kvraft.v1 import group_pb2
+from tests.sim.cells.chatting import ANN, Chat, chatting
 from tests.sim.cells.mutants import Mutant
 from tests.sim.synchronization.receipts import MUTANTS, ReceiptsRun
 from tests.sim.synchronization.simulation import run
@@ -14,6 +17,30 @@ from tests.sim.synchronization.simulation import run
 def test_connected_devices_miss_no_marker_or_entry(cells: int) -> None:
     seen = run(1, cells, rounds=3, workload=ReceiptsRun)
     assert min(seen["advanced"], seen["delivered"], seen["read"], seen["synchronize"]) > 0
+
+
+@chatting
+async def test_a_short_group_message_causes_one_receipt_for_each_cell(chat: Chat) -> None:
+    site = chat.site
+    members = {site.user(cell_id, number): cell_id for cell_id in (1, 2) for number in (0, 1)}
+    await site.move("team", 0)
+    await chat.client.write(
+        group_pb2.CreateGroupRequest(group={"group_id": "team"}, owner_id=ANN, member_ids=members)
+    )
+    request = chat.request(ANN, "team", "short", first_receipt_only=True)
+    request.message.request_receipt = True
+    await chat.client.write(request)
+    await chat.drain()
+    for user_id, cell_id in members.items():
+        device = {"user_id": user_id, "device_id": "phone"}
+        last_seq = queues.find(site.node(cell_id).state, **device).next_seq - 1
+        await site.apply(cell_id, acknowledge_messages=device | {"through_seq": last_seq})
+    await chat.settle()
+    queued = [each.message for each in queues.live_after(site.node(0).state, ANN, "phone", 0, 0)]
+    assert sorted(members[each.sender_id] for each in queued if each.receipt.message_ids == ["short"]) == [
+        1,
+        2,
+    ]
 
 
 @pytest.mark.nightly(covered_by="test_connected_devices_miss_no_marker_or_entry")

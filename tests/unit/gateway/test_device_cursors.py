@@ -293,3 +293,19 @@ async def test_the_new_fields_of_a_send_are_checked(site: Site) -> None:
     forged = sending("a", userId="bob", lastReceiptTime="2030-01-01T00:00:00Z")
     for request in (forged, sending("a", userId="bob") | {"firstReceiptOnly": True}):
         assert await ann.call("SendMessage", request) == "INVALID_ARGUMENT"
+
+
+@story
+async def test_a_lower_level_ignores_the_options_and_refuses_first_receipt_only(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(features, "RECEIPT_MARKERS", features.LATEST + 1)
+    (ann, bob), laptop = await site.pair(), await site.app("ann", "laptop")
+    assert (
+        await ann.call("SendMessage", sending("a", groupId="g") | {"firstReceiptOnly": True})
+        == "FEATURE_LEVEL"
+    )
+    revision = await bob.send("b", userId="ann")
+    await laptop.call("MarkRead", OWN | {"deviceId": "laptop", "throughRevision": revision})
+    event = (await ann.deliveries())[-1]
+    assert (list(event["message"]["event"]), event["seq"] != "0") == (["read"], True)

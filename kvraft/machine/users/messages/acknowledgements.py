@@ -199,7 +199,7 @@ class _Acknowledging:
                 space.level >= features.MESSAGE_LIFETIME,
             )
             effect = Effect(space, "enqueue", order, message)
-            # A full outbox drops a receipt that is not the only one, instead of failing the command.
+            # A full outbox drops a receipt, unless it is the only one of its message.
             effect.is_optional = not receipt.is_first
             effects.send(space, user_id, (sender_id,), effect)
 
