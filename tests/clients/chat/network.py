@@ -29,6 +29,8 @@ class Network:
         self.drops_responses = False
         self.dropped_response = asyncio.Event()
         self.is_slow = False
+        self.is_stalled = False
+        """Reads nothing more from the gateway."""
         self.holds_frames = False
         """Keeps WebSocket frames for `deliver_late`. The gateway does not see their connection end."""
         self.held_frame = asyncio.Event()
@@ -51,6 +53,7 @@ class Network:
 
     def repair(self) -> None:
         self.is_down = self.drops_requests = self.drops_responses = self.holds_frames = False
+        self.is_stalled = False
         self.dropped_response.clear()
         self.held_frame.clear()
 
@@ -106,6 +109,8 @@ class Network:
     async def _responses(self, reader: asyncio.StreamReader) -> AsyncIterator[bytes]:
         has_lost = False
         while data := await self._read(reader):
+            while self.is_stalled:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
             has_lost = has_lost or self.drops_responses
             if has_lost:
                 self.dropped_response.set()

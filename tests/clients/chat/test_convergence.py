@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.chat import absence, build, encrypted, reinstallation, story
+from tests.clients.chat import absence, build, differential, encrypted, reinstallation, story
 
 pytestmark = [
     pytest.mark.needs("node"),
@@ -40,6 +40,28 @@ def test_a_reinstalled_app_reads_only_the_messages_that_were_waiting(tmp_path: P
 def test_absent_devices_return_to_the_same_conversations(tmp_path: Path) -> None:
     build.example()
     asyncio.run(absence.run(tmp_path))
+
+
+def test_apps_see_the_same_with_markers_and_advancing_cursors(tmp_path: Path) -> None:
+    asyncio.run(differential.run(1, tmp_path, steps=1, faults=["lost_connection", "move", "block"]))
+
+
+@pytest.mark.release(covered_by="test_apps_see_the_same_with_markers_and_advancing_cursors")
+def test_apps_see_the_same_after_each_fault(tmp_path: Path) -> None:
+    asyncio.run(differential.run(1, tmp_path, steps=1))
+
+
+@pytest.mark.nightly(covered_by="test_apps_see_the_same_with_markers_and_advancing_cursors")
+@pytest.mark.parametrize("seed", range(2, 6))
+def test_apps_see_the_same_with_more_seeds(seed: int, tmp_path: Path) -> None:
+    asyncio.run(differential.run(seed, tmp_path, steps=4))
+
+
+@pytest.mark.nightly(covered_by="test_apps_see_the_same_with_markers_and_advancing_cursors")
+@pytest.mark.parametrize("mutant", differential.MUTANTS)
+def test_the_differential_test_catches_a_mutant(mutant: str, tmp_path: Path) -> None:
+    with pytest.raises(AssertionError, match=r"^--- without the modes"):
+        asyncio.run(differential.run(1, tmp_path, steps=1, faults=["lost_connection"], mutant=mutant))
 
 
 @pytest.mark.nightly(covered_by="test_devices_converge_after_each_fault")
