@@ -47,6 +47,7 @@ func appDevices(endpoints []string) (func(*user) device, error) {
 		return nil, errors.New("it needs -sdk and -realistic")
 	}
 	sendAsText()
+	setupConcurrency = 4 // one thread generates the keys of all devices
 	node := exec.Command("node", "--no-warnings", *sdkScript)
 	if *encrypted {
 		node.Args = append(node.Args, "--encrypted")

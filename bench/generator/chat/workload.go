@@ -13,12 +13,11 @@ import (
 	"time"
 )
 
-const (
-	// Users who connect or join a group at the same time.
-	setupConcurrency = 64
-	// Time without progress after which the generator stops waiting.
-	defaultPatience = 60 * time.Second
-)
+// Time without progress after which the generator stops waiting.
+const defaultPatience = 60 * time.Second
+
+// Users who connect or join a group at the same time.
+var setupConcurrency = 64
 
 // Load describes direct messages among the connected users.
 type load struct {
