@@ -62,7 +62,7 @@ class Reason(ReasonRow):
     )
     DIVERGED = _row(
         "UNAVAILABLE",
-        "this node's state has diverged from the majority, so it rejects requests until it is reseeded",
+        "this node's state is damaged or has diverged, so it rejects requests until it is reseeded",
         "retry on another node; `kvctl status` shows which node to reseed",
         action="repeat elsewhere",
         retry_after_ms=50,

@@ -20,7 +20,7 @@ const OutcomeUnknown Reason = "OUTCOME_UNKNOWN"
 // ShuttingDown: this node is stopping.
 const ShuttingDown Reason = "SHUTTING_DOWN"
 
-// Diverged: this node's state has diverged from the majority, so it rejects requests until it is reseeded.
+// Diverged: this node's state is damaged or has diverged, so it rejects requests until it is reseeded.
 const Diverged Reason = "DIVERGED"
 
 // Overloaded: too many requests are queued.

@@ -114,9 +114,13 @@ class Applying:
         replica.maintenance.replay_s += elapsed_s
         self.applied_ms = now_ms + int(1000 * elapsed_s)
         if not self._entries:
-            waiting, self._on_views = self._on_views, []
-            for on_view, _ in waiting:
-                on_view(replica.store.view())
+            self.hand_out_views()
+
+    def hand_out_views(self) -> None:
+        """Runs the callbacks of `when_applied`."""
+        waiting, self._on_views = self._on_views, []
+        for on_view, _ in waiting:
+            on_view(self._replica.store.view())
 
     def forget(self) -> None:
         """Drops the queued entries, because a snapshot replaces the state or the node stops."""

@@ -273,6 +273,7 @@ class Replica:
     def stop_applying(self) -> None:
         """Drops the committed entries, because the state is damaged."""
         self.applying.forget()
+        self.applying.hand_out_views()  # whose callers find the damage, and would otherwise wait forever
 
     def reject_clients(self, refusal: RequestError, why: str) -> None:
         """Ends all requests, watches and deliveries of this node's clients."""
