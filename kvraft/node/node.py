@@ -65,6 +65,9 @@ any time, so the recent peak of waiting requests is the best estimate."""
 BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
 """A node is busy if turns have taken this share of the recent time. They are about half of its work. A node
 that mostly waits, as for distant followers, is better off with several entries in flight."""
+CATCH_UP_FACTOR, CATCH_UP_S_MAX = 3, 0.2
+"""A follower with unapplied entries works on them for this multiple of the time that its sockets have taken.
+Otherwise refusing a flood of calls would leave it ever further behind the leader."""
 CHANGE_TIMEOUT_S = 10.0
 """The timeout of a membership change."""
 CONFIRM_TIMEOUT_S = 30.0
@@ -254,6 +257,9 @@ class Node:
         def on_moment(view: StateView) -> None:
             if done.done():
                 view.close()
+            elif self.replica.fence.damage:
+                view.close()
+                done.set_exception(errors.diverged())
             else:
                 at_that_moment()
                 done.set_result(view)
@@ -264,7 +270,7 @@ class Node:
             return await done
         except asyncio.CancelledError:
             # The snapshot arrived just before the cancellation, so nobody else would close it.
-            if done.done() and not done.cancelled():
+            if done.done() and not done.cancelled() and not done.exception():
                 done.result().close()
             raise
 
@@ -410,6 +416,7 @@ class Node:
             self._stopped.set_result(None)
             return
         replica, began_s = self.replica, time.perf_counter()
+        is_behind = not replica.leads and bool(replica.applying)
         try:
             self._is_behind_entry = self._awaits_entry
             if take_requests := self._gathering is None and not self._is_behind_entry:
@@ -419,6 +426,10 @@ class Node:
             if self._lease_reads:
                 replica.raft.set_boot_clock(self.boot_ms())
             replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=take_requests)
+            if is_behind:
+                self._catch_up(
+                    began_s + min(CATCH_UP_S_MAX, CATCH_UP_FACTOR * (began_s - self._turn_ended_s))
+                )
         except Exception as error:  # noqa: BLE001 - `run` raises it
             if not replica.fence.survives(error):
                 self.stop(error)
@@ -432,6 +443,10 @@ class Node:
                 self._timer.cancel()
             self._timer = self._loop.call_at(deadline_s, self._on_timer, context=self._context)
             self._timer_s = deadline_s
+
+    def _catch_up(self, until_s: float) -> None:
+        while self.replica.has_work and time.perf_counter() < until_s:
+            self.replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=False)
 
     def _note_turn(self, began_s: float, ended_s: float) -> None:
         """Updates the exponential moving average of the time spent in turns: it decays over the idle time

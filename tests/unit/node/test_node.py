@@ -6,10 +6,13 @@ import asyncio
 import random
 import time
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 
 import pytest
 
+from kvraft.api.errors import RequestError
 from kvraft.internal.v1.cell_peer_pb2 import ProposeAllRequest, ProposeRequest
+from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.results import Answer
 from kvraft.node import node as node_module
@@ -20,11 +23,12 @@ from kvraft.peers.cell_service import CellPeerServicer
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import EntryKind
+from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import Identity, LogWrite
 from kvraft.storage.state import LayeredState
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
-from tests.unit.node.replica.test_replica import PUT, SELF, Surroundings
+from tests.unit.node.replica.test_replica import BATCH_VERSION, PUT, SELF, Surroundings, append, entry
 
 ALONE = Configuration.of((SELF,))
 
@@ -115,6 +119,40 @@ def test_only_a_busy_leader_with_commands_of_other_cells_has_one_entry_at_a_time
         assert (len(leader.told), leader.entries) == (4, entries)
 
     on_leader(story)
+
+
+def test_a_request_for_a_read_snapshot_fails_if_damage_is_found_first() -> None:
+    async def story(leader: Leader) -> None:
+        asyncio.get_running_loop().call_soon(
+            leader.node.fail, DamagedStateError("data.mdb", "page 7 is invalid")
+        )
+        waiting = asyncio.ensure_future(leader.node.moment())
+        with pytest.raises(RequestError, match="damaged"):
+            await asyncio.wait_for(waiting, 5)
+
+    on_leader(story)
+
+
+def test_a_flood_of_calls_does_not_starve_a_follower_that_is_behind() -> None:
+    async def story() -> None:
+        ports, count = Surroundings(), 200
+        ports.replica.settings = replace(ports.replica.settings, turn_work_max=1, flush_interval_ms=1 << 30)
+        ports.now_ms = Node.now_ms()
+        puts = CommandBatch(version=BATCH_VERSION, time_ms=1, groups=[{"origin_id": 1, "commands": [PUT]}])
+        entries = [entry(index, 1, puts.SerializeToString()) for index in range(1, count + 1)]
+        ports.turn(append(1, *entries, after=0, after_term=0, commit=0))
+        ports.finish_write()
+        ports.replica.receive(append(1, after=count, after_term=1, commit=count))
+        turns, floods = asyncio.create_task(Node(lambda _: ports.replica).run()), 0
+        while ports.replica.state.applied.index < count:
+            time.sleep(0.01)  # noqa: ASYNC251 - the sockets' share of the event loop
+            floods += 1
+            await asyncio.sleep(0)
+            assert not turns.done()
+        turns.cancel()
+        assert floods < count / 4, "each entry takes a turn"
+
+    asyncio.run(story())
 
 
 def test_a_new_cluster_sets_its_feature_level_before_its_first_write() -> None:
