@@ -121,6 +121,7 @@ class ClientPort:
             )
             if isinstance(server, BatchingServer):
                 server.add_unary_handlers(batches.handlers(service, servicer))
+                server.admit_unbatched = batches.admit_unbatched
         self.service_names = tuple(self.gate.names)
         """The full names of kvraft's services. Taken before health and reflection are added to the gate."""
         self._health = health_aio.HealthServicer()

@@ -26,6 +26,9 @@ from kvraft.transport.windows import Windows
 
 WRITE_BYTES = 128 << 10
 """The output taken from the session for one write. The rest stays with its streams under backpressure."""
+FLOOD_BYTES, FLOOD_STREAMS = 128 << 10, 8
+"""After such a read, the next waits for the event loop's next iteration. uvloop would make up to 32 in a row,
+and decoding all those calls could delay heartbeats beyond the election timeout."""
 LINGER_S = 1.0
 """How long a closed connection waits for the peer to read the rest and close its side."""
 LINGER_ROUNDS = 10
@@ -136,6 +139,9 @@ class Connection:
             return
         if changed := session.take_changed():
             self._dispatch(changed)
+            if len(data) >= FLOOD_BYTES and len(changed) >= FLOOD_STREAMS:
+                self._socket.pause_reading()
+                self.loop.call_soon(self._socket.resume_reading, context=self._context)
         self._on_received()
         if tls is not None and tls.is_closed:
             self.close("the peer closed the connection")

@@ -66,6 +66,8 @@ class UnaryCalls(Protocol):
 
 
 UnaryHandler = Callable[[UnaryCalls], None]
+OnEnded = Callable[["grpc.StatusCode", str], None]
+AdmitUnbatched = Callable[[str, str], "grpc.Status | OnEnded | None"]
 PemSource = Callable[[], Pem]
 """Returns the current TLS files. Called for each new connection."""
 
@@ -75,6 +77,9 @@ class BatchingServer(ABC):
 
     on_expired_certificate: Callable[[str], None] | None = None
     """Receives the address of each client whose handshake fails for that reason. grpcio cannot report it."""
+    admit_unbatched: AdmitUnbatched | None = None
+    """Receives the path and the peer of each call that its unary handler does not get. It returns a refusal,
+    or a callback for the call's status."""
 
     @abstractmethod
     def add_port(self, address: str, tls: PemSource | None) -> int:

@@ -19,6 +19,7 @@ import structlog
 from kvraft.transport import compression, fields
 from kvraft.transport.connection import Connection
 from kvraft.transport.fields import Metadata, Pair, StatusError
+from kvraft.transport.interfaces import OnEnded
 from kvraft.transport.messages import EOF, Messages
 from kvraft.transport.nghttp2 import Fields, Stream
 from kvraft.transport.request_head import RequestHead
@@ -110,6 +111,10 @@ class ServerCall(Messages):
         self._end_upload()
         if task.cancelled():
             self.terminate(grpc.StatusCode.CANCELLED, "the handler was cancelled")
+
+    def report(self, on_ended: OnEnded, task: asyncio.Task[None]) -> None:
+        """Passes on the status of a finished task. A deadline counts as a cancellation."""
+        on_ended(grpc.StatusCode.CANCELLED if task.cancelled() else self._code, self._details)
 
     def on_change(self) -> None:
         # Before the reader wakes, so that the handler sees a cancellation and not the end of its input.

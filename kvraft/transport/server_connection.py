@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from math import inf
 from time import monotonic
 from typing import Any, Protocol
@@ -13,6 +14,7 @@ import structlog
 
 from kvraft.transport import fields
 from kvraft.transport.connection import Connection
+from kvraft.transport.interfaces import AdmitUnbatched, OnEnded
 from kvraft.transport.limits import METADATA_BYTES_MAX, SMALL_MESSAGE_BYTES, Limits
 from kvraft.transport.nghttp2 import Stream
 from kvraft.transport.request_head import RequestHead, RequestHeads
@@ -41,6 +43,7 @@ class Port(Protocol):
     limits: Limits
     windows: Windows
     heads: RequestHeads
+    admit_unbatched: AdmitUnbatched | None
 
     def handler_of(self, head: RequestHead) -> Any: ...
 
@@ -125,7 +128,7 @@ class ServerConnection(Connection):
                 else:
                     complete[head] = [(stream, request)]
             elif stream.is_ended or stream.next_size > small_bytes:
-                self.start_task(stream, head)
+                self._start_unbatched(stream, head)
             else:
                 self._await_body(stream, head)
         for head, requests in complete.items():
@@ -142,9 +145,19 @@ class ServerConnection(Connection):
     def _start_incomplete(self) -> None:
         self._body_timer = None
         for stream, head in list(self._incomplete.items()):
-            self.start_task(stream, head)
+            self._start_unbatched(stream, head)
 
-    def start_task(self, stream: Stream, head: RequestHead) -> None:
+    def _start_unbatched(self, stream: Stream, head: RequestHead) -> None:
+        admit = self._port.admit_unbatched
+        admission = None if admit is None or stream.is_finished else admit(head.method, self.peer)
+        if isinstance(admission, grpc.Status):
+            self._incomplete.pop(stream, None)
+            UnaryGroup(self, head, []).fail(stream, admission)
+            self.flush_soon()
+        else:
+            self.start_task(stream, head, admission)
+
+    def start_task(self, stream: Stream, head: RequestHead, on_ended: OnEnded | None = None) -> None:
         """Serves a call with the ordinary handler of its method."""
         self._incomplete.pop(stream, None)
         self._is_batching = False
@@ -157,7 +170,9 @@ class ServerConnection(Connection):
             self.flush_soon()
         else:
             call = ServerCall(head, handler, self.peer, self.auth_context())
-            self._port.track(call.start(self, stream, handler))
+            self._port.track(task := call.start(self, stream, handler))
+            if on_ended is not None:
+                task.add_done_callback(partial(call.report, on_ended))
 
     def flush_responses(self) -> None:
         """Writes at once, unless other calls may complete in this iteration of the event loop."""

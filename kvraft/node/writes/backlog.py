@@ -27,7 +27,7 @@ CALM_MS, FAIR_MS = 1_000, 10_000
 PERIOD_MS, OVERLOADED_SHARE = 3_000, 0.05
 OWN_WEIGHT = 64
 """The share of a flow of the cluster's own commands, relative to a client's."""
-_MESSAGE = str(errors.overloaded("this node has more writes queued than it can apply in time"))
+MESSAGE = str(errors.overloaded("this node has more writes queued than it can apply in time"))
 
 _Flow = tuple[str | None, int]
 
@@ -77,7 +77,7 @@ class Backlog:
         if not is_withdrawn or waiter.left_ms(now_ms) < wait_ms:
             self.note_late(waiter, now_ms)
         delay_ms = max(Reason.OVERLOADED.retry_after_ms, min(wait_ms, self._queue_ms) // 100 * 100)
-        return RequestError(Reason.OVERLOADED, _MESSAGE, retry_after_ms=delay_ms)
+        return RequestError(Reason.OVERLOADED, MESSAGE, retry_after_ms=delay_ms)
 
     def note_late(self, waiter: Waiter, now_ms: int) -> None:
         """Limits the connection of a command that has not finished in time, or would not."""

@@ -5,5 +5,5 @@ interim                         early results of a batch that waits for another 
 batch_call                      independent unary calls sent in one request
 unary_batches, call_group       unary calls that the node batches; their limits, metrics and errors
 batched_reads, batched_writes   their execution
-shedding                        refuses a connection's excess of small writes
+shedding                        refuses a connection's excess of writes
 """

@@ -20,6 +20,7 @@ from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.batching.shedding import Intake
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.transport.interfaces import OnEnded
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -54,6 +55,14 @@ class BatchedWrites:
     def admit(self, operation: Operation, connection: str, count: int) -> int:
         """Returns how many of a connection's new calls may be decoded."""
         return self._intake(operation, connection).admit(count, self._node.now_ms())
+
+    def admit_task(self, operation: Operation, connection: str) -> OnEnded | None:
+        """Like `admit`, for one call that needs its ordinary handler. Returns None if it is refused."""
+        intake = self._intake(operation, connection)
+        if not intake.admit(1, self._node.now_ms()):
+            return None
+        intake.in_flight += 1
+        return intake.end_task
 
     def _intake(self, operation: Operation, connection: str) -> Intake:
         intake = self._intakes.get((connection, operation.name))

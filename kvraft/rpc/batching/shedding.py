@@ -1,18 +1,22 @@
-"""Refuses a connection's excess of small unary writes before they are decoded.
+"""Refuses a connection's excess of unary writes before they are decoded.
 
 The node's `backlog` refuses a write after it has been authorized and validated, which is most of the cost of
 a small one. It may also never see the excess: once a connection's streams are used up, gRPC queues further
 calls in the client, and sends each just before its deadline. Only fast refusals keep that queue empty.
 
-A method is limited on a connection once many of its small writes have been in vain, and for as long as most
-of its calls are refused. The limit on calls in flight is the number that were served in the last period.
+A method is limited on a connection once many of its writes have been in vain, and for as long as most
+of its calls are refused. The limit is the number of calls that were served in the last period. It counts
+those in flight, and those of this period that were in vain.
 """
 
 from __future__ import annotations
 
+import grpc
+
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.node.writes import backlog
 from kvraft.wire.status import to_status
 
 PERIOD_MS = 500
@@ -46,6 +50,12 @@ class Intake:
             self._period_end_ms = now_ms + PERIOD_MS
         if not self._limit:
             return count
-        admitted = min(count, max(0, self._limit - self.in_flight))
+        admitted = min(count, max(0, self._limit - self.in_flight - self.wasted))
         self._refused += count - admitted
         return admitted
+
+    def end_task(self, code: grpc.StatusCode, details: str) -> None:
+        """Counts a call that its ordinary handler has served."""
+        self.in_flight -= 1
+        self.served += code is grpc.StatusCode.OK
+        self.wasted += code is grpc.StatusCode.CANCELLED or details == backlog.MESSAGE

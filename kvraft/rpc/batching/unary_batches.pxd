@@ -5,7 +5,7 @@ from kvraft.rpc.batching.call_group cimport CallGroup
 
 @cython.final
 cdef class UnaryBatches:
-    cdef object _authority, _node, _reads, _writes
+    cdef object _authority, _node, _reads, _routes, _writes
     cdef Calls _calls
 
     cdef _accept(self, route, unary, list requests)

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import grpc
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message import DecodeError
@@ -26,7 +27,7 @@ from kvraft.rpc.batching.batched_writes import BatchedWrites
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.transport.interfaces import UnaryCalls, UnaryHandler
+from kvraft.transport.interfaces import OnEnded, UnaryCalls, UnaryHandler
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 
 if TYPE_CHECKING:
@@ -62,14 +63,26 @@ class UnaryBatches:
         self._authority = authority
         self._reads = BatchedReads(node, headers)
         self._writes = BatchedWrites(node, headers)
+        self._routes: dict[str, _Route] = {}
 
     def handlers(self, service: ServiceDescriptor, servicer: object) -> Mapping[str, UnaryHandler]:
         """Returns the handlers of a service's batched RPCs, by path. `servicer` is as in `registry`."""
-        return {
-            f"/{service.full_name}/{method.name}": partial(self._serve, route)
+        routes = {
+            f"/{service.full_name}/{method.name}": route
             for method in service.methods
             if (route := self._route(method, has_handler=hasattr(servicer, method.name))) is not None
         }
+        self._routes.update(routes)
+        return {path: partial(self._serve, route) for path, route in routes.items()}
+
+    def admit_unbatched(self, path: str, connection: str) -> grpc.Status | OnEnded | None:
+        """Sheds the writes that are too large or too slow to be batched. See `BatchingServer`."""
+        operation = self._routes[path].operation
+        if not operation.changes_state:
+            return None
+        if (on_ended := self._writes.admit_task(operation, connection)) is None:
+            self._count_refusals(operation, 1)
+        return on_ended or shedding.STATUS
 
     def _route(self, method: MethodDescriptor, *, has_handler: bool) -> _Route | None:
         """Returns how a method's calls are batched; None if each needs a task."""
@@ -118,8 +131,11 @@ class UnaryBatches:
         for stream, _ in refused:
             unary.fail(stream, shedding.STATUS)
         unary.flush()
-        self._calls.meters.calls[operation.name].ended[Reason.OVERLOADED.name] += len(refused)
-        self._node.note_refusals(len(refused))
+        self._count_refusals(operation, len(refused))
+
+    def _count_refusals(self, operation: Operation, count: int) -> None:
+        self._calls.meters.calls[operation.name].ended[Reason.OVERLOADED.name] += count
+        self._node.note_refusals(count)
 
     def _accept(self, route: _Route, unary: UnaryCalls, requests: Requests) -> None:
         """Authenticates and counts the calls as one group. If either fails, each call gets its ordinary

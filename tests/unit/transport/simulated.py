@@ -99,7 +99,7 @@ class Socket(asyncio.Transport):
         super().__init__({"peername": ("127.0.0.1", 1)})
         self.protocol = protocol
         self.other: Socket | None = None
-        self.is_blocked = False
+        self.is_blocked, self.is_reading = False, True
         self._loop = asyncio.get_running_loop()
         self._buffer = bytearray()
         self._is_paused = self._has_eof = self._is_closing = False
@@ -127,7 +127,7 @@ class Socket(asyncio.Transport):
     def deliver(self, size_bytes: int) -> None:
         """Passes on the start of the buffer, even while it is blocked."""
         other = self.other
-        if other is None or other.is_closing():
+        if other is None or other.is_closing() or not other.is_reading:
             return
         data, self._buffer = bytes(self._buffer[:size_bytes]), self._buffer[size_bytes:]
         is_drained = not self._buffer
@@ -141,6 +141,14 @@ class Socket(asyncio.Transport):
         if self._is_paused:
             self._is_paused = False
             self.protocol.resume_writing()
+
+    def pause_reading(self) -> None:
+        self.is_reading = False
+
+    def resume_reading(self) -> None:
+        self.is_reading = True
+        if self.other is not None:
+            self._loop.call_soon(self.other._deliver)
 
     def get_write_buffer_size(self) -> int:
         return len(self._buffer)

@@ -100,6 +100,19 @@ async def test_a_ping_does_not_delay_a_response_that_its_window_has_held():
         assert (echo.data, echo.code, peer.ping_acks) == (HELLO, StatusCode.OK, 1)
 
 
+async def test_a_large_read_of_many_calls_lets_the_event_loop_run_before_the_next():
+    async with serving() as port:
+        peer = await port.peer()
+        peer.socket.is_blocked = True
+        calls = [peer.request("Echo", message(bytes(5_000))) for _ in range(100)]
+        peer.write(b"".join(frames for _, frames in calls))
+        peer.socket.deliver(256 << 10)
+        assert not peer.socket.other.is_reading
+        peer.socket.unblock()
+        await asyncio.sleep(0.1)
+        assert [peer.streams[stream_id].code for stream_id, _ in calls] == [StatusCode.OK] * 100
+
+
 async def test_rapid_resets_close_the_connection():
     async with serving() as port:
         peer = await port.peer()

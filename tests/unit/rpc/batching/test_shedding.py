@@ -1,4 +1,4 @@
-"""When the small writes of a connection are refused without being decoded."""
+"""When the writes of a connection are refused without being decoded."""
 
 from __future__ import annotations
 
@@ -35,3 +35,13 @@ def test_an_old_period_does_not_count() -> None:
     intake = Intake(0)
     intake.wasted = 1_000
     assert intake.admit(1_000, 60_000) == 1_000
+
+
+def test_calls_that_are_refused_after_decoding_use_up_the_limit() -> None:
+    intake, decoded = Intake(0), 0
+    intake.wasted = 1_000
+    for _ in range(100):
+        count = intake.admit(50, PERIOD_MS)
+        intake.wasted += count
+        decoded += count
+    assert 0 < decoded <= 50

@@ -13,9 +13,13 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.api import errors
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
+from kvraft.node.writes import backlog
+from kvraft.rpc.batching.shedding import PERIOD_MS
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, lease_pb2, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
@@ -280,5 +284,53 @@ def test_a_connection_has_only_its_share_of_the_pending_bytes(run):
         *outcomes, other = await batch.outcomes([*greedy, put(batch.kv[1], b"other")], waiting=5)
         assert outcomes.count(("OVERLOADED", "no")) == 2
         assert other.header.revision
+
+    run(story)
+
+
+def test_large_writes_are_shed_once_many_have_been_in_vain(run):
+    async def story(batch):
+        now_ms, large, write = 0, bytes(20_000), batch.node.write
+        batch.node.now_ms = lambda: now_ms
+        batch.node.write = lambda *_, **__: asyncio.Event().wait()
+
+        async def flood():
+            calls = [put(batch.kv[0], b"k", large) for _ in range(40)]
+            await until(lambda: batch.calls.in_flight.taken + sum(call.done() for call in calls) == 40)
+            refused = [await outcome(call) for call in calls if call.done()]
+            for call in calls:
+                call.cancel()
+            await until(lambda: not batch.calls.in_flight.taken)
+            return refused
+
+        assert await flood() == []
+        now_ms += PERIOD_MS
+        refused = await flood()
+        assert len(refused) >= 20
+        assert set(refused) == {("OVERLOADED", "no")}
+        batch.node.write, now_ms = write, now_ms + PERIOD_MS
+        assert (await put(batch.kv[0], b"k", large)).header.revision
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("refusal", "is_shed"),
+    [(RequestError(Reason.OVERLOADED, backlog.MESSAGE), True), (RequestError.of(Reason.NO_SPACE), False)],
+)
+def test_only_refusals_for_overload_make_large_writes_count_as_in_vain(run, refusal, is_shed):
+    async def story(batch):
+        now_ms, decoded = 0, []
+        batch.node.now_ms = lambda: now_ms
+
+        async def write(command, **_):
+            decoded.append(command)
+            raise refusal.with_traceback(None)
+
+        batch.node.write = write
+        for _ in range(80):
+            assert await outcome(put(batch.kv[0], b"k", bytes(20_000))) == (refusal.reason.name, "no")
+            now_ms += PERIOD_MS // 40
+        assert (len(decoded) < 80) == is_shed
 
     run(story)
