@@ -224,9 +224,11 @@ class DeviceCalls:
         writes.count -= 1
         if not writes.count:
             del self._writes[device]
-        if outcome is None:  # without a result, the gateway knows that it was not executed
+        response = None if outcome is None else write.response(outcome, self._host.headers.encoded())
+        own_writes.end(device.own_writes, write.request, isinstance(response, bytes))
+        if response is None:  # without a result, the gateway knows that it was not executed
             write.end(CANCELLED, stages)
-        elif isinstance(response := write.response(outcome, self._host.headers.encoded()), bytes):
+        elif isinstance(response, bytes):
             device.carrier.output.response(device.handle, write.call_id, response)
             write.end(SUCCEEDED, stages)
         else:

@@ -15,7 +15,13 @@ from kvraft.api.limits import DEVICE_CALLS_MAX
 from kvraft.v1 import history_pb2, message_pb2
 
 _KEPT_MAX = 2 * DEVICE_CALLS_MAX
-"""A write that changes nothing is never reported, so the oldest keys are dropped."""
+"""A message or reaction that changes nothing is never reported, so the oldest keys are dropped."""
+_REPORTED_AT_ONCE = (
+    history_pb2.MarkReadRequest,
+    message_pb2.ClearConversationRequest,
+    message_pb2.UpdateConversationSettingsRequest,
+)
+"""The others can be reported after their response, through another cell."""
 _KEYS: dict[type, Callable[[Any], object]] = {
     message_pb2.SendMessageRequest: attrgetter("message.message_id"),
     history_pb2.MarkReadRequest: attrgetter("through_revision"),
@@ -32,3 +38,12 @@ def add(keys: list[object], request: Any) -> None:
     if (key_of := _KEYS.get(type(request))) is not None:
         keys.append(key_of(request))
         del keys[:-_KEPT_MAX]
+
+
+def end(keys: list[object], request: Any, has_succeeded: bool) -> None:
+    """Drops the key of an ended write that will not be reported, which would hide a later write."""
+    kind = type(request)
+    if keys and (not has_succeeded or kind in _REPORTED_AT_ONCE):
+        key_of = _KEYS.get(kind)
+        if key_of is not None and (key := key_of(request)) in keys:
+            keys.remove(key)

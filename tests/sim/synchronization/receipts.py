@@ -21,7 +21,9 @@ from kvraft.machine.users.queues import bodies, missed, queues
 from kvraft.node.deliveries.attachment import Attachment, AttachOrder
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.events import Closed, Delivered
+from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.core.freshness import SHARD
+from kvraft.rpc.devices.credentials import DeviceContext
 from kvraft.v1 import contact_pb2, history_pb2, message_pb2
 from tests.sim.cells.cluster import Cell, World
 from tests.sim.cells.mutants import _edit, _mutant
@@ -120,9 +122,10 @@ class _Web(Device):
         request.snapshot = request.reactions = True
         request.periodic, request.watching_device_id = is_periodic, "web"
         SHARD.set(shard_of(self.user))
+        call = EmbeddedCall(DeviceContext("", ""), b"")
         try:
             async with asyncio.timeout(6):
-                response = await self._client._handlers[self._node]["SynchronizeRequest"](request, None)
+                response = await self._client._handlers[self._node]["SynchronizeRequest"](request, call)
         except (RequestError, TimeoutError):
             self.disconnect()
         if self._stream is not stream:

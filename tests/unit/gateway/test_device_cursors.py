@@ -85,12 +85,13 @@ class Site:
         await ann.synchronize(periodic=False)
         return ann, bob
 
-    async def connect_call(self, service: str, method: str, request: dict[str, Any]) -> None:
+    async def connect_call(self, service: str, method: str, request: dict[str, Any]) -> Any:
         """Calls over HTTP, as the button of a notification does."""
         line, headers = f"POST /kvraft.v1.{service}Service/{method}", {"content-type": "application/json"}
         exchange = Exchange(self.connected.gateway, line, headers, body(json.dumps(request).encode()))
         await exchange.task
         assert exchange.sent[0]["status"] == 200, exchange.sent
+        return json.loads(b"".join(each["body"] for each in exchange.sent[1:]))
 
 
 def story(test: Callable[..., Awaitable[None]]) -> Callable[..., None]:
@@ -137,6 +138,27 @@ async def test_only_a_write_past_the_connection_makes_its_device_synchronize(sit
         assert await ann.events() == ["synchronize"], method
 
 
+@pytest.mark.parametrize("kind", ["unchanged marker", "unchanged settings", "refused send"])
+@story
+async def test_a_write_without_effect_hides_no_later_one_over_http(site: Site, kind: str) -> None:
+    ann, bob = await site.pair()
+    await bob.send("a", userId="ann")
+    read_all = OWN | {"throughRevision": str(2**62)}
+    unmute = OWN | {"settings": {}, "updateMask": "muteUntil"}
+    send = writes("", 1)[2]
+    idle, later = {
+        "unchanged marker": (("MarkRead", read_all), ("History", "MarkRead", read_all)),
+        "unchanged settings": (("UpdateConversationSettings", unmute), writes("", 1)[6]),
+        "refused send": (("SendMessage", sending("mine1", userId="nobody")), send),
+    }[kind]
+    for _ in range(2):
+        await ann.call(*idle)
+    await bob.send("b", userId="ann")
+    assert await ann.events() == []
+    await site.connect_call(*later)
+    assert await ann.events() == ["synchronize"]
+
+
 @story
 async def test_a_device_without_ephemeral_events_gets_none_for_its_writes(site: Site) -> None:
     ann, bob = await site.pair(silentMessages=True)
@@ -181,6 +203,17 @@ async def test_a_periodic_call_only_advances_the_cursor(site: Site) -> None:
     await bob.send("c", userId="ann")
     (change,) = (await ann.synchronize(periodic=False))["changes"]
     assert [each["message"]["messageId"] for each in change["entries"]] == ["c"]
+
+
+@story
+async def test_a_call_over_http_is_complete_because_it_can_overtake_deliveries(site: Site) -> None:
+    ann, bob = await site.pair()
+    ann.phone.is_reading.clear()
+    await bob.send("a", userId="ann")
+    response = await site.connect_call("History", "Synchronize", ann.periodic())
+    ann.phone.is_reading.set()
+    assert not response.get("advanced")
+    assert [each["message"]["messageId"] for each in response["changes"][0]["entries"]] == ["a"]
 
 
 @pytest.mark.parametrize(

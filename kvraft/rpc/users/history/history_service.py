@@ -24,7 +24,8 @@ from kvraft.machine.users.history import (
     unread,
 )
 from kvraft.node.deliveries.attachment import Attachment
-from kvraft.rpc.core.context import Context
+from kvraft.rpc.admission.embedded_call import EmbeddedCall
+from kvraft.rpc.core.context import Context, UnaryContext
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import PAGE_BYTES_MAX, PAGE_SIZE_DEFAULT, Page, last_id
 from kvraft.rpc.core.rules import check_page_size
@@ -209,10 +210,11 @@ class HistoryServicer(UserService):
         return response
 
     async def Synchronize(
-        self, request: history_pb2.SynchronizeRequest, _context: Context
+        self, request: history_pb2.SynchronizeRequest, context: UnaryContext
     ) -> history_pb2.SynchronizeResponse:
         (cursor, size), user_id, device_id = _parse(request), request.user_id, request.watching_device_id
-        for _ in range(_SENDING_TURNS):
+        # Only on the device's connection does the response follow the deliveries.
+        for _ in range(_SENDING_TURNS if type(context) is EmbeddedCall else 0):
             if cursor is None or (watched := self._watched(request, cursor)) is None:
                 break
             if watched.has_sent_all():
