@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from kvraft.tls.files import Pem
 
@@ -67,7 +67,8 @@ class UnaryCalls(Protocol):
 
 UnaryHandler = Callable[[UnaryCalls], None]
 OnEnded = Callable[["grpc.StatusCode", str], None]
-AdmitUnbatched = Callable[[str, str], "grpc.Status | OnEnded | None"]
+Admission: TypeAlias = "grpc.Status | OnEnded | None"
+AdmitUnbatched = Callable[[str, str], Admission]
 PemSource = Callable[[], Pem]
 """Returns the current TLS files. Called for each new connection."""
 

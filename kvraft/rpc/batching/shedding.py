@@ -11,7 +11,7 @@ those in flight, and those of this period that were in vain.
 
 from __future__ import annotations
 
-import grpc
+from enum import Enum
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
@@ -54,8 +54,8 @@ class Intake:
         self._refused += count - admitted
         return admitted
 
-    def end_task(self, code: grpc.StatusCode, details: str) -> None:
-        """Counts a call that its ordinary handler has served."""
+    def end_task(self, code: Enum, details: str) -> None:
+        """Counts a call that its ordinary handler has ended with a gRPC status."""
         self.in_flight -= 1
-        self.served += code is grpc.StatusCode.OK
-        self.wasted += code is grpc.StatusCode.CANCELLED or details == backlog.MESSAGE
+        self.served += code.name == "OK"
+        self.wasted += code.name == "CANCELLED" or details == backlog.MESSAGE

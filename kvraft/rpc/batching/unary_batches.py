@@ -10,7 +10,6 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-import grpc
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
 from google.protobuf.message import DecodeError
@@ -27,7 +26,7 @@ from kvraft.rpc.batching.batched_writes import BatchedWrites
 from kvraft.rpc.batching.call_group import CallGroup
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.transport.interfaces import OnEnded, UnaryCalls, UnaryHandler
+from kvraft.transport.interfaces import Admission, UnaryCalls, UnaryHandler
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
 
 if TYPE_CHECKING:
@@ -75,7 +74,7 @@ class UnaryBatches:
         self._routes.update(routes)
         return {path: partial(self._serve, route) for path, route in routes.items()}
 
-    def admit_unbatched(self, path: str, connection: str) -> grpc.Status | OnEnded | None:
+    def admit_unbatched(self, path: str, connection: str) -> Admission:
         """Sheds the writes that are too large or too slow to be batched. See `BatchingServer`."""
         operation = self._routes[path].operation
         if not operation.changes_state:
