@@ -382,8 +382,8 @@ bench-peers: install $(PEERS)/generator ## Compare with etcd and JetStream (SUIT
 CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
 
 $(PEERS)/.installed-chat: $(GENERATOR)/go.mod
-	@echo "building Centrifugo and nats-server, and installing Redis ..."
-	@GOBIN=$(PEERS) go install $(CENTRIFUGO) && GOBIN=$(PEERS) go -C $(GENERATOR) install github.com/nats-io/nats-server/v2
+	@echo "building Centrifugo, and installing Redis ..."
+	@GOBIN=$(PEERS) go install $(CENTRIFUGO)
 	@! command -v micromamba > /dev/null || \
 		micromamba create --yes --quiet --prefix $(PEERS)/redis --channel conda-forge redis-server
 	@touch $@
@@ -393,7 +393,7 @@ $(PEERS)/.installed-ejabberd: | $(VENV)/.installed
 	@$(BIN)/python -m bench.chat.debian
 	@touch $@
 
-$(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR)/internal/*/*.go clients/go/kvraft/v1/*.go)
+$(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/kvraft/v1/*.go)
 	@go -C $(GENERATOR) build -o $@ ./chat
 
 # `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:
@@ -401,7 +401,7 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go $(GENERATOR
 #   make bench-chat SCENARIOS=saturation CONTENDERS="device cached-hook hook" OPTIONS=--in-flight=300
 #   make bench-chat SCENARIOS=saturation CONTENDERS=device OPTIONS="--rounds=1 --seconds=30 --pids"
 .PHONY: bench-chat
-bench-chat: install $(PEERS)/chat $(if $(filter centrifugo jetstream,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) $(if $(filter ejabberd,$(or $(CONTENDERS),ejabberd)),$(PEERS)/.installed-ejabberd) ## Compare chat through a gateway with Centrifugo, ejabberd and JetStream (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo ejabberd" OPTIONS=--help)
+bench-chat: install $(PEERS)/chat $(if $(filter centrifugo,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) $(if $(filter ejabberd,$(or $(CONTENDERS),ejabberd)),$(PEERS)/.installed-ejabberd) ## Compare chat through a gateway with Centrifugo and ejabberd (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo ejabberd" OPTIONS=--help)
 	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
 		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(BEFORE:%=--before=%) $(OPTIONS)
 

@@ -15,7 +15,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from bench.chat import ejabberd, kvraft
 from bench.chat.redis import replicated
 from bench.chat.servers import Servers
-from bench.peers.jetstream import OVER_WEBSOCKET
 from bench.processes import running
 from kvraft.local import issuer
 from kvraft.local.child_nodes import PROGRAM
@@ -81,12 +80,6 @@ def _centrifugo(directory: Path, _users: int, _workers: int) -> Iterator[Servers
             )
 
 
-@contextmanager
-def _jetstream(directory: Path, _users: int, _workers: int) -> Iterator[Servers]:
-    with OVER_WEBSOCKET.nodes(directory) as nodes:
-        yield Servers(endpoints=nodes.endpoints, gateway_pid=None, cells=[nodes.pids])
-
-
 def before(program: str) -> Contender:
     """Returns the device protocol of another installation, given its `kvraft` command."""
     servers = partial(kvraft.servers, program=[program])
@@ -103,5 +96,4 @@ CONTENDERS = (
         key="centrifugo", adapter="centrifugo", servers=_centrifugo, programs=("centrifugo", "redis-server")
     ),
     Contender(key="ejabberd", adapter="ejabberd", servers=ejabberd.servers, programs=(ejabberd.ERL,)),
-    Contender(key="jetstream", adapter="jetstream", servers=_jetstream, programs=("nats-server",)),
 )

@@ -80,7 +80,7 @@ class Round:
             return
         leaders = servers.leader_pids()
         roles = {
-            "gateway": [] if servers.gateway_pid is None else family(servers.gateway_pid),
+            "gateway": family(servers.gateway_pid),
             "leader": leaders,
             "follower" if leaders else "node": [pid for pid in servers.node_pids if pid not in leaders],
             "generator": [load.pid],
@@ -208,7 +208,6 @@ def reconnect(run: Round) -> Cases:
         before = others.do("report")
         others.do("reset")
         load.do("reset")
-        assert servers.gateway_pid is not None
         kill(servers.gateway_pid)
         port = int(servers.endpoints[0].rpartition(":")[2])
         servers = stack.enter_context(cluster.gateway(devices, options.workers, port))
@@ -271,9 +270,7 @@ class Scenario:
 
 
 SCENARIOS = {
-    "saturation": Scenario(
-        saturation, 5, (*_KVRAFT, "centrifugo", "ejabberd", "jetstream"), ("total, µs", "messages/s")
-    ),
+    "saturation": Scenario(saturation, 5, (*_KVRAFT, "centrifugo", "ejabberd"), ("total, µs", "messages/s")),
     "realistic": Scenario(
         realistic, 5, ("kvraft-device", "centrifugo"), ("total, µs", "leader, µs", "messages/s")
     ),

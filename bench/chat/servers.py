@@ -15,8 +15,7 @@ class Servers:
     """What the users of one generator connect to."""
 
     endpoints: Sequence[str]
-    gateway_pid: int | None
-    """None if devices connect to the nodes."""
+    gateway_pid: int
     cells: Sequence[Sequence[int]]
     """The PIDs of each replication group."""
     token: Callable[[str], str] = lambda _: ""
@@ -36,19 +35,18 @@ class Servers:
 
     @property
     def pids(self) -> list[int]:
-        return [*self.node_pids, *([] if self.gateway_pid is None else [self.gateway_pid])]
+        return [*self.node_pids, self.gateway_pid]
 
     def connection_bytes(self) -> int:
         """Returns the resident memory of the processes that hold the devices' connections."""
-        pids = self.node_pids if self.gateway_pid is None else family(self.gateway_pid)
-        return sum(map(resident_bytes, pids))
+        return sum(map(resident_bytes, family(self.gateway_pid)))
 
     def by_role(self, used: Mapping[int, float]) -> dict[str, float]:
         """Groups a figure of each process. The busiest node of a cell counts as its leader. `leader` and
         `follower` are means, and `total` is the sum of all processes."""
         ranked = [sorted(used[pid] for pid in cell) for cell in self.cells]
         return {
-            **({} if self.gateway_pid is None else {"gateway": used[self.gateway_pid]}),
+            "gateway": used[self.gateway_pid],
             "leader": mean(cell[-1] for cell in ranked),
             "follower": mean(each for cell in ranked for each in cell[:-1]),
             "total": sum(used[pid] for pid in self.pids),

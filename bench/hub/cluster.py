@@ -167,7 +167,7 @@ def running(directory: Path, python: str, cells: int, gateways: int) -> Iterator
         cluster = kvraft.Cluster(directory, nodes, certificates, gateway, issued_s=began_s)
         fronts = [stack.enter_context(cluster.gateway(4 * USERS, 1)) for _ in range(gateways)]
         servers = replace(fronts[0], endpoints=[each.endpoints[0] for each in fronts])
-        yield Hub(meter, servers, cells, [*pids, *(each.gateway_pid or 0 for each in fronts)])
+        yield Hub(meter, servers, cells, [*pids, *(each.gateway_pid for each in fronts)])
 
 
 def _make_first_lead(members: Members, tls: TlsFiles) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 
 from bench.peers.system import NODES, Nodes, System
@@ -19,12 +18,11 @@ from kvraft.local.ports import free_ports
 
 
 @contextlib.contextmanager
-def _nodes(directory: Path, *, websocket: bool = False) -> Iterator[Nodes]:
-    ports = free_ports(3 * NODES)
-    clients, routes, sockets = ports[:NODES], ports[NODES:-NODES], ports[-NODES:]
+def _nodes(directory: Path) -> Iterator[Nodes]:
+    ports = free_ports(2 * NODES)
+    clients, routes = ports[:NODES], ports[NODES:]
     for i in range(NODES):
-        listener = f'websocket {{ listen: "127.0.0.1:{sockets[i]}", no_tls: true }}\n' if websocket else ""
-        (directory / f"n{i}.conf").write_text(f"jetstream {{ sync_interval: always }}\n{listener}")
+        (directory / f"n{i}.conf").write_text("jetstream { sync_interval: always }\n")
     commands = [
         [
             "nats-server",
@@ -40,11 +38,8 @@ def _nodes(directory: Path, *, websocket: bool = False) -> Iterator[Nodes]:
         ]
         for i in range(NODES)
     ]
-    served = sockets if websocket else clients
-    with running(commands, served, directory) as pids:
-        yield Nodes(endpoints=[f"127.0.0.1:{port}" for port in served], pids=pids)
+    with running(commands, clients, directory) as pids:
+        yield Nodes(endpoints=[f"127.0.0.1:{port}" for port in clients], pids=pids)
 
 
-_VERSION = ["nats-server", "--version"]
-JETSTREAM = System(name="JetStream", version_command=_VERSION, nodes=_nodes)
-OVER_WEBSOCKET = System(name="JetStream", version_command=_VERSION, nodes=partial(_nodes, websocket=True))
+JETSTREAM = System(name="JetStream", version_command=["nats-server", "--version"], nodes=_nodes)

@@ -23,7 +23,6 @@ import (
 var systems = map[string]func(endpoints []string) (func(*user) device, error){
 	"centrifugo":    centrifugoDevices,
 	"ejabberd":      xmppDevices,
-	"jetstream":     jetStreamDevices,
 	"kvraft-sdk":    appDevices,
 	"kvraft-rest":   restDevices,
 	"kvraft-device": protocolDevices,
