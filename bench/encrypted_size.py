@@ -20,10 +20,10 @@ from kvraft.local.child_nodes import TemporaryDirectory
 USERS, MESSAGES = 30, 100
 
 
-def _sizes(variant: str) -> tuple[float, float]:
+def _sizes(*flags: str) -> tuple[float, float]:
     """Returns the bytes of a direct message's payload, and of the accounts for each device."""
     users = [str(uuid.uuid4()) for _ in range(USERS)]
-    command = [f"{sys.prefix}/peers/chat", *VARIANTS[variant], f"--payload-bytes={PAYLOAD_BYTES}"]
+    command = [f"{sys.prefix}/peers/chat", *VARIANTS["sdk"], *flags, f"--payload-bytes={PAYLOAD_BYTES}"]
     with (
         TemporaryDirectory("kvraft-bench-") as directory,
         kvraft.cluster(directory, sizes=(1,)) as cluster,
@@ -43,6 +43,6 @@ def _sizes(variant: str) -> tuple[float, float]:
 
 
 if __name__ == "__main__":
-    plain, encrypted = _sizes("sdk"), _sizes("sdk-encrypted")
+    plain, encrypted = _sizes(), _sizes("--encrypted")
     print(f"added to a payload  {encrypted[0] - plain[0]:6.0f} bytes")
     print(f"added to a device   {encrypted[1] - plain[1]:6.0f} bytes")

@@ -39,6 +39,7 @@ def _configuration(port: int, database: postgresql.Database) -> dict[str, object
         "sql_database": postgresql.NAME,
         "sql_username": postgresql.NAME,
         "sql_password": database.password,
+        "sql_pool_size": 30,  # faster than the default of 10, and than 80
         "cache_size": 100_000,  # the manual: at least the number of online users
         "modules": {
             "mod_mam": {"default": "always", "assume_mam_usage": True},

@@ -57,8 +57,6 @@ VARIANTS = {
     "realistic": _REALISTIC,
     "realistic-encrypted": (*_REALISTIC, "--encrypted"),
     "sdk": _SDK,
-    "sdk-encrypted": (*_SDK, "--encrypted"),
-    "sdk-new-devices": (*_SDK, "--encrypted", "--new-devices"),
 }
 """The generator's flags for each load."""
 

@@ -52,9 +52,6 @@ func appDevices(endpoints []string) (func(*user) device, error) {
 	if *encrypted {
 		node.Args = append(node.Args, "--encrypted")
 	}
-	if *newDevices {
-		node.Args = append(node.Args, "--new-devices")
-	}
 	node.Stderr = os.Stderr
 	input, inputErr := node.StdinPipe()
 	output, outputErr := node.StdoutPipe()

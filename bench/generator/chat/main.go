@@ -38,7 +38,6 @@ var (
 	realistic        = flag.Bool("realistic", false, "run the load of realistic.go, which needs teams and two devices")
 	pings            = flag.Bool("pings", true, "with -realistic: whether kvraft's idle devices ping")
 	encrypted        = flag.Bool("encrypted", false, "with -realistic: whether kvraft's devices act as those of an encrypted chat")
-	newDevices       = flag.Bool("new-devices", false, "for kvraft-sdk with -encrypted: sets repair.newDevices")
 	sdkScript        = flag.String("sdk", "", "for kvraft-sdk: the path of sdk/main.mjs")
 )
 

@@ -9,7 +9,6 @@ import { advanceTo } from "./clock.mjs";
 const require = createRequire(new URL("../../../../clients/chat/", import.meta.url));
 const { fromBinary } = require("@bufbuild/protobuf");
 const mls = process.argv.includes("--encrypted") && (await import("../../../../examples/encrypted/dist/mls.js"));
-const newDevices = process.argv.includes("--new-devices");
 
 /** Answers pings itself. They depend on real time, so the simulated clock would multiply them. */
 class WebSocket extends require("ws") {
@@ -36,7 +35,7 @@ class App {
   #opened = new Set();
 
   async connect({ device, url, token, contacts, isTablet }) {
-    const encryption = mls ? endToEnd(mls.mlsHooks({ newDevices })) : undefined;
+    const encryption = mls ? endToEnd(mls.mlsHooks({ newDevices: false })) : undefined;
     const chat = await connect({ url, getToken: () => token, WebSocket, encryption });
     Object.assign(this, { chat, isTablet, report: (fields) => print({ device, ...fields }) });
     chat.onMessage((message, { id }) => this.#reportMessage(id, message));
