@@ -29,9 +29,9 @@ def test_capacity_examples_follow_from_the_formula() -> None:
     names: dict[str, Any] = {}
     exec(FORMULA, names)
     rows = [[cell.replace(",", "") for cell in row] for row in table("Examples")]
-    for users, messages, days, rate, *results in rows:
+    for users, messages, days, encrypted, rate, *results in rows:
         assert int(rate) == round(int(users) * int(messages) / 86_400)
-        planned = names["plan"](int(users), int(messages), int(days))
+        planned = names["plan"](int(users), int(messages), int(days), encrypted=encrypted == "Yes")
         assert results == (["Over 1024", *[""] * 5] if planned is None else list(map(str, planned)))
     assert max(int(row[0]) for row in rows) == 10**9
 
