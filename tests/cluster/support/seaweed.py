@@ -6,7 +6,6 @@ import contextlib
 import http.client
 import json
 import os
-import shutil
 import subprocess
 import time
 from collections.abc import Iterator
@@ -48,10 +47,6 @@ class Seaweed:
             client_options={"allow_http": True, "timeout": "60s"},
             retry_config={"max_retries": 0},
         )
-
-
-def is_installed() -> bool:
-    return shutil.which("weed") is not None
 
 
 @contextlib.contextmanager
