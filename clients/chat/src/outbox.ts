@@ -218,9 +218,11 @@ export class Outbox {
       row &&
       this.#react(...parseEntryId(id), row.value, row.reactionKey)
         .catch(ignoring("MESSAGE_NOT_FOUND"))
-        .catch((error) => errorRow(this.#final(error)))
-        .then((fault) => {
-          this.#store.set(FAULTS, "reaction", fault);
+        .then(
+          () => this.#session.socket.retries.ended("refusal"),
+          (error) => this.#session.socket.retries.refused(this.#final(error)),
+        )
+        .then(() => {
           if (this.#store.get(UNSENT_REACTIONS, id) === row) this.#store.set(UNSENT_REACTIONS, id, undefined);
         })
     );

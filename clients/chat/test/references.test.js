@@ -115,6 +115,12 @@ test("a reaction to a pending message follows it, and a refused one is undone", 
   await release();
   assert.equal(gateway.requests("SetReaction")[0].revision, 101n);
   assert.deepEqual([shown(last(bob)), chat.status.get().error.reason], [[], "FEATURE_LEVEL"]);
+  await gateway.advance(4_000);
+  await bob.react(last(bob), "b");
+  await gateway.advance(4_000);
+  assert.equal(chat.status.get().error.reason, "FEATURE_LEVEL");
+  await gateway.advance(1_500);
+  assert.deepEqual([chat.status.get().state, chat.status.get().error], ["online", undefined]);
   await assert.rejects(bob.react(last(bob), "é".repeat(65)), { reason: "INVALID_ARGUMENT" });
   await assert.rejects(bob.react({ revision: 7 }, "a"), { reason: "MESSAGE_NOT_FOUND" });
 });

@@ -174,7 +174,7 @@ export class Keyring {
           const { reason } = asChatError(error);
           if (message.memberId && UNREACHABLE.includes(reason)) return;
           if (!HOPELESS.includes(reason)) throw error;
-          this.#store.set(FAULTS, "key message", errorRow(error));
+          this.#session.socket.retries.refused(error);
         });
         this.#store.set(UNSENT_KEYS, id, undefined);
       }
