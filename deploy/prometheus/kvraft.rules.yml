@@ -362,7 +362,7 @@ groups:
           summary: "{{ $labels.instance }}: no leader serves some of the gateway's devices."
           runbook: docs/operating/monitoring.md#kvraftdevicesdetached
 
-      # End users cannot send or, with `--hook-fail-open`, send unchecked. The gateway logs the cause as `authorization hook failed`.
+      # End users cannot send or, in a fail-open mode, send unchecked. The gateway logs the cause as `authorization hook failed`.
       # Check the back end, its secret and `kvraft_gateway_hook_seconds`.
       - alert: KvraftHookFailing
         expr: sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result="failed"}[5m])) > 0.05 * sum by (job, instance) (rate(kvraft_gateway_hook_decisions_total{result=~"allowed|refused|failed"}[5m]))

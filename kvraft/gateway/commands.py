@@ -122,6 +122,11 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     help="Allow a request if the hook fails or times out. Default: return a retryable error.",
 )
 @click.option(
+    "--hook-fail-open-on-outage",
+    is_flag=True,
+    help="Allow a request only if the hook does not respond, or responds with 5xx or 429.",
+)
+@click.option(
     "--cache",
     "cached",
     multiple=True,

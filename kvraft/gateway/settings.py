@@ -35,6 +35,7 @@ class GatewaySettings(WebSettings):
     hook_timeout_s: float = 2.0
     hook_content: bool = False
     hook_fail_open: bool = False
+    hook_fail_open_on_outage: bool = False
 
     def read_policy(self) -> Policy:
         """Raises ValueError."""
@@ -44,5 +45,5 @@ class GatewaySettings(WebSettings):
     def has_hook(self) -> bool:
         """Whether any flag asks for the authorization hook. An incomplete set of them is an error."""
         return self.hook_url is not None or any(
-            (self.hook_secret_file, self.hook_content, self.hook_fail_open)
+            (self.hook_secret_file, self.hook_content, self.hook_fail_open, self.hook_fail_open_on_outage)
         )

@@ -91,7 +91,7 @@ class WhoAmIRequest(_message.Message):
     def __init__(self, can: _Optional[_Union[Grant, _Mapping]] = ...) -> None: ...
 
 class WhoAmIResponse(_message.Message):
-    __slots__ = ("header", "enabled", "principal", "roles", "grants", "expire_time", "can", "user_id")
+    __slots__ = ("header", "enabled", "principal", "roles", "grants", "expire_time", "can", "user_id", "operations_per_second")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ENABLED_FIELD_NUMBER: _ClassVar[int]
     PRINCIPAL_FIELD_NUMBER: _ClassVar[int]
@@ -100,6 +100,7 @@ class WhoAmIResponse(_message.Message):
     EXPIRE_TIME_FIELD_NUMBER: _ClassVar[int]
     CAN_FIELD_NUMBER: _ClassVar[int]
     USER_ID_FIELD_NUMBER: _ClassVar[int]
+    OPERATIONS_PER_SECOND_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     enabled: bool
     principal: str
@@ -108,7 +109,8 @@ class WhoAmIResponse(_message.Message):
     expire_time: _timestamp_pb2.Timestamp
     can: bool
     user_id: str
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., principal: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., can: _Optional[bool] = ..., user_id: _Optional[str] = ...) -> None: ...
+    operations_per_second: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., principal: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., can: _Optional[bool] = ..., user_id: _Optional[str] = ..., operations_per_second: _Optional[int] = ...) -> None: ...
 
 class GetAuthRequest(_message.Message):
     __slots__ = ()

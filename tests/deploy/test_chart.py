@@ -250,6 +250,14 @@ def test_gateway_gets_the_hook_flags_and_secret(tls: str) -> None:
 
 
 @pytest.mark.needs("helm")
+def test_gateway_can_fail_open_only_during_an_outage() -> None:
+    hook = "gateway.hook.url=https://app.test/hook,gateway.hook.secret=signing"
+    found = rendered_with(f"gateway.replicas=1,{hook}", "gateway.hook.failOpenOnOutage=true")
+    (container,) = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"]
+    assert [flag for flag in container["args"] if "fail-open" in flag] == ["--hook-fail-open-on-outage"]
+
+
+@pytest.mark.needs("helm")
 def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> None:
     assert "needs push.providers and push.keysSecret" in template("--set", "push.replicas=1").stderr
     found = rendered_with(

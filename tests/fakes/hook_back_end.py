@@ -39,6 +39,7 @@ class _Handler(BaseHTTPRequestHandler):
         except WebhookVerificationError:
             result: Any = 401
         else:
+            self.server.event_ids.append(self.headers["webhook-id"])
             self.server.events.append(data := {"type": event["type"], **event["data"]})
             result = ALLOW if self.path == "/moved" else self.server.decide(data)
         if result is None:
@@ -71,6 +72,7 @@ class BackEnd(ThreadingHTTPServer):
             "--hook-timeout=30s",
         ]
         self.events: list[Any] = []
+        self.event_ids: list[str] = []
         self.decide: Callable[[Any], Any] = lambda _: ALLOW
         """Returns a JSON value, a body, an HTTP status, or None to close the connection."""
 

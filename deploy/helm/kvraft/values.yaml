@@ -190,6 +190,7 @@ gateway:
     timeout: 2s
     content: false # whether the back end also receives the content
     failOpen: false # whether to allow requests while the back end fails
+    failOpenOnOutage: false # like failOpen, but only for no response, 5xx or 429
   # For 10,000 streams. docs/reference/benchmarks.md has the memory of each kind of connection.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
   # Whether nodeSelector, tolerations and priorityClassName default to the nodes' values.

@@ -180,7 +180,7 @@ class Connection(Handle):
         self._caller = await self._shared.backend.caller(self.token, METHOD)
         self._shared.backend.headers(self.token)  # refuses to forward it in plaintext
         if (hook := self._shared.hook_for(self.token)) is not None:
-            self._writes = DeviceWrites(hook, self._start, lambda: self._last_call_id)
+            self._writes = DeviceWrites(hook, self._shared.backend, self._start, lambda: self._last_call_id)
         held.enter_context(self._caller.connected((first[0].hello.user_id, first[0].hello.device_id)))
         if not self.has_ended:
             self._reading.reschedule(None)

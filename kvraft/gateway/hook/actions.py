@@ -20,6 +20,8 @@ class Action(NamedTuple):
     group_id: str
     silent: bool = False
     ephemeral: bool = False
+    is_scheduled: bool = False
+    """Such a message can arrive long after a cached approval has expired, so none covers it."""
 
 
 def _in_conversation(type_: str, user_id: str, peer_id: str, group_id: str, *flags: bool) -> Action | None:
@@ -33,9 +35,8 @@ def _send(user_id: str, request: message_pb2.SendMessageRequest) -> Action | Non
     # conversation. The cluster verifies that it is silent, and that both are members.
     message = request.message
     group_id = message.group_id or message.scope_group_id
-    return _in_conversation(
-        "message.send", user_id, message.user_id, group_id, message.silent, request.ephemeral
-    )
+    flags = message.silent, request.ephemeral, request.HasField("deliver_time")
+    return _in_conversation("message.send", user_id, message.user_id, group_id, *flags)
 
 
 def _edit(user_id: str, request: message_pb2.EditMessageRequest) -> Action | None:

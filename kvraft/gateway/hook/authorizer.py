@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import math
 import time
 from collections import Counter, OrderedDict
 from collections.abc import Hashable, Sequence
@@ -19,7 +20,7 @@ from kvraft.api.reasons import Reason
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import Action, action_of, parts_of
 from kvraft.gateway.hook.refused_sends import Refusals
-from kvraft.gateway.hook.webhook import Decision, NoDecision, Webhook
+from kvraft.gateway.hook.webhook import Decision, NoDecision, TimedOut, Unavailable, Webhook
 from kvraft.gateway.identity import WHO_AM_I
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
@@ -34,7 +35,9 @@ BATCH_CONCURRENCY = 8
 """The pending decisions of one batch."""
 CACHE_ENTRIES_MAX = 50_000
 IDENTITY_S = 60.0
-"""How long a token's user is remembered. The nodes still authenticate every request."""
+"""How long a token's user and rate limit are remembered. The nodes still authenticate every request."""
+OUTAGE_TIMEOUTS = 3
+"""This many timeouts of one user, or timeouts of this many users, mean that the back end hangs."""
 _KEY_LENGTH_MAX = 2 * USER_ID_BYTES_MAX + 1
 _PARTS_MAX = 1_000
 """Nodes accept no larger batch."""
@@ -67,8 +70,14 @@ class Authorizer:
     def __init__(self, settings: GatewaySettings) -> None:
         """Raises ValueError."""
         self.webhook = Webhook(settings)
-        self._fails_open = settings.hook_fail_open
+        if settings.hook_fail_open and settings.hook_fail_open_on_outage:
+            raise ValueError("use either --hook-fail-open or --hook-fail-open-on-outage")
+        self._settings = settings
         self._has_last_call_failed = False
+        self._timeouts = Counter[str]()
+        """By user, for the requests that began after the back end's last response."""
+        self._rate_limits = _Cache[Pace | None]()
+        """By user. Each has the rate of the nodes' limit, but counts only requests to the hook."""
         self._approvals, self._users = _Cache[bool](), _Cache[str]()
         self._pending_by_user = Counter[str]()
         self._log_pace = Pace(1)
@@ -82,7 +91,7 @@ class Authorizer:
         self._approvals = _Cache()
 
     async def user_of(self, caller: Caller, token: str) -> str:
-        """Has a node verify an end user's token, and returns their ID. Raises KvraftError, RequestError."""
+        """Returns a token's verified user, and learns their rate limit. Raises KvraftError, RequestError."""
         key = hashlib.sha256(token.encode()).digest()
         if (user_id := self._users.get(key)) is None:
             verified: Any = await caller.call(WHO_AM_I, WhoAmIRequest())
@@ -91,6 +100,10 @@ class Authorizer:
                     Reason.CREDENTIALS_INVALID if verified.enabled else Reason.AUTH_DISABLED
                 )
             self._users.put(key, user_id, min(IDENTITY_S, verified.expire_time.seconds - time.time()))
+            limit, rate = self._rate_limits.get(user_id), verified.operations_per_second
+            if limit is None or limit.per_second != rate:
+                limit = Pace(rate) if rate else None
+            self._rate_limits.put(user_id, limit, math.inf)
         return user_id
 
     def is_approved(self, user_id: str, request: Message) -> bool:
@@ -110,7 +123,8 @@ class Authorizer:
         parts = parts_of(request)
         refusals = await self.decide_all(user_id, parts)
         for position, refusal in refusals.items():
-            if not refused_sends.expire(parts[position]):
+            is_limited = parts[position] is request and refusal.reason is Reason.RATE_LIMITED
+            if is_limited or not refused_sends.expire(parts[position]):
                 if parts[position] is request:
                     raise refusal
                 parts[position].CopyFrom(refused_sends.placeholder(user_id))
@@ -127,24 +141,37 @@ class Authorizer:
         found: list[RequestError | None] = []
         for start in range(0, len(parts), BATCH_CONCURRENCY):
             chunk = parts[start : start + BATCH_CONCURRENCY]
-            found += await asyncio.gather(*(self._decide(user_id, part) for part in chunk))
+            # The limit refills meanwhile, but no part may overtake one that it has refused.
+            is_limited = any(each and each.reason is Reason.RATE_LIMITED for each in found)
+            found += await asyncio.gather(*(self._decide(user_id, part, is_limited) for part in chunk))
         return {position: refusal for position, refusal in enumerate(found) if refusal is not None}
 
-    async def _decide(self, user_id: str, request: Message) -> RequestError | None:
+    async def _decide(self, user_id: str, request: Message, is_limited: bool = False) -> RequestError | None:
         action = action_of(user_id, request)
         if action is None or self.is_approved(user_id, request):
             return None
-        # This limit never fails open, because a user can reach it at will.
+        # These limits never fail open, because a user can reach them at will.
         if self._pending_by_user[user_id] >= PENDING_PER_USER_MAX:
             self.results["throttled"] += 1
             raise overloaded("too many of the user's requests await authorization")
-        approvals = self._approvals  # a reload also discards the approvals that are pending
+        if is_limited:
+            return RequestError.of(Reason.RATE_LIMITED)
         try:
-            decision = await self._ask(user_id, action, request)
+            if (limit := self._rate_limits.get(user_id)) is not None:
+                limit.take(1)
+        except RequestError as refusal:
+            self.results["throttled"] += 1
+            return refusal
+        approvals = self._approvals  # a reload also discards the approvals that are pending
+        is_open = self._settings.hook_fail_open_on_outage and self._hangs_for(user_id)
+        ask = self._probe if is_open and not action.is_scheduled else self._ask
+        try:
+            decision = await ask(user_id, action, request)
         except NoDecision as error:
             self.results["failed"] += 1
             # A few accounts can fill all slots, which must not bypass a back end that works.
-            is_allowed = self._fails_open and self._has_last_call_failed
+            is_allowed = self._settings.hook_fail_open and self._has_last_call_failed
+            is_allowed |= self._settings.hook_fail_open_on_outage and isinstance(error, Unavailable)
             with suppress(RequestError):
                 self._log_pace.take(10)  # one line in 10 s
                 _log.warning("authorization hook failed", error=str(error), allowed=is_allowed)
@@ -155,23 +182,43 @@ class Authorizer:
         if not decision.allow:
             return RequestError(Reason.HOOK_REFUSED, decision.reason or Reason.HOOK_REFUSED.what)
         # No node has validated the IDs yet, so their size must be bounded here.
-        if decision.cache_s and len(",".join((action.group_id, *action.recipient_ids))) <= _KEY_LENGTH_MAX:
+        is_small = len(",".join((action.group_id, *action.recipient_ids))) <= _KEY_LENGTH_MAX
+        if decision.cache_s and is_small and not action.is_scheduled:
             approvals.put((user_id, action), True, decision.cache_s)
         return None
+
+    def _hangs_for(self, user_id: str) -> bool:
+        """A user's content may slow the back end down, so one user's timeouts affect no other."""
+        return max(len(self._timeouts), self._timeouts[user_id]) >= OUTAGE_TIMEOUTS
+
+    async def _probe(self, user_id: str, action: Action, request: Message) -> Decision:
+        """Like `_ask`, but only one request per user is sent at a time, and it continues in the background
+        after a short wait. Every user probes, so that a few accounts cannot keep the hook open."""
+        if not self._pending_by_user[user_id] and self.pending < PENDING_MAX:
+            probe = asyncio.create_task(self._ask(user_id, action, request))
+            probe.add_done_callback(lambda _: probe.cancelled() or probe.exception())  # expected
+            await asyncio.wait((probe,), timeout=self._settings.hook_timeout_s / 10)
+            if probe.done():
+                return probe.result()
+        raise TimedOut("the last requests have timed out")
 
     async def _ask(self, user_id: str, action: Action, request: Message) -> Decision:
         if self.pending >= PENDING_MAX:
             raise NoDecision(f"{PENDING_MAX:,} decisions are pending")
-        began_s = time.perf_counter()
+        began_s, timeouts = time.perf_counter(), self._timeouts
         self.pending += 1
         self._pending_by_user[user_id] += 1
         try:
             decision = await self.webhook.ask(user_id, action, request)
-        except NoDecision:
+        except NoDecision as error:
             self._has_last_call_failed = True
+            if not isinstance(error, TimedOut):
+                self._timeouts = Counter()
+            elif len(timeouts) < OUTAGE_TIMEOUTS:
+                timeouts[user_id] += 1
             raise
         else:
-            self._has_last_call_failed = False
+            self._has_last_call_failed, self._timeouts = False, Counter()
             return decision
         finally:
             self.seconds.note(time.perf_counter() - began_s)

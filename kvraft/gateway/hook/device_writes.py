@@ -9,26 +9,33 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Hashable
+from contextlib import suppress
 
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
+from kvraft.client.errors import KvraftError
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import action_of, parts_of
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.handle import PendingCall
+from kvraft.proxy.backend import Backend
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
 
 
 class DeviceWrites:
     """The writes that wait for a decision, or behind one."""
 
-    __slots__ = ("_failed", "_hook", "_last", "_last_call_id", "_start")
+    __slots__ = ("_backend", "_failed", "_hook", "_last", "_last_call_id", "_start")
 
     def __init__(
-        self, hook: Authorizer, start: Callable[[PendingCall], None], last_call_id: Callable[[], int]
+        self,
+        hook: Authorizer,
+        backend: Backend,
+        start: Callable[[PendingCall], None],
+        last_call_id: Callable[[], int],
     ) -> None:
-        self._hook = hook
+        self._hook, self._backend = hook, backend
         self._start = start
         self._last_call_id = last_call_id
         self._last: asyncio.Task[None] | None = None
@@ -48,9 +55,12 @@ class DeviceWrites:
     async def _run(
         self, call: PendingCall, request: Message | None, previous: asyncio.Task[None] | None
     ) -> None:
-        error = None
+        error, token = None, call.connection.token
         try:
             if request is not None:
+                with suppress(KvraftError, RequestError, TimeoutError):  # the last known rate limit stays
+                    async with asyncio.timeout(1):
+                        await self._hook.user_of(await self._backend.caller(token), token)
                 call.refusals = await self._hook.authorize(call.connection.user_id, request)
                 if call.refusals:
                     call.request = request.SerializeToString()

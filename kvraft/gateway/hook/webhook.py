@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import hashlib
 import hmac
 import json
-import secrets
 import time
 from contextlib import suppress
+from copy import copy
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -37,6 +38,14 @@ _log = structlog.get_logger(__name__)
 
 class NoDecision(Exception):
     """The back end did not return a decision. The message is for the log, and has no user data."""
+
+
+class Unavailable(NoDecision):
+    """The back end did not respond, or responded with 5xx or 429."""
+
+
+class TimedOut(Unavailable):
+    """The back end did not respond in time."""
 
 
 class Decision(NamedTuple):
@@ -79,24 +88,24 @@ class Webhook:
 
     async def ask(self, user_id: str, action: Action, request: Any) -> Decision:
         """Raises NoDecision, or InvalidArgument if the request has no JSON form."""
-        body = _event(user_id, action, request, has_content=self._settings.hook_content)
-        headers = self._sign(body)
+        event_id, body = _event(user_id, action, request, has_content=self._settings.hook_content)
+        headers = self._sign(event_id, body)
         try:
             async with asyncio.timeout(self._settings.hook_timeout_s):
                 with suppress(self._transport_error):  # the back end may just have closed an idle connection
                     return await self._post(headers, body)
                 return await self._post(headers, body)
         except TimeoutError:
-            raise NoDecision(f"no response within {self._settings.hook_timeout_s:g} s") from None
+            raise TimedOut(f"no response within {self._settings.hook_timeout_s:g} s") from None
         except self._transport_error as error:
             # The error's own message quotes the URL, which can contain credentials.
             causes = getattr(error, "details", {}).get("causes")
-            raise NoDecision(causes[-1]["message"] if causes else type(error).__name__) from None
+            raise Unavailable(causes[-1]["message"] if causes else type(error).__name__) from None
 
-    def _sign(self, body: bytes) -> dict[str, str]:
+    def _sign(self, event_id: str, body: bytes) -> dict[str, str]:
         if time.monotonic() - self._read_s >= RELOAD_S:
             self.reload()
-        event_id, timestamp = f"msg_{secrets.token_hex(16)}", str(int(time.time()))
+        timestamp = str(int(time.time()))
         signed = f"{event_id}.{timestamp}.".encode() + body
         digests = (hmac.digest(secret, signed, "sha256") for secret in self._secrets)
         return {
@@ -110,7 +119,8 @@ class Webhook:
         request = self._client.post(self._url).headers(headers).body_bytes(body)
         async with request.streamed_read_buffer_limit(_RESPONSE_BYTES_MAX).build_streamed() as response:
             if not 200 <= response.status < 300:
-                raise NoDecision(f"HTTP status {response.status}")
+                is_unavailable = response.status >= 500 or response.status == 429
+                raise (Unavailable if is_unavailable else NoDecision)(f"HTTP status {response.status}")
             return _parse(bytes(await response.body_reader.read(_RESPONSE_BYTES_MAX) or b""))
 
     async def close(self) -> None:
@@ -118,7 +128,9 @@ class Webhook:
         await self._client.close()
 
 
-def _event(user_id: str, action: Action, request: Any, *, has_content: bool) -> bytes:
+def _event(user_id: str, action: Action, request: Any, *, has_content: bool) -> tuple[str, bytes]:
+    """Returns the event's ID and body. A retry has the same ID at every gateway. The ID covers the content
+    that the back end sees, so that a decision stored under it cannot approve other content."""
     data = {
         "userId": user_id,
         "recipientIds": action.recipient_ids,
@@ -127,13 +139,22 @@ def _event(user_id: str, action: Action, request: Any, *, has_content: bool) -> 
         "silent": action.silent,
         "ephemeral": action.ephemeral,
     }
-    if has_content:
-        try:
+    if revision := getattr(request, "revision", 0):
+        data["revision"] = str(revision)
+    try:
+        if action.is_scheduled:
+            data["deliverTime"] = request.deliver_time.ToJsonString()
+        digest = hashlib.sha256(json.dumps((action.type, data)).encode())
+        if has_content:
             data["request"] = json.loads(text_of(request))
-        except (ValueError, json_format.Error) as error:
-            raise invalid(f"the request has an invalid value: {error}") from None
+    except (ValueError, json_format.Error) as error:
+        raise invalid(f"the request has an invalid value: {error}") from None
+    if has_content or action.type != "message.send":  # otherwise the message ID identifies it
+        stable = copy(request)
+        stable.request_id.first_unacknowledged = 0  # it advances between retries
+        digest.update(stable.SerializeToString(deterministic=True))
     event = {"type": action.type, "timestamp": datetime.now(UTC).isoformat(), "data": data}
-    return json.dumps(event).encode()
+    return f"msg_{digest.hexdigest()[:32]}", json.dumps(event).encode()
 
 
 def _parse(body: bytes) -> Decision:

@@ -34,6 +34,7 @@ class AuthServicer:
             enabled=self._authority.is_enabled,
             principal=permissions.caller.name,
             can=not self._authority.is_enabled,
+            operations_per_second=permissions.pace.per_second if permissions.pace else 0,
         )
         if isinstance(permissions, EndUser):
             response.user_id = permissions.user_id

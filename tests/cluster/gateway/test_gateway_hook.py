@@ -8,6 +8,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from typing import Any
 from urllib.request import urlopen
 from uuid import uuid4
@@ -18,12 +19,14 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.client import Client, SyncClient
+from kvraft.local import issuer
 from kvraft.local.ports import free_ports
 from kvraft.testing import LocalCluster
-from kvraft.v1 import group_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc
+from kvraft.v1 import auth_pb2, group_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc
 from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import Front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
+from tests.cluster.support.refused_content import ACCEPTED, refuse_every_kind, stored_words
 from tests.cluster.support.routes import OK, REQUEST_ROUTES, Connection, Outcome, carries, of_device
 from tests.fakes.hook_back_end import ALLOW, REASON, REFUSE, BackEnd, running_back_end
 
@@ -55,6 +58,17 @@ class Site:
 
     def connect(self, route: str, user: str, gateway: Front | None = None) -> closing[Connection]:
         return closing(Connection(route, gateway or self.gateway, self.token(user)))
+
+    def limit_rate(self, per_second: int) -> None:
+        cluster, jwks = self.cluster, self.cluster._credentials.issuer.jwks
+        with SyncClient(cluster.endpoints, tls=cluster.tls, token=cluster.admin_token) as admin:
+            admin.auth.update_issuer(
+                issuer.NAME, jwks, audience=issuer.AUDIENCE, operations_per_second=per_second
+            )
+        for user in self.users(8):  # of both cells
+            with self.connect("unary", user) as connection:
+                ask = partial(connection.call, auth_pb2.WhoAmIRequest())
+                until(lambda ask=ask: ask().result.operations_per_second == per_second, "the new limit")
 
     def inbox(self, user: str) -> list[str]:
         with self.connect("unary", user) as connection:
@@ -159,6 +173,41 @@ def test_messages_of_a_batch_are_refused_individually(site: Site, route: str) ->
             assert [(error.code, error.reason, error.message) for error in errors] == expected
             site.back_end.always(REFUSE)
     assert (site.inbox(bob), site.inbox(cyd)) == ([str(n) for n in range(1, 40, 2)], [])
+
+
+def test_refused_content_is_not_stored(site: Site) -> None:
+    for route in ROUTES:
+        ann, bob = site.users(2)
+        with site.connect(route, ann) as connection:
+            refuse_every_kind(connection, route, site.back_end, ann, bob)
+    assert stored_words(site.cluster._path) == {ACCEPTED}
+
+
+def test_rate_limit_bounds_a_users_requests_to_the_hook(site: Site) -> None:
+    rate = 5
+    site.limit_rate(rate)
+    try:
+        for route in ROUTES:
+            (eve, ann, bob), began_s = site.users(3), time.monotonic()
+            site.back_end.events.clear()
+            site.back_end.decide = lambda event, eve=eve: REFUSE if event["userId"] == eve else ALLOW
+            requests: list[Any] = [
+                text(bob, "typing", ephemeral=True),
+                text(bob, "hello"),
+                message_pb2.SetReactionRequest(user_id=eve, peer_id=bob, revision=1, value=b"+"),
+            ]
+            with site.connect(route, eve) as connection:
+                reasons = {connection.call(request).reason for request in requests * 10}
+                if carries(route, batch := message_pb2.BatchSendMessagesRequest(requests=requests[1:2] * 50)):
+                    connection.call(batch)
+            assert "HOOK_REFUSED" in reasons
+            assert reasons <= {"HOOK_REFUSED", "RATE_LIMITED"}
+            assert len(site.back_end.events) <= rate * (1 + time.monotonic() - began_s) + 1, route
+            # Another user has the whole limit, of which a device's hello takes one operation.
+            with site.connect(route, ann) as connection:
+                assert [connection.call(text(bob, name)).verdict for name in "1234"] == [OK] * 4
+    finally:
+        site.limit_rate(0)
 
 
 def test_library_retries_in_order_and_fails_only_the_refused_call(site: Site) -> None:

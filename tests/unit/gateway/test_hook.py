@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -18,14 +20,17 @@ from kvraft.client.errors import InvalidArgument
 from kvraft.gateway.app import application
 from kvraft.gateway.calls import GatewayCall, Shared
 from kvraft.gateway.commands import gateway as command
-from kvraft.gateway.hook import authorizer, streams, webhook
+from kvraft.gateway.hook import authorizer, refused_sends, streams, webhook
 from kvraft.gateway.hook.actions import CHECKED, CONTAINERS, COVERED, EXEMPT, Action, action_of
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.slots import Slot
+from kvraft.machine.plain import outgoing
+from kvraft.machine.users.messages import deduplication, device_payloads
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
+from kvraft.wire.rate_limit import Pace
 from tests.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
 
 
@@ -142,6 +147,195 @@ def test_cached_approval_covers_one_sender_destination_and_type(back_end: BackEn
     assert decide(hook, user="eve") == decide(hook, user="eve") == "HOOK_REFUSED"
     hook.reload()
     assert decide(hook) == "HOOK_REFUSED"
+
+
+def test_scheduled_message_is_never_covered_by_a_cached_approval(back_end: BackEnd) -> None:
+    hook, scheduled = Authorizer(settings(*back_end.flags)), send()
+    scheduled.deliver_time.FromJsonString("2031-02-03T04:05:06Z")
+    back_end.always(ALLOW | {"cacheSeconds": 600})
+    assert [decide(hook, scheduled), decide(hook), decide(hook), decide(hook, scheduled)] == ["OK"] * 4
+    times = [event.get("deliverTime") for event in back_end.events]
+    assert times == ["2031-02-03T04:05:06Z", None, "2031-02-03T04:05:06Z"]
+    scheduled.deliver_time.seconds = 1 << 60
+    with pytest.raises(InvalidArgument):
+        decide(hook, scheduled)
+
+
+@pytest.mark.parametrize("flags", [(), ("--hook-content",)])
+def test_event_id_is_the_same_only_in_retries(back_end: BackEnd, flags: Any) -> None:
+    hooks = [Authorizer(settings(*back_end.flags, *flags)) for _ in range(2)]
+    edit, react = message_pb2.EditMessageRequest, message_pb2.SetReactionRequest
+    requests: list[Any] = [
+        send(),
+        send("cyd"),
+        send(message_id="m2"),
+        *([send(payload=b"other")] if flags else []),
+        *(edit(user_id="bob", message_id="m1", payload=text) for text in (b"a", b"b")),
+        *(react(peer_id="bob", revision=revision, value=b"+") for revision in (7, 8)),
+        react(peer_id="bob", revision=8, value=b"+", request_id={"sequence": 5}),
+    ]
+    for request in requests:
+        decide(hooks[0], request)
+        request.request_id.first_unacknowledged = 3
+        decide(hooks[1], request)
+    assert back_end.events[-1]["revision"] == "8"
+    decide(hooks[0], user="eve")
+    assert back_end.event_ids[:-1:2] == back_end.event_ids[1::2]
+    assert len(set(back_end.event_ids)) == len(requests) + 1
+
+
+def test_refused_send_keeps_its_fingerprint_and_loses_its_content() -> None:
+    def fingerprint(request: message_pb2.SendMessageRequest) -> bytes:
+        message, payloads = outgoing(request.message), request.device_payloads
+        return deduplication.fingerprint(device_payloads.combined(message, payloads) if payloads else message)
+
+    generator = random.Random(1)
+    for _ in range(500):
+        text = "secret é" * generator.randint(1, 40)
+        media = {"uri": text, "mime_type": text, "file_name": text, "sha256": text.encode(), "size_bytes": 9}
+        fields = {"payload": text.encode(), "conversation_id": text, "media": media, "scope_group_id": text}
+        fields |= {"sender_device_id": text, "content_type": 2, "reply_to_revision": 7, "silent": True}
+        request = send(**{name: value for name, value in fields.items() if generator.random() < 0.5})
+        request.collapse_key = request.directory_version = text
+        for _ in range(generator.randrange(4)):
+            user_id, device_id = generator.choices("abé", k=2)
+            request.device_payloads.add(user_id=user_id, device_id=device_id, payload=text.encode())
+        expected = fingerprint(request)
+        assert refused_sends.expire(request)
+        assert fingerprint(request) == expected
+        assert b"secret" not in request.SerializeToString()
+
+
+def test_outage_mode_allows_only_without_a_response_or_with_5xx_or_429(back_end: BackEnd) -> None:
+    hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage"))
+    for result in (None, 500, 502, 503, 429):
+        back_end.always(result)
+        assert decide(hook) == "OK", result
+    for result in (400, 401, 403, 404, 413, 307, b"", b"<html>", {}, {"allow": "false"}):
+        back_end.always(result)
+        assert decide(hook) == "HOOK_UNAVAILABLE", result
+    back_end.decide = lambda event: 500 if event["messageId"] == "crash" else REFUSE
+    assert [decide(hook, send(message_id="crash"), f"eve{number}") for number in range(5)] == ["OK"] * 5
+    assert decide(hook, user="eve0") == decide(hook) == "HOOK_REFUSED"
+    hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage", "--hook-timeout=20ms"))
+    with back_end.stalling("userId", "ann", REFUSE):
+        assert ([decide(hook) for _ in range(3)], hook._hangs_for("ann")) == (["OK"] * 3, True)
+    with pytest.raises(ValueError, match="either"):
+        Authorizer(settings(*back_end.flags, "--hook-fail-open", "--hook-fail-open-on-outage"))
+
+
+class SlowBackEnd:
+    """Replaces the HTTP request, so that the test decides when it ends. Every response is a refusal."""
+
+    def __init__(self, back_end: BackEnd, flag: str = "--hook-fail-open-on-outage") -> None:
+        self.hook = Authorizer(settings(*back_end.flags, flag, "--hook-timeout=10ms"))
+        self.hook.webhook.ask = self._ask
+        self._pending: dict[str, asyncio.Future[webhook.Decision]] = {}
+
+    async def _ask(self, user_id: str, *_: Any) -> webhook.Decision:
+        assert user_id not in self._pending
+        self._pending[user_id] = asyncio.get_running_loop().create_future()
+        return await self._pending[user_id]
+
+    async def start(self, user: str, request: Any = None) -> asyncio.Task[str]:
+        """Returns the task of a request, after the time for which a probe would wait."""
+        task = asyncio.create_task(outcome(self.hook, request, user))
+        await asyncio.sleep(0)
+        await asyncio.sleep(0.002)
+        await asyncio.wait((task,), timeout=0.002)
+        return task
+
+    async def end(self, user: str, *, responds: bool = False) -> None:
+        if responds:
+            self._pending.pop(user).set_result(webhook.Decision(False))
+        else:
+            self._pending.pop(user).set_exception(webhook.TimedOut())
+        await asyncio.sleep(0)
+
+    async def time_out(self, *users: str) -> None:
+        """Each of the users' requests waits for its timeout, and is then allowed."""
+        for user in users:
+            task = await self.start(user)
+            assert not task.done()
+            await self.end(user)
+            assert await task == "OK"
+
+
+@pytest.mark.parametrize("users", [("ann", "ann", "ann"), ("cyd", "dan", "eve")])
+def test_after_three_timeouts_only_probes_wait_until_a_response(back_end: BackEnd, users: Any) -> None:
+    async def story() -> None:
+        slow, scheduled = SlowBackEnd(back_end), send()
+        await slow.time_out(*users)
+        for _ in range(2):
+            assert [await outcome(slow.hook) for _ in range(10)] == ["OK"] * 10
+            await slow.end("ann")  # the only probe
+        scheduled.deliver_time.GetCurrentTime()
+        waiting = await slow.start("ann", scheduled)
+        assert not waiting.done()
+        await slow.end("ann")
+        assert await waiting == await outcome(slow.hook) == "OK"
+        await slow.end("ann", responds=True)
+        await slow.time_out("ann")
+
+    asyncio.run(story())
+
+
+def test_released_fail_open_waits_for_every_timeout(back_end: BackEnd) -> None:
+    asyncio.run(SlowBackEnd(back_end, "--hook-fail-open").time_out(*["ann"] * 5))
+
+
+def test_slow_requests_of_some_users_do_not_open_the_hook_for_others(back_end: BackEnd) -> None:
+    async def story() -> None:
+        slow = SlowBackEnd(back_end)
+        await slow.time_out("eve", "eve", "eve", "ann")
+        # Requests that time out while the back end responds to others are no outage.
+        accounts = ["eve1", "eve2", "eve3"]
+        tasks = [await slow.start(user) for user in (*accounts, "ann")]
+        await slow.end("ann", responds=True)
+        for user in accounts:
+            await slow.end(user)
+        assert await asyncio.gather(*tasks) == ["OK", "OK", "OK", "HOOK_REFUSED"]
+        await slow.time_out("ann", *accounts[:2])
+        # Even then, their probes cannot take the place of another user's.
+        assert [await outcome(slow.hook, user=user) for user in accounts] == ["OK"] * 3
+        slow.hook.webhook.ask = AsyncMock(return_value=webhook.Decision(False))
+        assert [await outcome(slow.hook, user=user) for user in ("cyd", "eve1")] == ["HOOK_REFUSED"] * 2
+
+    asyncio.run(story())
+
+
+def test_rate_limit_is_shared_by_a_users_tokens_and_never_fails_open(back_end: BackEnd) -> None:
+    async def story() -> None:
+        hook, now_s = Authorizer(settings(*back_end.flags, "--hook-fail-open")), [0.0]
+
+        async def log_in(user: str, token: str, rate: int = 5) -> None:
+            verified = auth_pb2.WhoAmIResponse(user_id=user, operations_per_second=rate)
+            with pytest.MonkeyPatch.context() as patch:
+                patch.setattr(authorizer, "Pace", partial(Pace, clock_s=lambda: now_s[0]))
+                await hook.user_of(Mock(call=AsyncMock(return_value=verified)), token)
+
+        async def allow_after_a_second(*_: Any) -> webhook.Decision:
+            await asyncio.sleep(0)
+            now_s[0] += 1
+            return webhook.Decision(True)
+
+        await log_in("ann", "first")
+        await log_in("bob", "other")
+        back_end.always(500)
+        assert [await outcome(hook) for _ in range(7)] == ["OK"] * 5 + ["RATE_LIMITED"] * 2
+        await log_in("ann", "second")
+        assert [await outcome(hook), await outcome(hook, send("ann"), "bob")] == ["RATE_LIMITED", "OK"]
+        now_s[0] += 1
+        hook.webhook.ask = AsyncMock(side_effect=allow_after_a_second)
+        refusals = await hook.decide_all("ann", [send() for _ in range(20)])
+        assert {position: each.reason.name for position, each in refusals.items()} == dict.fromkeys(
+            range(5, 20), "RATE_LIMITED"
+        )
+        assert (len(back_end.events), hook.webhook.ask.await_count) == (6, 5)
+        await log_in("ann", "third", rate=0)
+        assert await hook.decide_all("ann", [send() for _ in range(20)]) == {}
+
+    asyncio.run(story())
 
 
 def test_approval_that_was_pending_at_a_reload_is_not_cached(back_end: BackEnd) -> None:

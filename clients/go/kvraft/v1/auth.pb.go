@@ -589,9 +589,11 @@ type WhoAmIResponse struct {
 	// disabled.
 	Can bool `protobuf:"varint,7,opt,name=can,proto3" json:"can,omitempty"`
 	// User ID of the caller, if it is an end user.
-	UserId        string `protobuf:"bytes,8,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	UserId string `protobuf:"bytes,8,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The caller's rate limit per node (0: unlimited, or a node before 0.8.0).
+	OperationsPerSecond uint32 `protobuf:"varint,9,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *WhoAmIResponse) Reset() {
@@ -678,6 +680,13 @@ func (x *WhoAmIResponse) GetUserId() string {
 		return x.UserId
 	}
 	return ""
+}
+
+func (x *WhoAmIResponse) GetOperationsPerSecond() uint32 {
+	if x != nil {
+		return x.OperationsPerSecond
+	}
+	return 0
 }
 
 // Request for GetAuth.
@@ -1908,7 +1917,7 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"expireTime\x12\x12\n" +
 	"\x04note\x18\x05 \x01(\tR\x04note\"3\n" +
 	"\rWhoAmIRequest\x12\"\n" +
-	"\x03can\x18\x01 \x01(\v2\x10.kvraft.v1.GrantR\x03can\"\xa3\x02\n" +
+	"\x03can\x18\x01 \x01(\v2\x10.kvraft.v1.GrantR\x03can\"\xd7\x02\n" +
 	"\x0eWhoAmIResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aenabled\x18\x02 \x01(\bR\aenabled\x12\x1c\n" +
@@ -1918,7 +1927,8 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\vexpire_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x10\n" +
 	"\x03can\x18\a \x01(\bR\x03can\x12\x17\n" +
-	"\auser_id\x18\b \x01(\tR\x06userId\"\x10\n" +
+	"\auser_id\x18\b \x01(\tR\x06userId\x122\n" +
+	"\x15operations_per_second\x18\t \x01(\rR\x13operationsPerSecond\"\x10\n" +
 	"\x0eGetAuthRequest\"\x96\x02\n" +
 	"\x0fGetAuthResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +

@@ -42,6 +42,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- $flags = concat $flags (list (print "--hook-url=" $hook.url) "--hook-secret-file=/etc/kvraft/hook/secret" (print "--hook-timeout=" ($hook.timeout | default "2s"))) }}
 {{- if $hook.content }}{{ $flags = append $flags "--hook-content" }}{{ end }}
 {{- if $hook.failOpen }}{{ $flags = append $flags "--hook-fail-open" }}{{ end }}
+{{- if $hook.failOpenOnOutage }}{{ $flags = append $flags "--hook-fail-open-on-outage" }}{{ end }}
 {{- end }}
 {{- $managed := list "endpoints" "policy_file" }}
 {{- range $flags }}{{ $managed = append $managed (regexFind "[a-z][a-z-]*" . | replace "-" "_") }}{{ end }}
