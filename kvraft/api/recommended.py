@@ -123,6 +123,14 @@ SETTINGS = (
         remedy="Set `require_leader = true`.",
     ),
     Setting(
+        component="gateway",
+        key="keep_removed_out",
+        value=True,
+        release="0.8",
+        reason="Without it, a removed device registers again if its app has a chat SDK before 0.8.",
+        remedy="Set `keep_removed_out = true`.",
+    ),
+    Setting(
         component="push",
         key="per_conversation",
         value=True,

@@ -55,7 +55,11 @@ class Gateway:
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(
-            backend, self._streams, hook=self._hook, requires_leader=settings.require_leader
+            backend,
+            self._streams,
+            hook=self._hook,
+            requires_leader=settings.require_leader,
+            keeps_removed_out=settings.keep_removed_out,
         )
         self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)

@@ -60,6 +60,7 @@ class Shared:
     slots: Slots = field(default_factory=Slots)
     hook: Authorizer | None = None
     requires_leader: bool = False
+    keeps_removed_out: bool = False
     cells: Multiplexer = field(init=False)
     readiness: Readiness = field(init=False)
 

@@ -90,6 +90,11 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "settings keeps the working gateways. Default: $KVRAFT_REQUIRE_LEADER, or false.",
 )
 @click.option(
+    "--keep-removed-out/--no-keep-removed-out",
+    help="Refuse a removed device until its user logs in again, even if its hello lacks stay_removed, as "
+    "with a chat SDK before 0.8. Default: false.",
+)
+@click.option(
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "

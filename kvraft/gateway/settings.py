@@ -26,6 +26,8 @@ class GatewaySettings(WebSettings):
     """Whether requests are refused while the cluster's auth is disabled."""
     require_leader: bool = False
     """Whether a new gateway is ready only after it has reached a node that has a leader."""
+    keep_removed_out: bool = False
+    """Whether every hello gets `stay_removed`."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

@@ -158,3 +158,5 @@ RECEIPT_MARKERS = 7
 """A device can choose that delivery receipts and its user's `read` events are not queued."""
 ADVANCING_CURSORS = 7
 """A cursor of Synchronize can have an older position for the reactions in groups."""
+REMOVED_DEVICES = 7
+"""Removals and the login times of devices are recorded, so a removed or stolen device can be kept out."""

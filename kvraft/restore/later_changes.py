@@ -243,11 +243,13 @@ def _device(user_id: str, device_id: str) -> str:
 
 def _denials(record: RevocationRow) -> set[tuple[bytes, int]]:
     found = {(b"suspension", record.suspension_end_ms), (b"logout", record.user_time_ms)}
+    found |= {(b"theft", each) for each in (record.refresh_time_ms, *record.stolen_logins_ms)}
     return found | {(each.digest, each.time_ms) for each in record.devices}
 
 
 def _removal(user_id: str, device_id: str) -> UserDataCommand:
-    return UserDataCommand(remove_device={"user_id": user_id, "device_id": device_id})
+    # The device may only have been replaced. The later revocation record lists it if it was removed.
+    return UserDataCommand(remove_device={"user_id": user_id, "device_id": device_id, "may_return": True})
 
 
 def _registration(user_id: str, device: Device) -> UserDataCommand:

@@ -22,7 +22,7 @@ OPEN_MODE_TAKE_OVER: OpenMode
 OPEN_MODE_FAIL_IF_OPEN: OpenMode
 
 class Device(_message.Message):
-    __slots__ = ("device_id", "label", "create_revision", "create_time", "revoke_time", "last_seen_time", "connected")
+    __slots__ = ("device_id", "label", "create_revision", "create_time", "revoke_time", "last_seen_time", "connected", "login_time")
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     CREATE_REVISION_FIELD_NUMBER: _ClassVar[int]
@@ -30,6 +30,7 @@ class Device(_message.Message):
     REVOKE_TIME_FIELD_NUMBER: _ClassVar[int]
     LAST_SEEN_TIME_FIELD_NUMBER: _ClassVar[int]
     CONNECTED_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_TIME_FIELD_NUMBER: _ClassVar[int]
     device_id: str
     label: str
     create_revision: int
@@ -37,7 +38,8 @@ class Device(_message.Message):
     revoke_time: _timestamp_pb2.Timestamp
     last_seen_time: _timestamp_pb2.Timestamp
     connected: bool
-    def __init__(self, device_id: _Optional[str] = ..., label: _Optional[str] = ..., create_revision: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_seen_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., connected: _Optional[bool] = ...) -> None: ...
+    login_time: _timestamp_pb2.Timestamp
+    def __init__(self, device_id: _Optional[str] = ..., label: _Optional[str] = ..., create_revision: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., last_seen_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., connected: _Optional[bool] = ..., login_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class Session(_message.Message):
     __slots__ = ("user_id", "device_id", "epoch", "lease_id", "gateway_address", "info", "open_time")
@@ -104,14 +106,16 @@ class ListDevicesResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., devices: _Optional[_Iterable[_Union[Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class RemoveDeviceRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "request_id")
+    __slots__ = ("user_id", "device_id", "request_id", "may_return")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    MAY_RETURN_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    may_return: bool
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., may_return: _Optional[bool] = ...) -> None: ...
 
 class RemoveDeviceResponse(_message.Message):
     __slots__ = ("header", "purged_messages", "device_set_revision")
@@ -172,14 +176,16 @@ class CloseSessionResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., closed: _Optional[bool] = ...) -> None: ...
 
 class RevokeSessionsRequest(_message.Message):
-    __slots__ = ("user_id", "device_id", "request_id")
+    __slots__ = ("user_id", "device_id", "request_id", "stolen")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    STOLEN_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     device_id: str
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    stolen: bool
+    def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., stolen: _Optional[bool] = ...) -> None: ...
 
 class RevokeSessionsResponse(_message.Message):
     __slots__ = ("header", "closed_sessions", "revoke_time")

@@ -119,8 +119,9 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
 @session.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
+@click.option("--stolen", is_flag=True, help="Also revoke DEVICE's tokens that have no `dev` claim.")
 @pass_settings
-def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
+def revoke(settings: Settings, *, user_id: str, device_id: str, stolen: bool) -> None:
     """Log out one or all of a user's devices.
 
     Closes the sessions and prints the revocation time; tokens issued up to that time are rejected. Queues are
@@ -128,10 +129,10 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
 
     \b
     kvctl session revoke alice
-    kvctl session revoke alice phone
+    kvctl session revoke alice phone --stolen
     """
     with connect(settings) as client:
-        revoked = client.sessions.revoke(user_id, device_id)
+        revoked = client.sessions.revoke(user_id, device_id, stolen=stolen)
     until = revoked.revoke_time.isoformat()
     show(settings, revoked, f"closed {revoked.closed_sessions}; revoked tokens issued up to {until}")
 

@@ -29,7 +29,13 @@ const PATIENCES = [1, 1, 4];
 const FENCED_MAX = 3;
 const REFRESH_RETRY_MIN_MS = 500;
 const RESTART = new ChatError("OFFLINE", "The attempt was replaced.");
-const HELLO_OPTIONS = { ephemeralReadReceipts: true, splitFrames: true, silentMessages: true, advanceCursor: true };
+const HELLO_OPTIONS = {
+  ephemeralReadReceipts: true,
+  splitFrames: true,
+  silentMessages: true,
+  advanceCursor: true,
+  stayRemoved: true,
+};
 
 export interface ConnectionOptions {
   url: string;

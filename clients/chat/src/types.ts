@@ -165,7 +165,7 @@ export interface Chat {
   download(file: Attachment, options?: { signal?: AbortSignal }): Promise<Blob>;
   /** Calls another RPC, such as `TakePrekeys`, with the user's credentials. The SDK does not retry it. */
   call<M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>>;
-  /** Connects now instead of after the backoff. It also resumes after the status `stopped`. */
+  /** Connects now instead of after the backoff. It also resumes after `stopped`, but a removed device needs a new login. */
   reconnect(): void;
   /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
   close(): Promise<void>;

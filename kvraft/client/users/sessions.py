@@ -122,10 +122,12 @@ class Sessions:
         header, response = await write(self._pipeline, "close_session", request)
         return CloseSessionResult(header, response.closed)
 
-    async def revoke(self, user_id: str, device_id: str = "") -> RevokeSessionsResult:
+    async def revoke(
+        self, user_id: str, device_id: str = "", *, stolen: bool = False
+    ) -> RevokeSessionsResult:
         """Logs a user out on one or all devices: closes the sessions and revokes the tokens issued so far.
-        Queues are kept."""
-        request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id)
+        Queues are kept. `stolen` covers a device's tokens even if they have no `dev` claim (level 7)."""
+        request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id, stolen=stolen)
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
         response = await self._failover.attempts().call(_REVOKE, request)

@@ -407,6 +407,7 @@ class Connection(Handle):
         command = MultiplexRequest.Open(is_resumed=not self.is_new, delivered_through_seq=self._delivered_seq)
         command.hello.MergeFromString(self._hello)
         command.hello.token = self.token
+        command.hello.stay_removed |= self._shared.keeps_removed_out
         if not self.is_new:
             command.hello.processed_through_seq = self._acknowledged_seq
         with suppress(PermissionDenied):

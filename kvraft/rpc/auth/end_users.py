@@ -74,9 +74,9 @@ class EndUser:
         self.device_id = device_id
         """The device to which the token is limited; empty for all of the user's devices."""
         self.issue_ms = issue_ms
-        self.login_ms = min(login_ms or issue_ms, issue_ms)
-        """The time that revocations are compared with. A restore is compared with `issue_ms` instead, so that
-        refreshing the token suffices after it."""
+        self.login_ms = login_ms
+        """The login time claim, or 0. Revocations are compared with it. A restore is compared with `issue_ms`
+        instead, so that refreshing the token suffices after it."""
         self.expire_ms = expire_ms
         self.pace = pace
         self.caller = Caller(END_USER + user_id)

@@ -59,8 +59,13 @@ class JwtCache:
         cutoff_ms, revision = revocations.cutoff(
             node.state, user.user_id, user.device_id, now_ms if is_corrected else 0
         )
-        if user.login_ms <= cutoff_ms:
+        if min(user.login_ms or user.issue_ms, user.issue_ms) <= cutoff_ms:
             return Refused(Reason.SESSION_REVOKED)
+        if revision and (record := revocations.find(node.state, user.user_id)).refresh_time_ms:
+            if user.login_ms in record.stolen_logins_ms:
+                return Refused(Reason.SESSION_REVOKED)
+            if user.issue_ms <= revocations.corrected(node.state, record).refresh_time_ms:
+                return Refused(Reason.CREDENTIALS_INVALID, "the token must be refreshed: a device was stolen")
         if cause := self._needs_refresh(user.issue_ms, cutoff_ms, now_ms):
             return Refused(Reason.CREDENTIALS_INVALID, cause)
         if revision and (end_ms := revocations.suspension_end_ms(node.state, user.user_id, node.time_ms())):
@@ -115,5 +120,5 @@ class JwtCache:
             pace=self._paces.setdefault((claims.user_id, rate), Pace(rate)) if rate else None,
             key=claims.key,
             quota=self._quota,
-            login_ms=claims.login_ms,
+            login_ms=claims.claimed_login_ms,
         )

@@ -59,6 +59,8 @@ class Claims(NamedTuple):
     issue_ms: int
     expire_ms: int
     key: TrustedKey
+    claimed_login_ms: int
+    """The login time claim, or 0. Without one, `login_ms` is the issue time."""
 
 
 class _IssuerKeys:
@@ -141,8 +143,8 @@ class JwtVerifier:
             if user_id.startswith(self._keys[trusted.issuer.name].foreign):
                 raise InvalidTokenError("the token's user ID starts with the prefix of another issuer")
             _check_required_claims(claims, trusted.issuer)
-            login_ms = _login_ms(claims, trusted.issuer.login_time_claim) or issue_ms
-            return Claims(user_id, device_id, login_ms, issue_ms, expire_ms, trusted)
+            login_ms = _login_ms(claims, trusted.issuer.login_time_claim)
+            return Claims(user_id, device_id, login_ms or issue_ms, issue_ms, expire_ms, trusted, login_ms)
         raise InvalidTokenError("the token's signature is invalid")
 
     def _candidates(self, header: dict[str, Any], issuer: object) -> list[TrustedKey]:

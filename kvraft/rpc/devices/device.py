@@ -28,6 +28,7 @@ from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpt
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
+from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.core.failures import request_error_of
 from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.devices import sessions
@@ -247,6 +248,8 @@ class Device:
                 previous_epoch=hello.previous_epoch if is_fenced else None,
                 may_replace=hello.replace_idle_device,
                 is_unreachable=hello.background,
+                user=self.call.permissions if isinstance(self.call.permissions, EndUser) else None,
+                kept_out_id=hello.registration_id if hello.stay_removed else None,
             )
         except RequestError as error:
             if error.reason is not Reason.SESSION_OPEN:

@@ -12,9 +12,11 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import UserDataResult
+from kvraft.machine.users.auth.revocations import UNKNOWN_LOGIN_MS
 from kvraft.node.connection_limits import CALLER
 from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
+from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.core.rules import within
 from kvraft.rpc.validation import stored_ids
 from kvraft.rpc.validation.checks import check_new_id
@@ -57,6 +59,8 @@ async def connect(
     previous_epoch: int | None = None,
     may_replace: bool = False,
     is_unreachable: bool = False,
+    user: EndUser | None = None,
+    kept_out_id: int | None = None,
 ) -> session_pb2.Session:
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
@@ -77,6 +81,8 @@ async def connect(
         request.may_replace, request.is_unreachable = may_replace, is_unreachable
         if previous_epoch is not None:
             request.previous_epoch = previous_epoch
+    if user is not None and node.feature_level >= features.REMOVED_DEVICES:
+        add_login(request, user, kept_out_id)
     try:
         check_fields(request)
     except RequestError as error:
@@ -95,6 +101,17 @@ async def connect(
         return await _open(node, command)
     except RequestError as error:
         raise (refusal if refusal and error.reason is Reason.DEVICE_NOT_FOUND else error) from None
+
+
+def add_login(request: user_data_pb2.ConnectDeviceCommand, user: EndUser, kept_out_id: int | None) -> None:
+    """`kept_out_id` is the hello's `registration_id`, if it has `stay_removed`. A new token may have been
+    refreshed, so its issue time counts as a login only if the device has also discarded its registration."""
+    request.login_time_ms = user.login_ms
+    if kept_out_id is not None and not user.device_id:  # a removal revokes the tokens with a `dev` claim
+        request.registration_id = kept_out_id
+        request.unless_removed_since_ms = user.login_ms or (
+            UNKNOWN_LOGIN_MS if kept_out_id else user.issue_ms
+        )
 
 
 def _invalid_new_id(node: Serving, request: user_data_pb2.ConnectDeviceCommand) -> RequestError | None:

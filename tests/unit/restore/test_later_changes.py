@@ -11,14 +11,14 @@ from kvraft.backup.archive.names import RECORD
 from kvraft.backup.erasures import ErasureList
 from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.machine.users.accounts import prekeys
-from kvraft.machine.users.auth import audit, rbac
+from kvraft.machine.users.auth import audit, rbac, revocations
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
 from kvraft.restore import point_in_time
 from kvraft.restore.later_changes import LaterChanges
 from kvraft.restore.repairs import Repairs
 from kvraft.v1.auth_pb2 import Issuer
-from kvraft.v1.user_data_pb2 import UserDataCommand
+from kvraft.v1.user_data_pb2 import ConnectDeviceCommand, UserDataCommand
 from tests.unit.restore.sites import Site, World, erase, register
 
 
@@ -39,6 +39,21 @@ def test_a_replaced_device_and_its_key_do_not_return(world: World, steps: list[s
         site.write(user_data={"remove_device": {"user_id": "ann", "device_id": old}})
     site.archive()
     assert keys_of(world.restore(before_ms)[0], "ann") == {steps[-1]: None}
+
+
+@pytest.mark.parametrize("may_return", [False, True], ids=["removed", "replaced"])
+def test_a_restore_keeps_out_only_the_devices_that_were_removed(world: World, may_return: bool) -> None:
+    site, phone = world.found(), {"user_id": "ann", "device_id": "phone"}
+    site.write(user_data={"update_issuer": {"issuer": {"name": "login"}}})
+    register(site, "ann")
+    register(site, "ann", "laptop")
+    before_ms = site.archive()
+    site.write(user_data={"remove_device": phone | {"may_return": may_return}})
+    site.archive()
+    restored = world.restore(before_ms)[0]
+    assert list(keys_of(restored, "ann")) == ["laptop"]
+    hello = ConnectDeviceCommand(**phone, unless_removed_since_ms=before_ms)
+    assert revocations.is_removed(restored.state, hello) != may_return
 
 
 def test_a_replaced_identity_key_does_not_return(world: World) -> None:

@@ -445,6 +445,11 @@ type ConnectDeviceRequest_Hello struct {
 	// Whether a `periodic` Synchronize may only advance the cursor (`SynchronizeResponse.advanced`).
 	// Needs `ephemeral_read_receipts`.
 	AdvanceCursor bool `protobuf:"varint,19,opt,name=advance_cursor,json=advanceCursor,proto3" json:"advance_cursor,omitempty"`
+	// Whether a removed device is refused with DEVICE_NOT_FOUND instead of being registered again,
+	// until its token is from a later login. Without a login time claim, that is a later token in a
+	// hello without `registration_id`, which also applies after an erasure. It affects only JWTs
+	// without a `dev` claim, because the removal revokes those with one, and no replaced device.
+	StayRemoved   bool `protobuf:"varint,20,opt,name=stay_removed,json=stayRemoved,proto3" json:"stay_removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -608,6 +613,13 @@ func (x *ConnectDeviceRequest_Hello) GetReceiptTimes() bool {
 func (x *ConnectDeviceRequest_Hello) GetAdvanceCursor() bool {
 	if x != nil {
 		return x.AdvanceCursor
+	}
+	return false
+}
+
+func (x *ConnectDeviceRequest_Hello) GetStayRemoved() bool {
+	if x != nil {
+		return x.StayRemoved
 	}
 	return false
 }
@@ -972,7 +984,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x8d\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb6\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
@@ -983,7 +995,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\x8c\x06\n" +
+	"background\x88\x01\x01\x1a\xb5\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1006,7 +1018,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12-\n" +
 	"\x0freceipt_markers\x18\x11 \x01(\bB\x04ػ\x18\aR\x0ereceiptMarkers\x12)\n" +
 	"\rreceipt_times\x18\x12 \x01(\bB\x04ػ\x18\aR\freceiptTimes\x12+\n" +
-	"\x0eadvance_cursor\x18\x13 \x01(\bB\x04ػ\x18\aR\radvanceCursorB\x11\n" +
+	"\x0eadvance_cursor\x18\x13 \x01(\bB\x04ػ\x18\aR\radvanceCursor\x12'\n" +
+	"\fstay_removed\x18\x14 \x01(\bB\x04ػ\x18\aR\vstayRemovedB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +

@@ -170,7 +170,9 @@ type Device struct {
 	// Time at which the device's last session ended, if one has.
 	LastSeenTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_seen_time,json=lastSeenTime,proto3" json:"last_seen_time,omitempty"`
 	// Whether the device has a session. Set only by ListDevices.
-	Connected     bool `protobuf:"varint,7,opt,name=connected,proto3" json:"connected,omitempty"`
+	Connected bool `protobuf:"varint,7,opt,name=connected,proto3" json:"connected,omitempty"`
+	// The login time claim of the last hello whose token had one.
+	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -252,6 +254,13 @@ func (x *Device) GetConnected() bool {
 		return x.Connected
 	}
 	return false
+}
+
+func (x *Device) GetLoginTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LoginTime
+	}
+	return nil
 }
 
 // The current connection of a device.
@@ -647,7 +656,9 @@ type RemoveDeviceRequest struct {
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Whether `Hello.stay_removed` ignores this removal, as it does a replacement.
+	MayReturn     bool `protobuf:"varint,4,opt,name=may_return,json=mayReturn,proto3" json:"may_return,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -701,6 +712,13 @@ func (x *RemoveDeviceRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *RemoveDeviceRequest) GetMayReturn() bool {
+	if x != nil {
+		return x.MayReturn
+	}
+	return false
 }
 
 // Response from RemoveDevice.
@@ -1067,7 +1085,11 @@ type RevokeSessionsRequest struct {
 	// ID of the device to log out, or empty for all devices.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Whether to revoke the device's tokens even if they have no `dev` claim. Tokens with its
+	// `login_time` get SESSION_REVOKED, also after its removal. The user's other tokens issued so far get
+	// CREDENTIALS_INVALID, so the other devices refresh theirs and stay logged in.
+	Stolen        bool `protobuf:"varint,4,opt,name=stolen,proto3" json:"stolen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1121,6 +1143,13 @@ func (x *RevokeSessionsRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *RevokeSessionsRequest) GetStolen() bool {
+	if x != nil {
+		return x.Stolen
+	}
+	return false
 }
 
 // Response from RevokeSessions.
@@ -2043,7 +2072,7 @@ var File_kvraft_v1_session_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xc4\x02\n" +
+	"\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x85\x03\n" +
 	"\x06Device\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12'\n" +
@@ -2053,7 +2082,9 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"revokeTime\x12F\n" +
 	"\x0elast_seen_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\x04R\flastSeenTime\x12\x1c\n" +
-	"\tconnected\x18\a \x01(\bR\tconnected\"\xe6\x01\n" +
+	"\tconnected\x18\a \x01(\bR\tconnected\x12?\n" +
+	"\n" +
+	"login_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\tloginTime\"\xe6\x01\n" +
 	"\aSession\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
@@ -2082,12 +2113,14 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\adevices\x18\x02 \x03(\v2\x11.kvraft.v1.DeviceR\adevices\x12.\n" +
 	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\x12;\n" +
 	"\vrevoke_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\"\x80\x01\n" +
+	"revokeTime\"\xa5\x01\n" +
 	"\x13RemoveDeviceRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xa2\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"\n" +
+	"may_return\x18\x04 \x01(\bB\x04ػ\x18\aR\tmayReturn\"\xa2\x01\n" +
 	"\x14RemoveDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n" +
@@ -2113,12 +2146,13 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
 	"\x14CloseSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\x88\x01\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa6\x01\n" +
 	"\x15RevokeSessionsRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12!\n" +
 	"\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xb1\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
+	"\x06stolen\x18\x04 \x01(\bB\x04л\x18\aR\x06stolen\"\xb1\x01\n" +
 	"\x16RevokeSessionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fclosed_sessions\x18\x02 \x01(\rR\x0eclosedSessions\x12;\n" +
@@ -2270,68 +2304,69 @@ var file_kvraft_v1_session_proto_depIdxs = []int32{
 	28, // 0: kvraft.v1.Device.create_time:type_name -> google.protobuf.Timestamp
 	28, // 1: kvraft.v1.Device.revoke_time:type_name -> google.protobuf.Timestamp
 	28, // 2: kvraft.v1.Device.last_seen_time:type_name -> google.protobuf.Timestamp
-	28, // 3: kvraft.v1.Session.open_time:type_name -> google.protobuf.Timestamp
-	29, // 4: kvraft.v1.RegisterDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 5: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 6: kvraft.v1.RegisterDeviceResponse.device:type_name -> kvraft.v1.Device
-	31, // 7: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 8: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 9: kvraft.v1.ListDevicesResponse.devices:type_name -> kvraft.v1.Device
-	28, // 10: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	29, // 11: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 12: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 13: kvraft.v1.OpenSessionRequest.mode:type_name -> kvraft.v1.OpenMode
-	29, // 14: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 15: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 16: kvraft.v1.OpenSessionResponse.session:type_name -> kvraft.v1.Session
-	29, // 17: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 18: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 19: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 20: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 21: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	31, // 22: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 23: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 24: kvraft.v1.GetSessionResponse.session:type_name -> kvraft.v1.Session
-	31, // 25: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 26: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 27: kvraft.v1.ListSessionsResponse.sessions:type_name -> kvraft.v1.Session
-	30, // 28: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	22, // 29: kvraft.v1.WatchSessionsResponse.events:type_name -> kvraft.v1.SessionEvent
-	1,  // 30: kvraft.v1.SessionEvent.kind:type_name -> kvraft.v1.SessionEvent.Kind
-	3,  // 31: kvraft.v1.SessionEvent.session:type_name -> kvraft.v1.Session
-	31, // 32: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 33: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 34: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
-	30, // 35: kvraft.v1.WatchPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 36: kvraft.v1.WatchPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
-	28, // 37: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
-	4,  // 38: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
-	6,  // 39: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
-	8,  // 40: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
-	10, // 41: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
-	12, // 42: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
-	14, // 43: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
-	16, // 44: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
-	18, // 45: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
-	20, // 46: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
-	23, // 47: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
-	25, // 48: kvraft.v1.SessionService.WatchPresence:input_type -> kvraft.v1.WatchPresenceRequest
-	5,  // 49: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
-	7,  // 50: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
-	9,  // 51: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
-	11, // 52: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
-	13, // 53: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
-	15, // 54: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
-	17, // 55: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
-	19, // 56: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
-	21, // 57: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
-	24, // 58: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
-	26, // 59: kvraft.v1.SessionService.WatchPresence:output_type -> kvraft.v1.WatchPresenceResponse
-	49, // [49:60] is the sub-list for method output_type
-	38, // [38:49] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	28, // 3: kvraft.v1.Device.login_time:type_name -> google.protobuf.Timestamp
+	28, // 4: kvraft.v1.Session.open_time:type_name -> google.protobuf.Timestamp
+	29, // 5: kvraft.v1.RegisterDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 6: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 7: kvraft.v1.RegisterDeviceResponse.device:type_name -> kvraft.v1.Device
+	31, // 8: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 9: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 10: kvraft.v1.ListDevicesResponse.devices:type_name -> kvraft.v1.Device
+	28, // 11: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	29, // 12: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 13: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 14: kvraft.v1.OpenSessionRequest.mode:type_name -> kvraft.v1.OpenMode
+	29, // 15: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 16: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 17: kvraft.v1.OpenSessionResponse.session:type_name -> kvraft.v1.Session
+	29, // 18: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 19: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 20: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 21: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 22: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	31, // 23: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 24: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 25: kvraft.v1.GetSessionResponse.session:type_name -> kvraft.v1.Session
+	31, // 26: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 27: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 28: kvraft.v1.ListSessionsResponse.sessions:type_name -> kvraft.v1.Session
+	30, // 29: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 30: kvraft.v1.WatchSessionsResponse.events:type_name -> kvraft.v1.SessionEvent
+	1,  // 31: kvraft.v1.SessionEvent.kind:type_name -> kvraft.v1.SessionEvent.Kind
+	3,  // 32: kvraft.v1.SessionEvent.session:type_name -> kvraft.v1.Session
+	31, // 33: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 34: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 35: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	30, // 36: kvraft.v1.WatchPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 37: kvraft.v1.WatchPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	28, // 38: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
+	4,  // 39: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
+	6,  // 40: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
+	8,  // 41: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
+	10, // 42: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
+	12, // 43: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
+	14, // 44: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
+	16, // 45: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
+	18, // 46: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
+	20, // 47: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
+	23, // 48: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
+	25, // 49: kvraft.v1.SessionService.WatchPresence:input_type -> kvraft.v1.WatchPresenceRequest
+	5,  // 50: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
+	7,  // 51: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
+	9,  // 52: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
+	11, // 53: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
+	13, // 54: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
+	15, // 55: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
+	17, // 56: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
+	19, // 57: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
+	21, // 58: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
+	24, // 59: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
+	26, // 60: kvraft.v1.SessionService.WatchPresence:output_type -> kvraft.v1.WatchPresenceResponse
+	50, // [50:61] is the sub-list for method output_type
+	39, // [39:50] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_session_proto_init() }

@@ -1204,9 +1204,16 @@ type ConnectDeviceCommand struct {
 	// As in the hello. This and the next field are set only from feature level 7.
 	ReceiptMarkers bool `protobuf:"varint,14,opt,name=receipt_markers,json=receiptMarkers,proto3" json:"receipt_markers,omitempty"`
 	// As in the hello.
-	ReceiptTimes  bool `protobuf:"varint,15,opt,name=receipt_times,json=receiptTimes,proto3" json:"receipt_times,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReceiptTimes bool `protobuf:"varint,15,opt,name=receipt_times,json=receiptTimes,proto3" json:"receipt_times,omitempty"`
+	// The token's login time claim, in milliseconds; 0: none. This and the later fields are set only
+	// from feature level 7.
+	LoginTimeMs uint64 `protobuf:"varint,16,opt,name=login_time_ms,json=loginTimeMs,proto3" json:"login_time_ms,omitempty"`
+	// A removal at or after this time, in milliseconds, prevents the registration; 0: none does.
+	UnlessRemovedSinceMs uint64 `protobuf:"varint,17,opt,name=unless_removed_since_ms,json=unlessRemovedSinceMs,proto3" json:"unless_removed_since_ms,omitempty"`
+	// As in the hello. The removal of an earlier registration prevents nothing.
+	RegistrationId uint64 `protobuf:"varint,18,opt,name=registration_id,json=registrationId,proto3" json:"registration_id,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ConnectDeviceCommand) Reset() {
@@ -1342,6 +1349,27 @@ func (x *ConnectDeviceCommand) GetReceiptTimes() bool {
 		return x.ReceiptTimes
 	}
 	return false
+}
+
+func (x *ConnectDeviceCommand) GetLoginTimeMs() uint64 {
+	if x != nil {
+		return x.LoginTimeMs
+	}
+	return 0
+}
+
+func (x *ConnectDeviceCommand) GetUnlessRemovedSinceMs() uint64 {
+	if x != nil {
+		return x.UnlessRemovedSinceMs
+	}
+	return 0
+}
+
+func (x *ConnectDeviceCommand) GetRegistrationId() uint64 {
+	if x != nil {
+		return x.RegistrationId
+	}
+	return 0
 }
 
 // Internal: records whether a connected device needs push notifications.
@@ -3160,7 +3188,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
 	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
-	"\acommand\"\xd7\x04\n" +
+	"\acommand\"\xdb\x05\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1a\n" +
@@ -3178,7 +3206,10 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"mayReplace\x12%\n" +
 	"\x0eis_unreachable\x18\r \x01(\bR\risUnreachable\x12'\n" +
 	"\x0freceipt_markers\x18\x0e \x01(\bR\x0ereceiptMarkers\x12#\n" +
-	"\rreceipt_times\x18\x0f \x01(\bR\freceiptTimesB\x11\n" +
+	"\rreceipt_times\x18\x0f \x01(\bR\freceiptTimes\x12\"\n" +
+	"\rlogin_time_ms\x18\x10 \x01(\x04R\vloginTimeMs\x125\n" +
+	"\x17unless_removed_since_ms\x18\x11 \x01(\x04R\x14unlessRemovedSinceMs\x12'\n" +
+	"\x0fregistration_id\x18\x12 \x01(\x04R\x0eregistrationIdB\x11\n" +
 	"\x0f_previous_epoch\"\x8b\x01\n" +
 	"\x16SetReachabilityCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +

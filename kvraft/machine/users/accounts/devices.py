@@ -69,6 +69,9 @@ def connect(
     user_id = request.user_id
     if revocations.suspension_end_ms(space.state, user_id, space.clock_ms):
         return Failed(Reason.USER_SUSPENDED, name=user_id)
+    is_checked = request.unless_removed_since_ms and not has_device(space.state, user_id, request.device_id)
+    if is_checked and revocations.is_removed(space.state, request):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     # A reconnecting device must not displace a session that was opened after its own.
     if request.HasField("previous_epoch"):
         current = sessions.find(space.state, user_id, request.device_id)
@@ -111,6 +114,11 @@ def _connect(
     if isinstance(opened, Failed):
         return opened
     gateway_leases.grant(space, request.lease_id)
+    if request.login_time_ms and (found := find_user(space.state, user_id)) is not None:
+        stored = find_device(found[0], device_id)
+        if stored is not None and stored.login_time.ToMilliseconds() != request.login_time_ms:
+            stored.login_time.FromMilliseconds(request.login_time_ms)
+            put_user(space, user_id, *found)
     return user_data_pb2.ConnectDeviceResult(session=opened.session)
 
 
@@ -130,6 +138,8 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
         return Failed(Reason.LAST_DEVICE)
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
     purged = yield from _remove(space, user_id, device, is_logout=is_logout)
+    if is_logout and space.level >= features.REMOVED_DEVICES and not request.may_return:
+        revocations.record_removal(space, user_id, device)
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
 
 

@@ -13,6 +13,8 @@ so a later time comes from a fast clock, and the time of the write replaces it.
 Because every cell has a copy, the record also holds the time of the user's last erasure, which separates
 their messages from those of the next owner of the ID.
 
+It also lists the removed devices, which a hello can ask to keep out, and the logins of stolen ones.
+
 A record that outlives its tokens leaves the index by write time, so that nothing rewrites or resends it:
 
     1c 04 <keep until> <digest 16>      such records, whose `write_time_ms` is 0
@@ -24,6 +26,7 @@ import struct
 from collections.abc import Iterator, Mapping
 from hashlib import blake2b
 from itertools import islice
+from operator import attrgetter
 
 from kvraft.api import binary
 from kvraft.api.limits import AHEAD_MS_MAX
@@ -38,13 +41,18 @@ from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.session_pb2 import Device
+from kvraft.v1.user_data_pb2 import ConnectDeviceCommand
 
 ERASURE_RETENTION_MS = 2 * AHEAD_MS_MAX
 """The longest time for which a message can be scheduled and then queued."""
 LOGIN_RETENTION_MS = ERASURE_RETENTION_MS
 """How long a revocation keeps out the tokens that are refreshed from an earlier login."""
+UNKNOWN_LOGIN_MS = 1
+"""Stands for the login time of a device that has been registered, if its token has none."""
 DEVICES_MAX = 100
-"""Per record. Beyond it, the oldest device revocation is widened to the whole user."""
+"""Per record. Beyond it, the oldest device revocation is widened to the whole user, and the oldest removal or
+stolen login is forgotten."""
 SWEEP_RECORDS_MAX = 500
 """Deleted by one command."""
 KEPT_INDEX = b"\x1c\x04"
@@ -116,6 +124,41 @@ def record_erasure(space: UserSpace, user_id: str) -> None:
         _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
 
 
+def record_removal(space: UserSpace, user_id: str, device: Device) -> None:
+    """Records that a device was removed, as opposed to replaced."""
+    given = row_pb2.RevocationRow(keep_until_ms=now_ms(space) + LOGIN_RETENTION_MS)
+    given.removals.add(
+        digest=digest(user_id, device.device_id),
+        time_ms=now_ms(space),
+        create_ms=device.create_time.ToMilliseconds(),
+        login_ms=device.login_time.ToMilliseconds(),
+    )
+    _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
+
+
+def is_removed(state: StateReader, hello: ConnectDeviceCommand) -> bool:
+    """Returns whether a removal or an erasure prevents the registration of a device."""
+    since_ms, stored = hello.unless_removed_since_ms, corrected(state, find(state, hello.user_id))
+    if since_ms == UNKNOWN_LOGIN_MS and hello.registration_id <= stored.erase_time_ms:
+        return True
+    wanted = digest(hello.user_id, hello.device_id)
+    return any(
+        each.digest == wanted and 0 < since_ms <= each.time_ms and hello.registration_id <= each.create_ms
+        for each in stored.removals
+    )
+
+
+def record_theft(space: UserSpace, user_id: str, device_id: str, device: Device | None) -> None:
+    """Revokes the login of a registered or removed device. That may be unknown, so all of the user's tokens
+    must also be refreshed."""
+    old, wanted = find(space.state, user_id), digest(user_id, device_id)
+    logins_ms = [each.login_ms for each in old.removals if each.digest == wanted]
+    given = row_pb2.RevocationRow(revision=space.revision, refresh_time_ms=now_ms(space))
+    given.keep_until_ms = now_ms(space) + LOGIN_RETENTION_MS
+    given.stolen_logins_ms.extend(filter(None, [device.login_time.ToMilliseconds()] if device else logins_ms))
+    _store(space, digest(user_id), _merged(space, old, given))
+
+
 def record_registration(space: UserSpace, user_id: str) -> None:
     """Records that a new user has the ID of an erased one, if that is so."""
     if (old := find(space.state, user_id)).erase_time_ms:
@@ -171,15 +214,19 @@ def corrected(state: StateReader, stored: row_pb2.RevocationRow) -> row_pb2.Revo
 
 def _limited(row: row_pb2.RevocationRow, limit_ms: int, time_ms: int) -> row_pb2.RevocationRow:
     """Returns a record in which `time_ms` replaces the revocation times after `limit_ms`."""
-    if max([row.user_time_ms] + [each.time_ms for each in row.devices]) <= limit_ms:
+    times_ms = [each.time_ms for each in row.devices] + [each.time_ms for each in row.removals]
+    if max(row.user_time_ms, row.refresh_time_ms, *times_ms) <= limit_ms:
         return row
     limited = row_pb2.RevocationRow()
     limited.CopyFrom(row)
     if limited.user_time_ms > limit_ms:
         limited.user_time_ms = time_ms
-    for device in limited.devices:
-        if device.time_ms > limit_ms:
-            device.time_ms = time_ms
+    if limited.refresh_time_ms > limit_ms:
+        limited.refresh_time_ms = time_ms
+    for devices in (limited.devices, limited.removals):
+        for device in devices:
+            if device.time_ms > limit_ms:
+                device.time_ms = time_ms
     return limited
 
 
@@ -286,7 +333,12 @@ def _merged(
     new.erase_time_ms, new.erase_revision = max(_erasure(old), _erasure(given))
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)
-    space.looked_at += len(devices)
+    new.refresh_time_ms = max(old.refresh_time_ms, given.refresh_time_ms)
+    new.stolen_logins_ms.extend(sorted({*old.stolen_logins_ms, *given.stolen_logins_ms})[-DEVICES_MAX:])
+    removals = sorted((*old.removals, *given.removals), key=attrgetter("time_ms", "create_ms", "digest"))
+    last = {each.digest: each for each in removals}
+    new.removals.extend([each for each in removals if last[each.digest] is each][-DEVICES_MAX:])
+    space.looked_at += len(devices) + len(removals)
     return new
 
 
