@@ -1,7 +1,7 @@
 // The hooks against a server that gives every device every message.
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { Payloads, PrekeyBundle } from "kvraft-chat/encryption";
+import type { FileCipher, Payloads, PrekeyBundle } from "kvraft-chat/encryption";
 import * as mls from "ts-mls";
 import { decodeKeyPackage, encodeKeyPackage, signKeyPackage } from "ts-mls/keyPackage.js";
 import { DAY_MS, suite } from "./keys.js";
@@ -177,4 +177,24 @@ test("the largest conversation fits with the longest IDs, and a larger one is re
   await encrypt(ann, others);
   assert.ok(ann.outgoing[0]!.length <= 65_529, `${ann.outgoing[0]!.length} bytes`);
   assert.deepEqual(await send(ann, others, others.slice(-1)), [others.at(-1)!.userId]);
+});
+
+test("a file in pieces has the format of a whole one, and is authenticated", async () => {
+  const key = hooks.createKey();
+  async function convert(cipher: FileCipher, bytes: Uint8Array, pieceBytes: number) {
+    const parts = [];
+    for (let at = 0; at < bytes.length; at += pieceBytes)
+      parts.push(await cipher.update(bytes.slice(at, at + pieceBytes)));
+    return Buffer.concat([...parts, await cipher.final()]);
+  }
+  for (const size of [0, 1, 16, 31, 5_000]) {
+    const content = Buffer.alloc(size, "content");
+    const whole = Buffer.from(await (await hooks.encryptFile(new Blob([content]), key)).arrayBuffer());
+    for (const pieceBytes of [7, 16, 4_100]) {
+      assert.deepEqual(await convert(hooks.createFileEncryptor!(key), content, pieceBytes), whole);
+      assert.deepEqual(await convert(hooks.createFileDecryptor!(key), whole, pieceBytes), content);
+      for (const damaged of [whole.subarray(0, -1), whole.map((byte, at) => (at ? byte : ~byte))])
+        await assert.rejects(convert(hooks.createFileDecryptor!(key), damaged, pieceBytes), /not authentic/);
+    }
+  }
 });

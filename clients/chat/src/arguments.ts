@@ -15,6 +15,17 @@ export const isBytes = (value: Uint8Array) => ArrayBuffer.isView(value) && value
 /** Also accepts the blobs of polyfills and of other realms. */
 export const isBlob = (value: Blob) => isString(value.type) && typeof value.slice === "function";
 
+/** Returns a file that stays readable if the caller closes its own, as React Native allows. */
+export function retained(file: Blob): Blob {
+  if (!("close" in file || "uri" in file)) return file;
+  try {
+    return file.slice(0, file.size, file.type);
+  } catch (cause) {
+    const advice = "uri" in file ? " To send a file by its URI, use `connect` of kvraft-chat/expo." : "";
+    throw new ChatError("FILE_UNAVAILABLE", `The file cannot be read: ${cause}.${advice}`, { cause });
+  }
+}
+
 export function isCoordinates({ latitude, longitude }: Coordinates): boolean {
   const isWithin = (value: unknown, limit: number) => typeof value === "number" && Math.abs(value) <= limit;
   return isWithin(latitude, 90) && isWithin(longitude, 180);

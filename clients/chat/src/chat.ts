@@ -7,7 +7,7 @@ import { type Databases, databasesOf } from "./databases.js";
 import { Devices } from "./devices.js";
 import { Engine } from "./engine.js";
 import { closedError, errorRow, ignoring, storageError } from "./failures.js";
-import { Files } from "./files.js";
+import { Files, type LocalFiles } from "./files.js";
 import { checkGuess, type Identity, identify } from "./identity.js";
 import type { Arrival } from "./inbox.js";
 import {
@@ -62,7 +62,15 @@ const LOGOUT_MS = 30_000;
  * await bob.send("Hello!");
  * ```
  */
-export async function connect(options: ConnectOptions = {}): Promise<Chat> {
+export function connect(options: ConnectOptions = {}): Promise<Chat> {
+  return assemble(options);
+}
+
+/** `createLocal` receives the name of the chat's database. */
+export async function assemble(
+  options: ConnectOptions,
+  createLocal?: (name: string, store: Store, files: Files) => LocalFiles,
+): Promise<Chat> {
   const url = baseUrl(options.url);
   const WebSocket = options.WebSocket ?? findWebSocket();
   check(!options.getToken || typeof options.getToken === "function", "`getToken` must be a function.");
@@ -73,6 +81,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   const pushWhenUnreachable = isOn(options, "pushWhenUnreachable");
   const acknowledgeUnstored = isOn(options, "acknowledgeUnstored");
   const sendFileNames = isOn(options, "sendFileNames");
+  const sendUnstored = isOn(options, "sendUnstored");
   const deviceId = options.deviceId || undefined;
   const storage = options.storage ?? defaultStorage();
   const isShared = Boolean(storage.shared);
@@ -85,6 +94,9 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     const { state, error } = views.status.get();
     return state === "closed" ? closedError() : state === "stopped" ? error : undefined;
   });
+  const local = createLocal?.(name, store, files);
+  files.local = local;
+  const sending = { encryption, local, sendFileNames, sendUnstored };
   const decryptedFiles = new Map<string, Promise<Blob>>();
   const conversations = new Map<string, Conversation>();
   const listeners = new Set<(message: Message, conversation: Conversation) => void>();
@@ -111,8 +123,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   }
 
   function conversation(key: string): Conversation {
-    if (!conversations.has(key))
-      conversations.set(key, createConversation(key, userId, store, views, tabs, encryption, sendFileNames));
+    if (!conversations.has(key)) conversations.set(key, createConversation(key, userId, store, views, tabs, sending));
     return conversations.get(key)!;
   }
 
@@ -133,6 +144,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   }
 
   async function download(file: Attachment, signal?: AbortSignal): Promise<Blob> {
+    if (local) return local.open(file, signal);
     const blob = localFile(file) ?? (await files.download(file, signal));
     if (!file.key) return blob;
     check(encryption, "The file needs the option `encryption`.");
@@ -141,6 +153,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
 
   /** An encrypted file has a URL only in memory, which lasts as long as its message. */
   async function fileUrl(file: Attachment): Promise<string> {
+    if (local) return (await local.open(file)).uri;
     if (!file?.key) return files.url(localFile(file) ?? file);
     const name = `${file.key} ${file.uri}`;
     const blob = decryptedFiles.get(name) ?? download(file);
@@ -182,6 +195,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     tokens.close();
     views.close();
     files.close(isLogout);
+    local?.close(isLogout);
     decryptedFiles.clear();
     closed = databases
       .detach(store, store.close(isLogout))
@@ -197,6 +211,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
 
   async function logOut(): Promise<void> {
     isLoggingOut = true;
+    local?.close(true);
     const describe = (token: string | undefined, isConfirmed: boolean) => {
       const id = lastStatus.deviceId ?? deviceId ?? claimsOf(token ?? "").dev ?? store.get(DEVICE_ID);
       return { url, name, isShared, userId, deviceId: id, token, isConfirmed };
@@ -239,6 +254,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
   });
   try {
     await tabs.start();
+    local?.start();
   } catch (error) {
     await close(false);
     throw error;
@@ -299,6 +315,7 @@ export async function connect(options: ConnectOptions = {}): Promise<Chat> {
     download: async (file, { signal } = {}) => download(file, signal),
     call: (method, request) => tabs.run("call", method, request) as Promise<never>,
     reconnect: () => void tabs.run("reconnect").catch(() => {}),
+    retryNow: (options) => void tabs.run("retryNow", Boolean(options?.newNetwork)).catch(() => {}),
     close: closeOrLogOut,
     async logout() {
       if (!isLoggingOut) checkOpen();

@@ -1,14 +1,16 @@
 // What the SDK asks of `kvraft-chat/encryption`. Apps that do not encrypt do not load its implementation.
-import type { Body, Secret } from "./records.js";
+import type { EncryptionHooks } from "./encryption/hooks.js";
+import type { Body, Draft } from "./records.js";
 import type { Cipher, Session } from "./session.js";
 import type { Attachment, Encryption } from "./types.js";
 
 /** Everything but `connect` works in every tab, and offline. */
 export interface EncryptionModule extends Encryption {
+  readonly hooks: EncryptionHooks;
   /** What repair needs of the other devices' receipts: their time when a report was sent, or each as it comes. */
   readonly receipts: "none" | "times" | "all";
   /** Splits a new message into what the server sees and what is to be encrypted, and encrypts its file. */
-  conceal(body: Body, file: Blob | undefined): Promise<{ body: Body; secret: Secret; file: Blob | undefined }>;
+  conceal(body: Body, file: Blob | undefined): Promise<Draft>;
   decryptFile(ciphertext: Blob, file: Attachment): Promise<Blob>;
   /** Returns nothing for a value that cannot be decrypted. */
   decryptReaction(value: Uint8Array, key: string): Promise<string | undefined>;

@@ -14,7 +14,6 @@ import { isWrite, type Method, type RequestOf } from "./methods.js";
 import { plaintextOf } from "./plaintexts.js";
 import {
   entryId,
-  FILES,
   idOf,
   isEncrypted,
   LOCAL_FILE,
@@ -58,13 +57,17 @@ export class Commands {
     this.#engine.reconnect();
   }
 
+  retryNow(isNewNetwork: boolean): void {
+    this.#engine.retryNow(isNewNetwork);
+  }
+
   retry(id: string): void {
     const { store } = this.#engine.model;
     const row = store.get(OUTBOX, id);
     if (!row?.error) return;
     const { reason } = row.error;
     // The server deletes a file that no message has referenced for a day.
-    const mustUpload = reason === "MEDIA_NOT_FOUND" && row.body.media && store.get(FILES, id);
+    const mustUpload = reason === "MEDIA_NOT_FOUND" && row.body.media && this.#engine.files.unsent(id);
     const body = mustUpload ? { ...row.body, media: { ...row.body.media!, uri: LOCAL_FILE + id } } : row.body;
     store.set(OUTBOX, id, { ...row, body, order: nextOrder(store), attemptTime: undefined, error: undefined });
   }

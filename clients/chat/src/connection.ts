@@ -29,6 +29,7 @@ const PATIENCES = [1, 1, 4];
 const FENCED_MAX = 3;
 const REFRESH_RETRY_MIN_MS = 500;
 const RESTART = new ChatError("OFFLINE", "The attempt was replaced.");
+const NEW_NETWORK = new ChatError("OFFLINE", "The network has changed.");
 const HELLO_OPTIONS = {
   ephemeralReadReceipts: true,
   splitFrames: true,
@@ -36,6 +37,9 @@ const HELLO_OPTIONS = {
   advanceCursor: true,
   stayRemoved: true,
 };
+
+/** Without locks, the chats of one process take turns to choose a device ID, so that one database gets only one. */
+const choosing = new Set<Promise<unknown>>();
 
 export interface ConnectionOptions {
   url: string;
@@ -60,6 +64,7 @@ export class Connection {
   readonly #store: Store;
   readonly #host: ConnectionHost;
   readonly #alarm = new Alarm();
+  readonly #closed = new Alarm();
   #socket: Socket | undefined;
   #isClosed = false;
   #isStopped = false;
@@ -94,14 +99,15 @@ export class Connection {
       if (this.#isStopped || error.reason.startsWith("CREDENTIALS_")) this.#options.tokens.invalidate();
       this.#host.onDisconnect(error, this.#isStopped);
       if (this.#isStopped) await this.#waitWhileStopped();
-      else await this.#alarm.wait(backoff(++this.#failures, error.retryAfterMs));
+      else if (error !== NEW_NETWORK) await this.#alarm.wait(backoff(++this.#failures, error.retryAfterMs));
     }
   }
 
   /** Ends the backoff, or a handshake that may have begun without a network, because the network is back. */
-  retryNow(): void {
+  retryNow(isNewNetwork = false): void {
     this.#failures = 0;
-    if (this.#socket?.isHandshaking && !this.#isRestarted) this.#socket.close(RESTART);
+    if (isNewNetwork) this.#socket?.close(NEW_NETWORK);
+    else if (this.#socket?.isHandshaking && !this.#isRestarted) this.#socket.close(RESTART);
     this.#alarm.ring();
   }
 
@@ -129,6 +135,7 @@ export class Connection {
   close(): void {
     this.#isClosed = true;
     this.#socket?.close(closedError());
+    this.#closed.ring();
     this.#alarm.ring();
   }
 
@@ -187,10 +194,20 @@ export class Connection {
   }
 
   async #storedDeviceId(): Promise<string> {
-    const deviceId = this.#store.get(DEVICE_ID) ?? randomId();
-    this.#store.set(DEVICE_ID, "", deviceId);
-    await this.#store.flush();
-    return deviceId;
+    const store = this.#store;
+    const choose = async (earlier: Promise<unknown>[]) => {
+      await Promise.all(earlier);
+      const deviceId = store.get(DEVICE_ID) ?? (await store.reread(DEVICE_ID)) ?? randomId();
+      store.set(DEVICE_ID, "", deviceId);
+      await store.flush();
+      return deviceId;
+    };
+    if (store.get(DEVICE_ID)) return choose([]);
+    const chosen = choose([...choosing]);
+    const turn = Promise.race([chosen, this.#closed.wait()]);
+    choosing.add(turn);
+    turn.then(() => choosing.delete(turn));
+    return chosen;
   }
 
   async #refreshTokens(socket: Socket, token: string): Promise<void> {

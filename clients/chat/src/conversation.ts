@@ -1,11 +1,12 @@
 // The application's handle on one conversation.
 
-import { check, isBytes, isString, refOf, userIdsOf } from "./arguments.js";
+import { check, isBytes, isString, refOf, retained, userIdsOf } from "./arguments.js";
 import { randomId } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
 import { serverNow } from "./clock.js";
 import { closedError } from "./failures.js";
-import { type Body, FILES, idOf, OUTBOX, type Secret } from "./records.js";
+import type { LocalFiles } from "./files.js";
+import { type Draft, FILES, idOf, OUTBOX } from "./records.js";
 import { nextOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Tabs } from "./tabs.js";
@@ -18,25 +19,33 @@ const REACTION_BYTES_MAX = 128;
 /** The end of the year 9999, which is the latest protobuf timestamp. */
 const INDEFINITELY = 253_402_300_799_000;
 
+export interface SendOptions {
+  encryption: EncryptionModule | undefined;
+  local: LocalFiles | undefined;
+  sendFileNames: boolean;
+  sendUnstored: boolean;
+}
+
 export function createConversation(
   key: string,
   userId: string,
   store: Store,
   views: Views,
   tabs: Tabs,
-  encryption: EncryptionModule | undefined,
-  sendFileNames: boolean,
+  { encryption, local, sendFileNames, sendUnstored }: SendOptions,
 ): Conversation {
   const id = idOf(key);
   const encrypts = () => Boolean(encryption?.encrypts(idOf(key)));
   let typingTime = -Infinity;
-  /** Keeps a message behind an earlier one whose file is still being encrypted. */
+  /** Keeps a message behind an earlier one whose file is still being copied, encrypted or stored. */
   let lastEnqueued: Promise<unknown> = Promise.resolve();
 
-  function enqueue(id: string, { file, ...content }: { body: Body; secret?: Secret; file: Blob | undefined }): void {
+  async function enqueue(id: string, { file, ...content }: Draft): Promise<void> {
     if (views.status.get().state === "closed") throw closedError();
+    const row = { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content };
+    if (!sendUnstored) return store.insert(row, file);
     store.set(FILES, id, file);
-    store.set(OUTBOX, id, { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content });
+    store.set(OUTBOX, id, row);
   }
 
   function groupId(): string {
@@ -52,15 +61,20 @@ export function createConversation(
     async send(content) {
       const id = randomId();
       const parts = typeof content === "string" ? { text: content } : (content ?? {});
-      const body = bodyOf(id, parts, sendFileNames);
+      const given = parts.file ? (local?.describe(parts.file) ?? (parts.file as Blob)) : undefined;
+      const body = bodyOf(id, { ...parts, file: given }, sendFileNames);
       typingTime = -Infinity;
-      const file = parts.file || undefined;
-      if (encryption?.encrypts(idOf(key))) {
-        const enqueued = lastEnqueued.then(async () => enqueue(id, await encryption.conceal(body, file)));
+      const file = given && retained(given);
+      const cipher = encrypts() ? encryption : undefined;
+      if (cipher || local || !sendUnstored) {
+        const enqueued = lastEnqueued.then(async () => {
+          if (local && file) await local.add(id, { body, file }, Boolean(cipher), (draft) => enqueue(id, draft));
+          else await enqueue(id, cipher ? await cipher.conceal(body, file) : { body, file });
+        });
         lastEnqueued = enqueued.catch(() => {});
         await enqueued;
-      } else enqueue(id, { body, file });
-      await store.flush();
+        if (sendUnstored) await store.flush();
+      } else await Promise.all([enqueue(id, { body, file }), store.flush()]);
       return id;
     },
     quote: (message) => views.quote(key, refOf(message)),

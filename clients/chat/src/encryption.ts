@@ -34,6 +34,7 @@ export function endToEnd(hooks: EncryptionHooks): Encryption {
     check(typeof hooks.repair?.[name] === "function", `The hook \`repair.${name}\` is missing.`);
   }
   const module: EncryptionModule = {
+    hooks,
     get receipts() {
       return hooks.repair?.newDevices ? "all" : hooks.repair ? "times" : "none";
     },

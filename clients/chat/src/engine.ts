@@ -36,6 +36,7 @@ export interface Link extends Session {
 
 export class Engine {
   readonly model: Model;
+  readonly files: Files;
   readonly #options: EngineOptions;
   readonly #connection: Connection;
   readonly #uploads: Uploads;
@@ -52,6 +53,7 @@ export class Engine {
     const { store, userId } = options;
     this.#options = options;
     this.model = new Model(store, userId);
+    this.files = options.files;
     this.#uploads = new Uploads(store, options.files);
     this.#expiry = expireMessages(this.model);
     this.#connection = new Connection(options, store, {
@@ -129,6 +131,11 @@ export class Engine {
   reconnect(): void {
     if (this.model.store.get(STATUS)?.state === "stopped") this.#setStatus("connecting");
     this.#connection.reconnect();
+  }
+
+  retryNow(isNewNetwork: boolean): void {
+    this.#connection.retryNow(isNewNetwork);
+    if (isNewNetwork) this.#uploads.abort();
   }
 
   close(): void {

@@ -16,7 +16,7 @@
  * - `UPLOAD_FAILED`: the connection works, but a file does not get through, as when a proxy refuses its size.
  * - `ENCRYPTION_FAILED`: an encryption hook has failed, or the operation needs a message that is `undecryptable`.
  * - `NO_RECIPIENT_KEYS`: no recipient has published a key, and the encryption hooks include `repair`.
- * - `FILE_UNAVAILABLE`: the file of an unsent message is no longer in the storage.
+ * - `FILE_UNAVAILABLE`: the file to send cannot be read, or is no longer in the storage.
  */
 export class ChatError extends Error {
   override readonly name = "ChatError";

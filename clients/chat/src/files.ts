@@ -4,11 +4,11 @@ import { sha256 } from "@noble/hashes/sha2";
 import { hex, startTimer, type Timer } from "./async.js";
 import { ChatError } from "./errors.js";
 import { ignoring } from "./failures.js";
-import { TICKET } from "./records.js";
+import { type Draft, FILES, TICKET } from "./records.js";
 import type { Store } from "./store.js";
 import type { Tokens } from "./tokens.js";
-import { bytesOf, chunksOf, type Reply, type Transfer, transfer } from "./transfer.js";
-import type { Attachment } from "./types.js";
+import { bytesOf, chunksOf, type Reply, type Transfer, type Transport, transfer } from "./transfer.js";
+import type { Attachment, FileUri } from "./types.js";
 
 const MEDIA_URI = /^kvraft:\/\/media\/((?:[\w.~-]|%[0-9A-Fa-f]{2})+)\/([\w-]+)$/;
 const TUS = { "Tus-Resumable": "1.0.0" };
@@ -36,9 +36,27 @@ export interface UploadObserver {
   onStored(bytes: number): void;
 }
 
+/** A file to upload. One on disk limits how much of it a request carries, and has its own way to send that. */
+export type Source = Blob & { readonly pieceBytes?: number; readonly transport?: Transport };
+
+/** Keeps a chat's files on disk, instead of in its storage and in memory. Only `kvraft-chat/expo` implements it. */
+export interface LocalFiles {
+  /** Called once the tables are loaded. */
+  start(): void;
+  /** Returns what `add` takes for the application's file. */
+  describe(file: Blob | FileUri): Blob;
+  /** Stores a new message's file, and calls `enqueue`. If either fails, it leaves nothing. */
+  add(id: string, draft: Draft, isEncrypted: boolean, enqueue: (draft: Draft) => Promise<void>): Promise<void>;
+  unsent(id: string): Source | undefined;
+  /** Returns the file's plaintext in the cache. */
+  open(file: Attachment, signal?: AbortSignal): Promise<Blob & { uri: string }>;
+  close(isLogout: boolean): void;
+}
+
 const offsetOf = ({ headers }: Reply) => Number(headers.get("Upload-Offset"));
 
 export class Files {
+  local: LocalFiles | undefined;
   readonly #url: string;
   readonly #userId: string;
   readonly #tokens: Tokens;
@@ -57,12 +75,17 @@ export class Files {
     this.#store = store;
   }
 
+  /** Returns the file of a message in the outbox. */
+  unsent(id: string): Source | undefined {
+    return this.#store.get(FILES, id) ?? this.local?.unsent(id);
+  }
+
   /** Makes one attempt at an upload by tus. It continues where the last one with this `mediaId` ended. */
-  async upload(mediaId: string, file: Blob, attachment: Attachment, observer: UploadObserver): Promise<Attachment> {
+  async upload(mediaId: string, file: Source, attachment: Attachment, observer: UploadObserver): Promise<Attachment> {
     const { signal } = observer;
     const { mimeType, size, name = "" } = attachment;
-    const uri = this.#uriOf(mediaId);
-    await bytesOf(file.slice(0, 1)).catch(unreadable); // a request would report it as a network error
+    const uri = this.uriOf(mediaId);
+    await (async () => bytesOf(file.slice(0, 1)))().catch(unreadable); // a request would report it as a network error
     const headers = { ...TUS, "Upload-Length": String(size) };
     const url = this.#mediaUrl(encodeURIComponent(this.#userId), "", { mediaId, mimeType, fileName: name });
     const upload = { url: this.#contentUrl(uri), signal, headers: TUS, stallMs: STALL_MS };
@@ -76,31 +99,36 @@ export class Files {
       await this.#uploadWhole(url, file, observer);
       return { uri, mimeType, size }; // such a cluster has no names in messages
     }
-    const offset = offsetOf(created);
-    let stored = offset;
-    observer.onStored(offset);
-    if (offset === size) return { ...attachment, uri };
-    const reply = await this.#transfer({
-      ...upload,
-      method: "PATCH",
-      headers: { ...TUS, "Upload-Offset": String(offset), "Content-Type": TUS_CONTENT },
-      body: file.slice(offset, size, TUS_CONTENT), // React Native sends a blob's type, whatever the header
-      stallMs: APPEND_STALL_MS + size / VERIFIED_BYTES_PER_MS,
-      onSent: (bytes) => observer.onSent(offset + bytes),
-      isAdvancing: async () => {
-        const before = stored;
-        stored = offsetOf(await this.#transfer({ ...upload, method: "HEAD", stallMs: APPEND_STALL_MS }));
-        observer.onStored(stored);
-        return stored > before;
-      },
-    }).catch(ignoring("MEDIA_NOT_FOUND")); // as after a restore; the next attempt creates it again
-    if (reply && offsetOf(reply) === size) return { ...attachment, uri };
-    throw new ChatError("MEDIA_UPLOAD_ABORTED", "Only a part of the file has arrived.", { retryAfterMs: 1 });
+    let stored = offsetOf(created);
+    observer.onStored(stored);
+    for (let offset = stored; offset !== size; ) {
+      const end = Math.min(size, offset + (file.pieceBytes ?? size));
+      const reply = await this.#transfer({
+        ...upload,
+        method: "PATCH",
+        headers: { ...TUS, "Upload-Offset": String(offset), "Content-Type": TUS_CONTENT },
+        body: file.slice(offset, end, TUS_CONTENT), // React Native sends a blob's type, whatever the header
+        transport: file.transport,
+        stallMs: APPEND_STALL_MS + size / VERIFIED_BYTES_PER_MS,
+        onSent: (bytes) => observer.onSent(offset + bytes),
+        isAdvancing: async () => {
+          const before = stored;
+          stored = offsetOf(await this.#transfer({ ...upload, method: "HEAD", stallMs: APPEND_STALL_MS }));
+          observer.onStored(stored);
+          return stored > before;
+        },
+      }).catch(ignoring("MEDIA_NOT_FOUND")); // as after a restore; the next attempt creates it again
+      if (!reply || offsetOf(reply) !== end)
+        throw new ChatError("MEDIA_UPLOAD_ABORTED", "Only a part of the file has arrived.", { retryAfterMs: 1 });
+      [offset, stored] = [end, end];
+      observer.onStored(end);
+    }
+    return { ...attachment, uri };
   }
 
   /** Frees the quota of an unfinished upload, which would otherwise expire. */
   cancelUpload(mediaId: string): void {
-    const url = this.#contentUrl(this.#uriOf(mediaId));
+    const url = this.#contentUrl(this.uriOf(mediaId));
     this.#transfer({ method: "DELETE", url, headers: TUS, stallMs: STALL_MS }).catch(() => {});
   }
 
@@ -119,8 +147,9 @@ export class Files {
     await this.#transfer({ method: "POST", url: url + query, headers, body, signal, onSent, stallMs: WHOLE_STALL_MS });
   }
 
-  async download({ uri }: Attachment, signal?: AbortSignal): Promise<Blob> {
-    return (await this.#transfer({ method: "GET", url: this.#contentUrl(uri), signal, stallMs: STALL_MS })).blob();
+  async download({ uri }: Attachment, signal?: AbortSignal, transport?: Transport): Promise<Blob> {
+    const url = this.#contentUrl(uri);
+    return (await this.#transfer({ method: "GET", url, signal, stallMs: STALL_MS, transport })).blob();
   }
 
   /** Returns the URL of a blob, or one of a stored file that a cookie authenticates. */
@@ -190,7 +219,7 @@ export class Files {
     return this.#tokens.get();
   }
 
-  #uriOf(mediaId: string): string {
+  uriOf(mediaId: string): string {
     const percentEncoded = (character: string) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`;
     return `kvraft://media/${encodeURIComponent(this.#userId).replace(/[!'()*]/g, percentEncoded)}/${mediaId}`;
   }
@@ -242,13 +271,14 @@ export class Files {
   }
 }
 
-function unreadable(cause: unknown): never {
+export function unreadable(cause: unknown): never {
   throw new ChatError("FILE_UNAVAILABLE", `The file cannot be read: ${cause}`, { cause });
 }
 
 function failedTransfer(signal: AbortSignal | undefined): (cause: unknown) => never {
   return (cause) => {
     if (signal?.aborted) throw new ChatError("CANCELED", "The transfer was canceled.", { cause });
+    if (cause instanceof ChatError) throw cause;
     throw new ChatError("OFFLINE", "The gateway cannot be reached.", { cause, retryAfterMs: 1 });
   };
 }

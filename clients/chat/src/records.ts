@@ -197,6 +197,11 @@ export interface OutboxRow {
   error?: ErrorRow;
 }
 
+/** A message that has yet to enter the outbox. */
+export interface Draft extends Pick<OutboxRow, "body" | "secret"> {
+  file?: Blob;
+}
+
 /** The URI of a file that is not uploaded yet: this prefix and its message's ID. */
 export const LOCAL_FILE = "pending:";
 export const isUploading = ({ body }: OutboxRow) => Boolean(body.media?.uri.startsWith(LOCAL_FILE));

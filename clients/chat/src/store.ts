@@ -5,7 +5,7 @@
 // While the database fails, the tables work from memory, and the cache makes room for the rows that only this device has.
 import { startTimer, type Timer, within } from "./async.js";
 import { Entries } from "./entries.js";
-import { errorRow, storageError } from "./failures.js";
+import { closedError, errorRow, storageError } from "./failures.js";
 import {
   addressOf,
   type Change,
@@ -15,6 +15,7 @@ import {
   readEntries,
   readPlaintexts,
   readStart,
+  readTable,
 } from "./layout.js";
 import {
   CONVERSATIONS,
@@ -166,6 +167,35 @@ export class Store {
   /** Replaces a row, or deletes it with `undefined`. Rows are never modified in place. */
   set<T>(table: Table<T>, id: string, row: NoInfer<T> | undefined): void {
     if (!this.#isClosed && this.#change(table, id, row)) this.#schedule();
+  }
+
+  /** Adds a message to the outbox only once the database has it and its file, however long that takes. */
+  insert(row: OutboxRow, file: Blob | undefined): Promise<void> {
+    const changes: Change[] = [[OUTBOX, row.id, row]];
+    if (file) changes.unshift([FILES, row.id, file]);
+    const write = () => this.#writeRows(changes);
+    const previous = this.#lastWrite;
+    const inserted = previous.then(async () => {
+      const timer = startTimer(() => this.#onStall(), STALL_MS);
+      try {
+        await write().catch(() => this.#evict().then(write));
+      } catch (cause) {
+        throw storageError(cause);
+      } finally {
+        clearTimeout(timer);
+        if (this.#isStalled || this.#isEvicted) this.#schedule(); // clears the fault, or stores the cache again
+      }
+      if (this.#isErased) throw closedError();
+      this.receive(changes);
+      this.onWritten(changes);
+    });
+    this.#lastWrite = inserted.catch(() => {}).then(() => previous);
+    return inserted;
+  }
+
+  /** Reads a table with one row again, which another chat of this process may have written. */
+  async reread<T>(table: Table<T>): Promise<T | undefined> {
+    return (await within(STALL_MS, readTable(this.#database, table)).catch(() => undefined))?.get("");
   }
 
   clear(table: Table<unknown>): void {

@@ -15,6 +15,7 @@ export interface Transfer {
   /** Asked after that time, because data can leave the device's buffers without an event. */
   isAdvancing?(): Promise<boolean>;
   onSent?(bytes: number): void;
+  transport?: Transport;
 }
 
 export type Reply = Pick<Response, "status" | "text" | "blob"> & { headers: Pick<Headers, "get"> };
@@ -22,6 +23,7 @@ export type Reply = Pick<Response, "status" | "text" | "blob"> & { headers: Pick
 /** Resolves with the whole response. */
 export async function transfer(request: Transfer): Promise<Reply> {
   const { signal, stallMs, isAdvancing, onSent } = request;
+  const transport = request.transport ?? (globalThis.XMLHttpRequest ? withXhr : withFetch);
   const controller = new AbortController();
   const abort = () => controller.abort();
   let timer: Timer | undefined;
@@ -40,7 +42,7 @@ export async function transfer(request: Transfer): Promise<Reply> {
   signal?.addEventListener("abort", abort);
   onProgress();
   try {
-    return await (globalThis.XMLHttpRequest ? withXhr : withFetch)(request, controller.signal, onProgress);
+    return await transport(request, controller.signal, onProgress);
   } finally {
     isOver = true;
     clearTimeout(timer);
@@ -69,7 +71,7 @@ function readWithFileReader(blob: Blob): Promise<ArrayBuffer> {
   });
 }
 
-type Transport = (request: Transfer, signal: AbortSignal, onProgress: (sent?: number) => void) => Promise<Reply>;
+export type Transport = (request: Transfer, signal: AbortSignal, onProgress: (sent?: number) => void) => Promise<Reply>;
 
 /** `fetch` does not report the progress of an upload in browsers, nor that of a download in React Native. */
 const withXhr: Transport = ({ method, url, headers = {}, body }, signal, onProgress) =>

@@ -47,6 +47,11 @@ export interface ConnectOptions {
    * evicted to make space. If false, messages stay in the device's queue until they are stored. Default: true.
    */
   acknowledgeUnstored?: boolean;
+  /**
+   * Whether a message is sent from memory if the storage cannot keep it or its file. If false, `send` rejects with
+   * `STORAGE_FAILED`, and nothing is sent. Default: true, but false with `kvraft-chat/expo`.
+   */
+  sendUnstored?: boolean;
   /** Whether the name of a `File` is sent with it. Default: true. */
   sendFileNames?: boolean;
 }
@@ -159,14 +164,20 @@ export interface Chat {
    * Returns a URL of a file for `<img>`, `<audio>` or `<video>`. If auth is enabled, the URL has a `ticket` and a cookie
    * authenticates it: on another origin than the gateway's, set `crossorigin="use-credentials"`. Outside browsers, use
    * `download` for an uploaded file. Where blobs have no URLs, as on Android, an unsent or encrypted file has a `data:` URL.
+   * With `kvraft-chat/expo`, it returns the `file:` URI of a cached copy. Call it whenever you show the file.
    */
   fileUrl(file: Attachment): Promise<string>;
-  /** Downloads a file. */
+  /** Downloads a file. With `kvraft-chat/expo`, the result is the cached copy, as a `File` of expo-file-system. */
   download(file: Attachment, options?: { signal?: AbortSignal }): Promise<Blob>;
   /** Calls another RPC, such as `TakePrekeys`, with the user's credentials. The SDK does not retry it. */
   call<M extends Method>(method: M, request: RequestOf<M>): Promise<ResponseOf<M>>;
   /** Connects now instead of after the backoff. It also resumes after `stopped`, but a removed device needs a new login. */
   reconnect(): void;
+  /**
+   * Reports that the network is back, which ends the backoff but never resumes after `stopped`. With `newNetwork`, the
+   * connection and the uploads also start again. Browsers and `kvraft-chat/expo` do this automatically.
+   */
+  retryNow(options?: { newNetwork?: boolean }): void;
   /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
   close(): Promise<void>;
   /**
@@ -221,7 +232,7 @@ export interface Conversation {
   /**
    * Adds a message to the timeline as `pending`, and sends it in order, also after a reload. Resolves with its ID once
    * it is in the stored outbox. A failure to send appears as the message's `status`. While the storage fails,
-   * the message is sent from memory, and would not survive a reload.
+   * the message is sent from memory, and would not survive a reload; see `sendUnstored`.
    */
   send(content: string | Content): Promise<string>;
   /** Sends a `failed` message again, after the pending ones. */
@@ -322,13 +333,25 @@ export interface Content {
   /** The text, or a file's caption. At most 64 KiB in UTF-8. */
   text?: string;
   /** A file to upload. It is kept in the storage until it is sent. A `File` keeps its name (see `sendFileNames`). */
-  file?: Blob;
+  file?: Blob | FileUri;
   /** A location, instead of `text`. */
   location?: Coordinates;
   /** Application-defined bytes, instead of `text`. */
   data?: Uint8Array;
   /** The message of this conversation to reply to. It may be pending; if it then fails, so does the reply. */
   replyTo?: MessageRef;
+}
+
+/** A file on a phone, for `kvraft-chat/expo`. A picker's asset and a `File` of expo-file-system are also one. */
+export interface FileUri {
+  /** A `file:` or `content:` URI. The file is copied before `send` resolves. */
+  readonly uri: string;
+  /** Default: the type that the system reports. */
+  readonly mimeType?: string | null;
+  /** Default: `fileName`, or else the end of the URI. */
+  readonly name?: string | null;
+  /** The name, as expo-image-picker has it. */
+  readonly fileName?: string | null;
 }
 
 /** Names a message in its conversation. A `Message` is also one. */
@@ -502,7 +525,7 @@ export interface Attachment {
   readonly size: number;
   /** The file's name, according to the sender. A cluster below feature level 4 does not pass it on. */
   readonly name?: string;
-  /** The secret key of an encrypted file. `fileUrl` and `download` decrypt it in memory. */
+  /** The secret key of an encrypted file. `fileUrl` and `download` decrypt it. */
   readonly key?: string;
 }
 

@@ -1,5 +1,5 @@
 // Uploads the files of the outbox. An upload has its own HTTP request, so it outlasts the connection that started it.
-import { backoff } from "./async.js";
+import { Alarm, backoff, startTimer, type Timer } from "./async.js";
 import { ChatError } from "./errors.js";
 import { asChatError, THROTTLED } from "./failures.js";
 import type { Files } from "./files.js";
@@ -9,6 +9,10 @@ import type { Store } from "./store.js";
 
 /** A file fails after this many attempts in a row that stored nothing although the gateway was reachable. */
 const FAILURES_MAX = 6;
+/** Each upload from the disk has a piece in memory, and a node takes only 4 of a user at a time. */
+const LOCAL_UPLOADS_MAX = 3;
+/** Another tab may be about to write the message of a file. */
+const ORPHAN_MS = 30_000;
 
 interface Upload {
   readonly controller: AbortController;
@@ -24,11 +28,22 @@ export class Uploads {
   readonly #files: Files;
   readonly #uploads = new Map<string, Upload>();
   readonly #unlisten: () => void;
+  readonly #ended = new Alarm();
+  #running = 0;
+  readonly #sweepTimer: Timer | undefined;
 
   constructor(store: Store, files: Files) {
     this.#store = store;
     this.#files = files;
     store.clear(PROGRESS);
+    // A file is written before its message, and the app may have been killed in between.
+    const isOrphan = (id: string) => !store.get(OUTBOX, id);
+    const orphans = [...store.rows(FILES).keys()].filter(isOrphan);
+    const sweep = () => {
+      for (const id of orphans.filter(isOrphan)) store.set(FILES, id, undefined);
+    };
+    if (store.fence && orphans.length) this.#sweepTimer = startTimer(sweep, ORPHAN_MS);
+    else sweep();
     this.#unlisten = store.listen((table, id, row, previous) => {
       if (table === OUTBOX) this.#onChange(id, row as OutboxRow | undefined, previous as OutboxRow | undefined);
     });
@@ -44,7 +59,7 @@ export class Uploads {
     };
     this.#uploads.set(row.id, upload);
     upload.session = session;
-    upload.attempt ??= this.#attempt(row, upload)
+    upload.attempt ??= this.#inTurn(row, upload)
       .catch((error) => this.#onFailure(row.id, upload, asChatError(error)))
       .finally(() => {
         upload.attempt = undefined;
@@ -52,9 +67,16 @@ export class Uploads {
     return upload.attempt;
   }
 
+  /** Ends the requests in flight. The next attempts resume them. */
+  abort(): void {
+    for (const { controller } of this.#uploads.values()) controller.abort();
+    this.#uploads.clear();
+  }
+
   close(): void {
     this.#unlisten();
-    for (const { controller } of this.#uploads.values()) controller.abort();
+    clearTimeout(this.#sweepTimer);
+    this.abort();
   }
 
   #onChange(id: string, row: OutboxRow | undefined, previous: OutboxRow | undefined): void {
@@ -62,12 +84,23 @@ export class Uploads {
     const upload = this.#uploads.get(id);
     upload?.controller.abort();
     this.#uploads.delete(id);
-    if (upload) this.#store.set(PROGRESS, id, undefined);
+    this.#store.set(PROGRESS, id, undefined);
     if (!row && previous && isUploading(previous)) this.#files.cancelUpload(id);
   }
 
+  async #inTurn(row: OutboxRow, upload: Upload): Promise<void> {
+    while (this.#files.local && this.#running >= LOCAL_UPLOADS_MAX) await this.#ended.wait();
+    this.#running++;
+    try {
+      if (!upload.controller.signal.aborted) await this.#attempt(row, upload);
+    } finally {
+      this.#running--;
+      this.#ended.ring();
+    }
+  }
+
   async #attempt({ id, body }: OutboxRow, upload: Upload): Promise<void> {
-    const file = this.#store.get(FILES, id);
+    const file = this.#files.unsent(id);
     if (!file) throw new ChatError("FILE_UNAVAILABLE", "The file is no longer stored on this device.");
     const { signal } = upload.controller;
     const show = (bytes: number) => {

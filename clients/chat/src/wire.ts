@@ -136,7 +136,7 @@ export function named(original: string | undefined): { name?: string } {
 /** Returns the body of a new message. */
 export function bodyOf(
   messageId: string,
-  { text, file, location, data, replyTo }: Content,
+  { text, file, location, data, replyTo }: Content & { file?: Blob },
   withFileName: boolean,
 ): Body {
   check(isString(text ?? ""), "`text` must be a string. To send a Blob, pass `{ file }`.");

@@ -36,10 +36,25 @@ export interface EncryptionHooks {
   encryptFile(file: Blob, key: Uint8Array): Promise<Blob>;
   /** Decrypts and authenticates a file. */
   decryptFile(ciphertext: Blob, key: Uint8Array): Promise<Blob>;
+  /**
+   * Like `encryptFile` and with the same format, but in pieces. `kvraft-chat/expo` uses it instead, and without it holds
+   * the whole file in memory.
+   */
+  createFileEncryptor?(key: Uint8Array): FileCipher;
+  /** Like `decryptFile`, in pieces. The output is discarded unless `final` succeeds, so that may authenticate it. */
+  createFileDecryptor?(key: Uint8Array): FileCipher;
   /** Encrypts a reaction to at most 128 bytes. The server can count only those that give the same bytes. */
   encryptReaction(value: Uint8Array, key: Uint8Array): Promise<Uint8Array>;
   /** Decrypts a reaction. If it throws, the reaction is not shown. */
   decryptReaction(ciphertext: Uint8Array, key: Uint8Array): Promise<Uint8Array>;
+}
+
+/** Encrypts or decrypts one file. The result is the concatenation of all outputs. */
+export interface FileCipher {
+  /** Takes the next piece, which can have any length. */
+  update(piece: Uint8Array): Uint8Array | Promise<Uint8Array>;
+  /** Follows the last piece. */
+  final(): Uint8Array | Promise<Uint8Array>;
 }
 
 /**

@@ -1,0 +1,71 @@
+// Moves files between the disk and the gateway. React Native's XMLHttpRequest would convert their bytes to base64.
+import { storageError } from "../failures.js";
+import { type Source, unreadable } from "../files.js";
+import type { Reply, Transport } from "../transfer.js";
+import { PIECE_BYTES, read, remove } from "./disk.js";
+import type { DiskFile, Modules } from "./modules.js";
+
+const PIECE_BYTES_MIN = 32 * 1_024;
+const PIECE_BYTES_MAX = 1_024 * 1_024;
+/** Only the end of a request shows progress, so a piece should take about this long. */
+const PIECE_MS = 2_000;
+
+/** The buffers of finished requests. New ones would pile up as garbage, because they outlive minor collections. */
+const spareBuffers: Uint8Array[] = [];
+
+/** Returns a file whose slices are read when they are needed. */
+export function sourceOf(file: DiskFile): Source {
+  const { size, uri } = file;
+  const readAt = (start: number, target: Uint8Array) => {
+    try {
+      return read(file, start, target);
+    } catch (cause) {
+      unreadable(cause);
+    }
+  };
+  const slice = (start: number, end: number) => {
+    const length = Math.min(end, size) - start;
+    return { start, size: length, arrayBuffer: async () => readAt(start, new Uint8Array(length)).buffer };
+  };
+  const transport: Transport = async ({ method, url, headers, body }, signal, onProgress) => {
+    const piece = body as unknown as ReturnType<typeof slice>;
+    const [buffer, startTime] = [spareBuffers.pop() ?? new Uint8Array(PIECE_BYTES_MAX), Date.now()];
+    const bytes = readAt(piece.start, buffer.subarray(0, piece.size));
+    const response = await fetch(url, { method, headers, signal, body: bytes });
+    const text = await response.text();
+    const fitting = Math.round((piece.size * PIECE_MS) / Math.max(1, Date.now() - startTime));
+    source.pieceBytes = Math.max(PIECE_BYTES_MIN, Math.min(PIECE_BYTES_MAX, fitting));
+    if (response.ok) {
+      spareBuffers.push(buffer);
+      onProgress(piece.size);
+    }
+    return { status: response.status, headers: response.headers as Reply["headers"], text: async () => text } as Reply;
+  };
+  // `content` is for a cluster without resumable uploads; see `transfer`.
+  const source = { size, content: { uri }, pieceBytes: PIECE_BYTES, slice, transport };
+  return source as unknown as Source;
+}
+
+/** Returns a transport that downloads `size` bytes to a file. */
+export function downloadTo({ File, Paths }: Modules, file: DiskFile, size: number): Transport {
+  return async ({ url, headers }, signal, onProgress) => {
+    try {
+      remove(file);
+      // The module ignores a cancellation that precedes its request.
+      await new Promise((resolve, reject) => {
+        signal.addEventListener("abort", reject);
+        File.downloadFileAsync(url, file, { headers, signal, onProgress: () => onProgress() })
+          .then(resolve, reject)
+          .then(() => signal.aborted && remove(file));
+      });
+      return { status: 200, blob: async () => file as Blob } as Reply;
+    } catch (cause) {
+      remove(file);
+      if (signal.aborted) throw cause;
+      // The module's error has neither the gateway's reason nor a code for a full disk.
+      const response = await fetch(url, { headers: { ...headers, Range: "bytes=0-0" }, signal });
+      if (!response.ok) return response;
+      throw Paths.availableDiskSpace < size ? storageError(cause) : cause;
+    }
+  };
+}
