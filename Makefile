@@ -293,6 +293,10 @@ fault-drill: install ## Measure failover from partitions, stalled disks and hang
 kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root and cgroup v1)
 	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/kube
 
+.PHONY: expo-drill
+expo-drill: install ## Bundle the manual's Expo app, and test and measure it on imitated phones (needs Node; STEPS="build test bench")
+	@$(BIN)/python -m tests.clients.chat.expo $(STEPS)
+
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill

@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { transformSync } from "esbuild";
 import { planNotifications } from "../dist/index.js";
 import { OPTIONS, setUp, UPDATE } from "./notifications.js";
 
@@ -11,46 +12,58 @@ const IOS_WAKES_PER_HOUR = 3;
 const SAFARI_SILENT_MAX = 3;
 const SERVICE_WORKER = "examples/browser/public/service-worker.js";
 
-/** Runs a script, or a page's code block that plans notifications. */
+/** Runs a script, or a page's code block that plans notifications. Returns the function that it exports. */
 function run(path, globals) {
   const blocks = readFileSync(new URL(`../../../${path}`, import.meta.url), "utf8").split(/```\w*/);
   const code = blocks.find((each) => each.includes("await planNotifications(")).replace(/^import .*/gm, "");
-  new Function(...Object.keys(globals), `{${code}}`)(...Object.values(globals));
+  const script = transformSync(code.replace("export function", "return function"), { loader: "ts" }).code;
+  return new Function(...Object.keys(globals), `{${script}}`)(...Object.values(globals));
 }
 
 class Phone {
   screen = new Map();
   appState = { currentState: "background" };
 
-  constructor(shownMax) {
+  constructor(os, shownMax) {
     const { screen } = this;
     const register = (name) => (handler) => Object.assign(this, { [name]: handler });
-    run("docs/guides/push.md", {
-      ...OPTIONS,
+    const ignore = async () => ({});
+    const enable = run("docs/clients/expo.md", {
       planNotifications,
-      userId: "bob",
-      escapeHtml: String,
-      debounce: (action) => action,
+      currentOptions: async () => ({ ...OPTIONS, userId: "bob" }),
+      setTimeout: (action) => Object.assign(this, { updated: action() }),
+      clearTimeout() {},
       console: { error: assert.ifError },
       AppState: this.appState,
-      chat: { conversations: { subscribe: register("onChange") } },
-      messaging: () => ({ setBackgroundMessageHandler: register("onPush"), onDeletedMessages: register("onDeleted") }),
-      notifee: {
-        getDisplayedNotifications: () => [...screen].map(([id, notification]) => ({ id, notification })),
-        cancelNotification: (id) => screen.delete(id),
-        displayNotification: (each) => (screen.has(each.id) || screen.size < shownMax) && screen.set(each.id, each),
+      Platform: { OS: os },
+      defineTask: (_, task) => register("onPush")((data) => task({ data })),
+      Notifications: {
+        AndroidImportance: {},
+        BackgroundNotificationTaskResult: {},
+        setNotificationHandler: ignore,
+        setNotificationChannelAsync: ignore,
+        registerTaskAsync: ignore,
+        requestPermissionsAsync: ignore,
+        addPushTokenListener: ignore,
+        addNotificationsDroppedListener: register("onDeleted"),
+        getPresentedNotificationsAsync: () => [...screen.values()].map((request) => ({ request })),
+        dismissNotificationAsync: (id) => screen.delete(id),
+        scheduleNotificationAsync: (each) =>
+          (screen.has(each.identifier) || screen.size < shownMax) && screen.set(each.identifier, each),
       },
     });
+    const subscribe = (listener) => register("onChange")(() => listener() ?? this.updated);
+    enable({ userId: "bob", conversations: { subscribe } });
   }
 
   shows(...texts) {
-    assert.deepEqual([...this.screen.values()].map(({ body }) => body).sort(), texts.sort());
+    assert.deepEqual([...this.screen.values()].map(({ content }) => content.body).sort(), texts.sort());
   }
 }
 
 class Android extends Phone {
   constructor() {
-    super(ANDROID_SHOWN_MAX);
+    super("android", ANDROID_SHOWN_MAX);
   }
 
   /** Delivers the pushes of an offline period. FCM discards all stored ones whenever they exceed its limit. */
@@ -65,12 +78,14 @@ class IPhone extends Phone {
   wakes = IOS_WAKES_PER_HOUR;
 
   constructor() {
-    super(Infinity);
+    super("ios", Infinity);
   }
 
   /** The system shows a banner for each collapse ID, whether or not the app gets background time. */
   async push(data) {
-    if (data.messageId) this.screen.set(data.groupId ?? data.senderId, { body: "New message", data });
+    const identifier = data.groupId ?? data.senderId;
+    const banner = { identifier, content: { body: "New message" }, trigger: { type: "push", payload: data } };
+    if (data.messageId) this.screen.set(identifier, banner);
     if (this.wakes-- > 0) await this.onPush({ data });
   }
 }
