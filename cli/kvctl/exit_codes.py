@@ -27,7 +27,7 @@ class ExitCode(IntEnum):
     DENIED = 9
     """The actor may not do it. Nothing was changed."""
     PARTIAL = 10
-    """The backup is valid, but lacks some cells."""
+    """A backup is valid but lacks some cells, or an import of history is incomplete."""
     HUNG_UP = 129
     """SIGHUP: the terminal is gone."""
     INTERRUPTED = 130

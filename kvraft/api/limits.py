@@ -80,6 +80,8 @@ CONVERSATION_SETTINGS_MAX = 10_000
 """Maximum conversations for which one user has changed settings."""
 STRANGER_SETTINGS_MAX = 1_000
 """Maximum conversations of one user in which only a stranger has turned on disappearing messages."""
+TITLE_BYTES_MAX = 256
+"""Maximum size of a group's title."""
 MEMBERS_MAX = 1_000
 """Maximum members per group."""
 GROUPS_MAX = 1_000
@@ -116,6 +118,14 @@ MEDIA_REFERENCES_MAX = 1_000
 
 # --- Messages ---
 
+MESSAGE_ID_BYTES_MAX = 36
+"""Maximum size of a message ID."""
+URI_BYTES_MAX = 2_048
+"""Maximum size of the URI of a message's file."""
+MIME_TYPE_BYTES_MAX = 128
+"""Maximum size of a file's MIME type."""
+FILE_NAME_BYTES_MAX = 255
+"""Maximum size of a file's name."""
 PAYLOAD_BYTES_MAX = 64 << 10
 """Maximum size of a message payload."""
 QUEUE_MESSAGES_MAX = 10_000
@@ -180,6 +190,14 @@ HISTORY_QUOTA_BYTES_MIN = 1 << 20
 """Minimum history quota of a user or group."""
 READ_RECEIPT_MESSAGES_MAX = 1_000
 """Newest messages of one MarkRead whose senders receive a read receipt."""
+IMPORT_MESSAGES_MAX = 100
+"""Maximum messages in one ImportHistory."""
+IMPORT_BYTES_MAX = 1 << 20
+"""Maximum size of one ImportHistory."""
+IMPORT_REMEMBERED_MS = 90 * DAY_MS
+"""Time after a conversation's last import for which its imported messages are recognized."""
+REACTION_BYTES_MAX = 128
+"""Maximum size of a reaction."""
 REACTION_COUNTS_MAX = 32
 """Values that the reactions to a message count separately."""
 CURSOR_AGE_MS_MAX = 30 * DAY_MS

@@ -9,6 +9,8 @@ from kvraft.api.limits import MEDIA_ID_BYTES_MAX, USER_ID_BYTES_MAX
 
 PREFIX = "kvraft://media/"
 MEDIA_ID = re.compile(rf"[A-Za-z0-9_-]{{1,{MEDIA_ID_BYTES_MAX}}}")
+NOT_IN_FILE_NAME = re.compile(r"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
+"""Includes the directional overrides, which can disguise an extension."""
 ACCEPTED = ("kvraft-upload", "accepted")
 """The response header with which a node asks for the content of an upload."""
 

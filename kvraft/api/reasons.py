@@ -506,6 +506,9 @@ class Reason(ReasonRow):
         number=55,
     )
     CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
+    IMPORT_REFUSED = _row(
+        "FAILED_PRECONDITION", "the conversation is already in use, or its user was erased", number=57
+    )
 
     # --- the change feed ------------------------------------------------------------------------
 

@@ -64,7 +64,7 @@ async def rows_of(client: Client, user_id: str, contacts: Sequence[Contact]) -> 
     for conversation in recent.conversations if recent else ():
         row = row_of(conversation.peer_id, conversation.group_id)
         row.unread_count, row.is_incomplete = conversation.unread_count, conversation.unavailable
-        row.active_time = conversation.last_entry.accept_time if conversation.last_entry else None
+        row.active_time = conversation.last_entry.time if conversation.last_entry else None
         row.apply(conversation.settings)
     with_history = list(rows.values())
     for item in configured.conversations if configured else ():

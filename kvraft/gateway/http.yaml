@@ -56,6 +56,8 @@ http:
     - {selector: kvraft.v1.HistoryService.SetReaction, post: "/v1/users/{user_id}/history:react", body: "*"}
     - {selector: kvraft.v1.HistoryService.ListReactions, get: "/v1/users/{user_id}/reactions"}
     - {selector: kvraft.v1.HistoryService.ClearConversation, post: "/v1/users/{user_id}/history:clear", body: "*"}
+    - {selector: kvraft.v1.HistoryService.ImportHistory, post: "/v1/history:import", body: "*"}
+    - {selector: kvraft.v1.GroupService.ImportGroup, post: "/v1/groups:import", body: "*"}
     - {selector: kvraft.v1.SettingsService.GetUserSettings, get: "/v1/users/{user_id}/settings"}
     - {selector: kvraft.v1.SettingsService.UpdateUserSettings, patch: "/v1/users/{user_id}/settings", body: "*"}
     - {selector: kvraft.v1.HistoryService.ListConversationSettings, get: "/v1/users/{user_id}/conversationSettings"}

@@ -54,6 +54,11 @@ class GroupServiceStub:
                 request_serializer=kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleResponse.FromString,
                 _registered_method=True)
+        self.ImportGroup = channel.unary_unary(
+                '/kvraft.v1.GroupService/ImportGroup',
+                request_serializer=kvraft_dot_v1_dot_group__pb2.ImportGroupRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_group__pb2.ImportGroupResponse.FromString,
+                _registered_method=True)
         self.ListGroupMembers = channel.unary_unary(
                 '/kvraft.v1.GroupService/ListGroupMembers',
                 request_serializer=kvraft_dot_v1_dot_group__pb2.ListGroupMembersRequest.SerializeToString,
@@ -133,6 +138,18 @@ class GroupServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ImportGroup(self, request, context):
+        """Creates a group for HistoryService.ImportHistory, with the same permissions, or updates one that it
+        has created. The group gets exactly these members, and users that do not exist are created without
+        devices. Erased users are left out. There is no membership event and no change feed entry.
+
+        To change a group that has a message that was not imported, or that no import has written, returns
+        FAILED_PRECONDITION with reason IMPORT_REFUSED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def ListGroupMembers(self, request, context):
         """Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
         appears exactly once.
@@ -185,6 +202,11 @@ def add_GroupServiceServicer_to_server(servicer, server):
                     servicer.SetGroupMemberRole,
                     request_deserializer=kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleResponse.SerializeToString,
+            ),
+            'ImportGroup': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportGroup,
+                    request_deserializer=kvraft_dot_v1_dot_group__pb2.ImportGroupRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_group__pb2.ImportGroupResponse.SerializeToString,
             ),
             'ListGroupMembers': grpc.unary_unary_rpc_method_handler(
                     servicer.ListGroupMembers,
@@ -390,6 +412,33 @@ class GroupService:
             '/kvraft.v1.GroupService/SetGroupMemberRole',
             kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleRequest.SerializeToString,
             kvraft_dot_v1_dot_group__pb2.SetGroupMemberRoleResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ImportGroup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.GroupService/ImportGroup',
+            kvraft_dot_v1_dot_group__pb2.ImportGroupRequest.SerializeToString,
+            kvraft_dot_v1_dot_group__pb2.ImportGroupResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -58,6 +58,11 @@ class HistoryServiceStub:
                 request_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
                 _registered_method=True)
+        self.ImportHistory = channel.unary_unary(
+                '/kvraft.v1.HistoryService/ImportHistory',
+                request_serializer=kvraft_dot_v1_dot_message__pb2.ImportHistoryRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_message__pb2.ImportHistoryResponse.FromString,
+                _registered_method=True)
         self.UpdateConversationSettings = channel.unary_unary(
                 '/kvraft.v1.HistoryService/UpdateConversationSettings',
                 request_serializer=kvraft_dot_v1_dot_message__pb2.UpdateConversationSettingsRequest.SerializeToString,
@@ -182,6 +187,22 @@ class HistoryServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ImportHistory(self, request, context):
+        """Appends messages from another system to a conversation's history, and creates its users without
+        devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+        to a send at this time. The caller needs write access to all users, and cannot be an end user.
+
+        Messages that were imported before are skipped, until 90 days after the conversation's last import,
+        even if they have been deleted since. Make the calls for one conversation one at a time.
+
+        A conversation with a message that was not imported does not change any more. If a message is
+        missing there, or if a user of a direct conversation has been erased, the call returns
+        FAILED_PRECONDITION with reason IMPORT_REFUSED.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def UpdateConversationSettings(self, request, context):
         """Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
         devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
@@ -269,6 +290,11 @@ def add_HistoryServiceServicer_to_server(servicer, server):
                     servicer.ClearConversation,
                     request_deserializer=kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.SerializeToString,
+            ),
+            'ImportHistory': grpc.unary_unary_rpc_method_handler(
+                    servicer.ImportHistory,
+                    request_deserializer=kvraft_dot_v1_dot_message__pb2.ImportHistoryRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_message__pb2.ImportHistoryResponse.SerializeToString,
             ),
             'UpdateConversationSettings': grpc.unary_unary_rpc_method_handler(
                     servicer.UpdateConversationSettings,
@@ -504,6 +530,33 @@ class HistoryService:
             '/kvraft.v1.HistoryService/ClearConversation',
             kvraft_dot_v1_dot_message__pb2.ClearConversationRequest.SerializeToString,
             kvraft_dot_v1_dot_message__pb2.ClearConversationResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ImportHistory(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.HistoryService/ImportHistory',
+            kvraft_dot_v1_dot_message__pb2.ImportHistoryRequest.SerializeToString,
+            kvraft_dot_v1_dot_message__pb2.ImportHistoryResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -132,7 +132,7 @@ class MediaRef(_message.Message):
     def __init__(self, uri: _Optional[str] = ..., size_bytes: _Optional[int] = ..., mime_type: _Optional[str] = ..., sha256: _Optional[bytes] = ..., file_name: _Optional[str] = ...) -> None: ...
 
 class Message(_message.Message):
-    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time", "receipt", "reply_to_revision", "silent", "scope_group_id", "system", "last_receipt_time")
+    __slots__ = ("message_id", "sender_id", "sender_device_id", "user_id", "group_id", "content_type", "payload", "media", "conversation_id", "client_time", "request_receipt", "event", "edit_time", "disappear_time", "receipt", "reply_to_revision", "silent", "scope_group_id", "system", "last_receipt_time", "original_time")
     MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_ID_FIELD_NUMBER: _ClassVar[int]
     SENDER_DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -153,6 +153,7 @@ class Message(_message.Message):
     SCOPE_GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     SYSTEM_FIELD_NUMBER: _ClassVar[int]
     LAST_RECEIPT_TIME_FIELD_NUMBER: _ClassVar[int]
+    ORIGINAL_TIME_FIELD_NUMBER: _ClassVar[int]
     message_id: str
     sender_id: str
     sender_device_id: str
@@ -173,7 +174,8 @@ class Message(_message.Message):
     scope_group_id: str
     system: bool
     last_receipt_time: _timestamp_pb2.Timestamp
-    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., reply_to_revision: _Optional[int] = ..., silent: _Optional[bool] = ..., scope_group_id: _Optional[str] = ..., system: _Optional[bool] = ..., last_receipt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    original_time: _timestamp_pb2.Timestamp
+    def __init__(self, message_id: _Optional[str] = ..., sender_id: _Optional[str] = ..., sender_device_id: _Optional[str] = ..., user_id: _Optional[str] = ..., group_id: _Optional[str] = ..., content_type: _Optional[_Union[ContentType, str]] = ..., payload: _Optional[bytes] = ..., media: _Optional[_Union[MediaRef, _Mapping]] = ..., conversation_id: _Optional[str] = ..., client_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., request_receipt: _Optional[bool] = ..., event: _Optional[_Union[MessageEvent, _Mapping]] = ..., edit_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., disappear_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., receipt: _Optional[_Union[Receipt, _Mapping]] = ..., reply_to_revision: _Optional[int] = ..., silent: _Optional[bool] = ..., scope_group_id: _Optional[str] = ..., system: _Optional[bool] = ..., last_receipt_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., original_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class MessageEvent(_message.Message):
     __slots__ = ("edited", "deleted", "read", "membership", "synchronize", "group_update", "settings", "cleared", "reacted", "low_prekeys", "delivered", "directory_changed")
@@ -981,6 +983,59 @@ class MarkReadResponse(_message.Message):
     read_revision: int
     unread_count: int
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
+
+class ImportHistoryRequest(_message.Message):
+    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id")
+    class Item(_message.Message):
+        __slots__ = ("message", "reply_to_message_id", "reactions")
+        MESSAGE_FIELD_NUMBER: _ClassVar[int]
+        REPLY_TO_MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+        REACTIONS_FIELD_NUMBER: _ClassVar[int]
+        message: Message
+        reply_to_message_id: str
+        reactions: _containers.RepeatedCompositeFieldContainer[ImportHistoryRequest.Reaction]
+        def __init__(self, message: _Optional[_Union[Message, _Mapping]] = ..., reply_to_message_id: _Optional[str] = ..., reactions: _Optional[_Iterable[_Union[ImportHistoryRequest.Reaction, _Mapping]]] = ...) -> None: ...
+    class Reaction(_message.Message):
+        __slots__ = ("user_id", "value")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        value: bytes
+        def __init__(self, user_id: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
+    class ReadTime(_message.Message):
+        __slots__ = ("user_id", "time")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        TIME_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        time: _timestamp_pb2.Timestamp
+        def __init__(self, user_id: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    USER_ID_FIELD_NUMBER: _ClassVar[int]
+    PEER_ID_FIELD_NUMBER: _ClassVar[int]
+    GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    READ_TIMES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    user_id: str
+    peer_id: str
+    group_id: str
+    messages: _containers.RepeatedCompositeFieldContainer[ImportHistoryRequest.Item]
+    read_times: _containers.RepeatedCompositeFieldContainer[ImportHistoryRequest.ReadTime]
+    request_id: _common_pb2.RequestId
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class ImportHistoryResponse(_message.Message):
+    __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted")
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    IMPORTED_FIELD_NUMBER: _ClassVar[int]
+    OUT_OF_ORDER_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
+    UNLINKED_REPLIES_FIELD_NUMBER: _ClassVar[int]
+    EVICTED_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    imported: int
+    out_of_order_message_ids: _containers.RepeatedScalarFieldContainer[str]
+    unlinked_replies: int
+    evicted: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., imported: _Optional[int] = ..., out_of_order_message_ids: _Optional[_Iterable[str]] = ..., unlinked_replies: _Optional[int] = ..., evicted: _Optional[int] = ...) -> None: ...
 
 class ClearConversationRequest(_message.Message):
     __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "request_id")

@@ -58,6 +58,8 @@ from kvraft.v1.message_pb2 import DeleteDeadLettersRequest as DeleteDeadLettersR
 from kvraft.v1.message_pb2 import DeleteDeadLettersResponse as DeleteDeadLettersResponse
 from kvraft.v1.message_pb2 import MarkReadRequest as MarkReadRequest
 from kvraft.v1.message_pb2 import MarkReadResponse as MarkReadResponse
+from kvraft.v1.message_pb2 import ImportHistoryRequest as ImportHistoryRequest
+from kvraft.v1.message_pb2 import ImportHistoryResponse as ImportHistoryResponse
 from kvraft.v1.message_pb2 import ClearConversationRequest as ClearConversationRequest
 from kvraft.v1.message_pb2 import ClearConversationResponse as ClearConversationResponse
 from kvraft.v1.message_pb2 import PushToken as PushToken

@@ -40,6 +40,8 @@ def test_only_the_listed_code_blocks_are_skipped() -> None:
 
 
 NOT_RUN = {
+    "importing.md: tests/docs/test_importing.py does",
+    "sessions.md: tests/clients/chat/test_removal.py does",
     "media.md: tests/clients/test_uploads.py does",
     "authorization-hook.md: tests/docs/test_authorization_hook.py does",
     "chat.md: needs an app",

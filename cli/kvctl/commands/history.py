@@ -78,7 +78,7 @@ def list_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
         "PEER": lambda each: to_cell(each.peer_id),
         "GROUP": lambda each: to_cell(each.group_id),
         "UNREAD": lambda each: each.unread_count,
-        "ACTIVE": lambda each: each.last_entry and each.last_entry.accept_time,
+        "ACTIVE": lambda each: each.last_entry and each.last_entry.time,
         "LAST MESSAGE": lambda each: (
             "(unavailable)" if each.unavailable else each.last_entry and _preview(settings, each.last_entry)
         ),
@@ -267,7 +267,7 @@ def _entries(read: Callable[..., HistoryPage], count: int) -> Iterator[HistoryEn
 
 
 def _line(settings: Settings, entry: HistoryEntry) -> str:
-    when = entry.accept_time.astimezone().strftime("%Y-%m-%d %H:%M:%S")
+    when = entry.time.astimezone().strftime("%Y-%m-%d %H:%M:%S")
     text = with_sender(entry.message, _text(settings, entry)) + _reactions(settings, entry)
     return f"{entry.revision:>8}  {when}  {to_cell(entry.message.message_id)}  {text}"
 

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+from datetime import UTC, tzinfo
 from pathlib import Path
 from typing import Any, BinaryIO
+from zoneinfo import ZoneInfo
 
 import click
 
@@ -21,9 +23,26 @@ from kvctl.printing.progress import polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 
+_ONLY_SENDS = ("name", "from_start", "device", "register", "full_queues")
+
+
+def _zone(name: str) -> tzinfo:
+    try:
+        return UTC if name.upper() == "UTC" else ZoneInfo(name)
+    except (KeyError, ValueError, OSError):
+        raise click.BadParameter(f"{name!r} is not a time zone such as UTC or Europe/Berlin") from None
+
 
 @click.command("import", cls=Command)
 @click.argument("file", metavar="FILE")
+@click.option("--history", is_flag=True, help="Add the messages to history, without delivering them.")
+@click.option("--dry-run", is_flag=True, help="With --history: only check FILE, and name each bad line.")
+@click.option(
+    "--time-zone",
+    type=_zone,
+    metavar="ZONE",
+    help="With --history: the zone of times without an offset, such as UTC or Europe/Berlin.",
+)
 @click.option(
     "--name",
     default="",
@@ -62,6 +81,9 @@ def import_(
     settings: Settings,
     *,
     file: str,
+    history: bool,
+    dry_run: bool,
+    time_zone: tzinfo | None,
     name: str,
     from_start: bool,
     device: str,
@@ -71,7 +93,7 @@ def import_(
     full_queues: str,
     patience: float,
 ) -> None:
-    """Send messages from a JSON Lines file.
+    """Send messages from a JSON Lines file, or import it as history.
 
     FILE may be gzip-compressed; use - for stdin. Each recipient receives its messages in file order,
     independently of other recipients.
@@ -80,6 +102,9 @@ def import_(
     --name. Without one, messages sent in the last 24 hours are deduplicated by ID, and older ones are sent
     again. Ctrl-C waits for messages in flight.
 
+    With --history, FILE has the conversations of another system, in any order, and each line needs a time.
+    A second run adds only what is missing. A refused or incomplete conversation gives exit code 10.
+
     \b
     {"id":"m1","from":"alice","to":"bob","type":"TEXT","text":"hello"}
     {"id":"m2","from":"alice","group":"family","type":"IMAGE","media":{"uri":"s3://b/k"},"time":"2026-01-31T08:00:00Z"}
@@ -87,11 +112,11 @@ def import_(
     \b
     kvctl msg import messages.jsonl.gz
     zcat old/*.gz | kvctl msg import - --name old --bad-lines skip
+    kvctl msg import --history chat.jsonl --dry-run
     """
-    # A pipe can be read only once, so it has no fingerprint.
-    mark = name.encode() or (b"" if file == STDIN or not Path(file).is_file() else _fingerprint(Path(file)))
+    _check_options(history=history)
     plan = Plan(
-        name=mark,
+        name=b"" if history else name.encode() or _fingerprint(file),
         device_id=device,
         register=register,
         concurrency=concurrency,
@@ -99,7 +124,15 @@ def import_(
         full_queues=Policy(full_queues),
         patience_s=patience,
     )
-    counts = run_async(_import(settings, plan, file, from_start=from_start))
+    if history:
+        from kvctl.commands.msg_import_history import import_history
+
+        import_history(settings, plan, file, time_zone, dry_run=dry_run)
+    else:
+        _report(settings, run_async(_import(settings, plan, file, from_start=from_start)))
+
+
+def _report(settings: Settings, counts: Counts) -> None:
     if not counts.done:
         warn("the input is empty")
     before = [f"{counts.resumed:,} lines were already imported"] if counts.resumed else []
@@ -112,8 +145,20 @@ def import_(
     )
 
 
-def _fingerprint(file: Path) -> bytes:
-    with file.open("rb") as opened:
+def _check_options(*, history: bool) -> None:
+    """Refuses an option that the chosen kind of import would ignore."""
+    source_of = click.get_current_context().get_parameter_source
+    for option in _ONLY_SENDS if history else ("dry_run", "time_zone"):
+        if source_of(option) is click.core.ParameterSource.COMMANDLINE:
+            problem = "cannot be used with" if history else "needs"
+            raise click.UsageError(f"--{option.replace('_', '-')} {problem} --history")
+
+
+def _fingerprint(file: str) -> bytes:
+    """A pipe can be read only once, so it has none."""
+    if file == STDIN or not Path(file).is_file():
+        return b""
+    with Path(file).open("rb") as opened:
         return hashlib.file_digest(opened, lambda: hashlib.blake2b(digest_size=16)).hexdigest().encode()
 
 

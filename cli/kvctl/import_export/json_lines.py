@@ -12,7 +12,8 @@ import re
 import sys
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager, nullcontext
-from datetime import UTC, datetime
+from datetime import UTC, datetime, tzinfo
+from email.utils import parsedate_to_datetime
 from typing import Any, BinaryIO
 
 from kvraft.api import text_files
@@ -25,6 +26,9 @@ _YEAR_2200_S = 7_258_118_400
 _YEAR_10000_S = 253_402_300_800
 _NUMBER = re.compile(r"[+-]?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _ISO_TIME = re.compile(r"([0-9]{8}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{4}-?W[0-9-]+)([T _].+)?")
+_MAIL_TIME = re.compile(
+    r"((?:[A-Z]{3},? )?\w{1,3} \w{1,3} [0-9]{4} [0-9:]+(?: UTC| GMT)?(?: ?[+-][0-9]{4})?)(?: \(.*\))?"
+)
 _WARNINGS_MAX = 20
 
 
@@ -125,7 +129,7 @@ class Fields:
             raise self.missing(f"`{name}`")
         if not isinstance(value, str):
             raise BadLineError(f"`{name}` is not a string or a number")
-        if text_files.encoding_problem(value):
+        if not value.isascii() and text_files.encoding_problem(value):
             raise BadLineError(f"`{name}` contains an unpaired surrogate")
         return str(value)
 
@@ -135,6 +139,18 @@ class Fields:
         if isinstance(value, _Number) and not value.removeprefix("-").isdigit():
             raise BadLineError(f"`{name}` is {value}; write it as a string or an integer")
         return self.text(name, default)
+
+    def identifiers(self, name: str) -> list[str]:
+        """A list of strings or integers, which may be absent."""
+        if not isinstance(values := self._values.get(name, []), list):
+            raise BadLineError(f"`{name}` is not a list")
+        return [Fields({name: each}, (name,)).identifier(name) for each in values]
+
+    def texts_by_name(self, name: str) -> dict[str, str]:
+        """An object of strings, whose names are data and keep their case. An empty list counts as one."""
+        if not isinstance(values := self._values[name] or {}, dict):
+            raise BadLineError(f"`{name}` is not an object")
+        return {key: Fields({name: each}, (name,)).text(name) for key, each in values.items()}
 
     def from_base64(self, name: str) -> bytes:
         """Standard base64, which may be wrapped. Accepting more would decode plain words to garbage."""
@@ -170,11 +186,24 @@ class Fields:
 
     def time(self, name: str) -> datetime | None:
         """An ISO 8601 time (UTC by default) or a Unix timestamp."""
+        parsed = self._time(name, _time)
+        return parsed.replace(tzinfo=UTC) if parsed and not parsed.tzinfo else parsed
+
+    def zoned_time(self, name: str, zone: tzinfo | None) -> datetime | None:
+        """Like `time`, with more spellings. One without an offset needs a `zone`."""
+        parsed = self._time(name, _any_time)
+        if parsed is None or parsed.tzinfo:
+            return parsed
+        if zone is None:
+            raise BadLineError(f"`{name}` is {self.text(name)!r}, which has no time zone; use --time-zone")
+        return parsed.replace(tzinfo=zone)
+
+    def _time(self, name: str, parse: Callable[..., datetime]) -> datetime | None:
         text = self.text(name, "").strip()
         if not text:
             return None
         try:
-            return _time(text.upper(), is_quoted=not isinstance(self._values[name], _Number))
+            return parse(text.upper(), is_quoted=not isinstance(self._values[name], _Number))
         except (ValueError, OverflowError, OSError):
             raise BadLineError(
                 f"`{name}` is {text!r}; write an RFC 3339 time such as 2026-01-31T08:00:00Z, or seconds or "
@@ -182,10 +211,21 @@ class Fields:
             ) from None
 
 
+def _any_time(text: str, *, is_quoted: bool) -> datetime:
+    """Also reads the forms of mail headers, JavaScript and Go, and dates with slashes."""
+    if is_quoted and (mail := _MAIL_TIME.fullmatch(text)):
+        return parsedate_to_datetime(
+            mail[1].replace("-0000", "+0000").replace("GMT+", "+").replace("GMT-", "-")
+        )
+    if is_quoted:
+        text = re.sub(r"(?<=[+-][0-9]{4}) [A-Z]+$", "", re.sub(r"^([0-9]{4})/([0-9]{2})/", r"\1-\2-", text))
+    return _time(text, is_quoted=is_quoted)
+
+
 def _time(text: str, *, is_quoted: bool) -> datetime:
     if is_quoted and _ISO_TIME.fullmatch(text):
         parsed = datetime.fromisoformat(re.sub(" ?(UTC|GMT)$", "Z", text))
-        return parsed.astimezone(UTC) if parsed.tzinfo else parsed.replace(tzinfo=UTC)
+        return parsed.astimezone(UTC) if parsed.tzinfo else parsed
     # A short quoted number may be a year or a spreadsheet's day count.
     if not _NUMBER.fullmatch(text) or (is_quoted and float(text) < 1e8):
         raise ValueError(text)

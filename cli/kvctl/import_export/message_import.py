@@ -1,8 +1,6 @@
 """Sends the lines of a file, many at a time, but to each user and group in the order of the file.
 
-Every destination belongs to a lane, which has one call in flight and batches all that waits. Message IDs
-deduplicate sends, so resending a line is harmless. A mark in the cluster, updated periodically, records the
-line up to which everything is done; the next run resumes there.
+Every destination belongs to a lane, which has one call in flight and batches all that waits.
 
 Message IDs deduplicate the sends, so a line can safely be sent again. A checkpoint in the cluster
 periodically records the last completed line, and the next run resumes there.

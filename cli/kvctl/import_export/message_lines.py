@@ -12,9 +12,10 @@ from kvraft.api import text_files
 from kvraft.api.limits import GROUP_ID_BYTES_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import Delivery, Media, OutgoingMessage
+    from kvraft.client import ContentType, Delivery, Media, OutgoingMessage
 
 _CONTENT = ("text", "payload", "media")
+_MEDIA = ("uri", "size_bytes", "mime_type", "sha256")
 ROLE_FIELDS = ("reply_to", "silent", "scope_group", "system")
 """Up to 0.4.0 these were unknown, so a file may have them with another meaning, which is not an error."""
 ROLES_LEVEL = 4
@@ -40,12 +41,7 @@ def parse(fields: Fields, level: int = ROLES_LEVEL) -> OutgoingMessage:
     """Returns the message of a line, for a cluster at this feature level. Raises BadLineError."""
     from kvraft.client import ContentType, OutgoingMessage
 
-    kind = fields.text("type", "")
-    try:
-        content_type = text_files.keyword(kind, ContentType) if kind else ContentType.TEXT
-    except ValueError:
-        kinds = ", ".join(each.name for each in ContentType if each is not ContentType.EVENT)
-        raise BadLineError(f"`type` is {kind!r}, not one of {kinds}") from None
+    content_type = content_type_of(fields, ContentType.TEXT)
     to, group = fields.identifier("to", ""), fields.identifier("group", "")
     if (to == "") == (group == ""):
         raise BadLineError("exactly one of `to` and `group` is required")
@@ -58,8 +54,8 @@ def parse(fields: Fields, level: int = ROLES_LEVEL) -> OutgoingMessage:
         to=to,
         group=group,
         content_type=content_type,
-        payload=_payload(fields),
-        media=_media(fields),
+        payload=payload_of(fields),
+        media=media_of(fields.nested("media", _MEDIA)) if "media" in fields else None,
         conversation_id=fields.identifier("conversation", ""),
         client_time=fields.time("time"),
         request_receipt=fields.flag("receipt"),
@@ -146,8 +142,17 @@ def _role_value(fields: Fields, name: str) -> int | str:
     return group_id
 
 
-def _payload(fields: Fields) -> bytes:
-    if not any(name in fields for name in _CONTENT):
+def content_type_of(fields: Fields, default: ContentType) -> ContentType:
+    kinds, kind = type(default), fields.text("type", "")
+    try:
+        return kinds.__members__.get(kind) or (text_files.keyword(kind, kinds) if kind else default)
+    except ValueError:
+        names = ", ".join(each.name for each in kinds if each is not kinds.EVENT)
+        raise BadLineError(f"`type` is {kind!r}, not one of {names}") from None
+
+
+def payload_of(fields: Fields) -> bytes:
+    if not any(map(fields.__contains__, _CONTENT)):
         raise fields.missing('`text`, `payload` or `media` (write "text":"" for an empty message)')
     text = fields.text("text", "").encode()
     payload = fields.from_base64("payload") if "payload" in fields else b""
@@ -156,12 +161,9 @@ def _payload(fields: Fields) -> bytes:
     return text or payload
 
 
-def _media(fields: Fields) -> Media | None:
+def media_of(media: Fields) -> Media:
     from kvraft.client import Media
 
-    if "media" not in fields:
-        return None
-    media = fields.nested("media", ("uri", "size_bytes", "mime_type", "sha256"))
     try:
         size_bytes = media.number("size_bytes") or 0
         if size_bytes % 1:

@@ -99,7 +99,8 @@ export function rowOf({ revision, message, acceptTime, deleted, reactions }: Ent
   if (!message) return undefined;
   const { messageId: id, senderId, senderDeviceId: deviceId, contentType, payload, media } = message;
   const system = message.system || undefined;
-  const row = { id, senderId, deviceId, revision: Number(revision), time: millisOf(acceptTime) ?? 0, system };
+  const time = millisOf(message.originalTime ?? acceptTime) ?? 0;
+  const row = { id, senderId, deviceId, revision: Number(revision), time, system };
   const disappearTime = millisOf(message.disappearTime);
   if (deleted) return { ...row, disappearTime };
   if (contentType !== ContentType.EVENT) {

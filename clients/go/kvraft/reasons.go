@@ -305,6 +305,9 @@ const DeviceListStale Reason = "DEVICE_LIST_STALE"
 // ConversationNotFound: the user has no history in this conversation.
 const ConversationNotFound Reason = "CONVERSATION_NOT_FOUND"
 
+// ImportRefused: the conversation is already in use, or its user was erased.
+const ImportRefused Reason = "IMPORT_REFUSED"
+
 // SubscriptionNotFound: the subscription does not exist.
 const SubscriptionNotFound Reason = "SUBSCRIPTION_NOT_FOUND"
 

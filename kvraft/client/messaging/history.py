@@ -46,6 +46,11 @@ class HistoryEntry:
     reactions: Reactions = NO_REACTIONS
     """The reactions to the message. A former member of a group sees none."""
 
+    @property
+    def time(self) -> datetime:
+        """When the message was sent: its original time if it was imported, and otherwise `accept_time`."""
+        return self.message.original_time or self.accept_time
+
     @classmethod
     def of(cls, entry: history_pb2.HistoryEntry) -> HistoryEntry:
         return cls(

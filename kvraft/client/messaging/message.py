@@ -141,6 +141,8 @@ class Message:
     """For a silent direct message, a group of which both users were members when it was sent."""
     system: bool = False
     """Whether the application posted it to the group."""
+    original_time: datetime | None = None
+    """For an imported message, when it was sent in the other system."""
 
     @property
     def text(self) -> str:
@@ -174,6 +176,9 @@ class Message:
             silent=message.silent,
             scope_group_id=message.scope_group_id,
             system=message.system,
+            original_time=message.original_time.ToDatetime(UTC)
+            if message.HasField("original_time")
+            else None,
         )
 
 

@@ -1,5 +1,6 @@
 from kvraft.internal.v1 import media_row_pb2 as _media_row_pb2
 from kvraft.v1 import cell_pb2 as _cell_pb2
+from kvraft.v1 import message_pb2 as _message_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -417,7 +418,44 @@ class OutboxEntry(_message.Message):
     def __init__(self, source: _Optional[int] = ..., destination: _Optional[int] = ..., seq: _Optional[int] = ..., effect: _Optional[_Union[Effect, _Mapping]] = ..., is_urgent: _Optional[bool] = ..., previous_seq: _Optional[int] = ...) -> None: ...
 
 class Effect(_message.Message):
-    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked")
+    __slots__ = ("owner_ids", "revision", "clock_ms", "message", "body_id", "incarnations", "has_copy", "enqueue", "keep_for_sender", "marker", "joined", "left", "erased", "change", "reaction", "reaction_erasure", "sessions", "revocations", "media_share", "media_withdrawal", "media_unlink", "media_reader", "feed_entry", "feed_erasure", "keys_changed", "directory_changed", "erasure", "erased_user", "log_floor_request", "log_floor", "cancellation", "media_removal", "media_probe", "media_release", "media_revocation", "media_deletion", "disappearance", "claim_token", "unclaim_token", "release_token", "claim_old_tokens", "group_changed", "group_announced", "membership", "flush", "blocked", "imported_user", "direct_import", "group_import")
+    class ImportedEntry(_message.Message):
+        __slots__ = ("revision", "sender_id", "message_id", "encoded", "number", "floor_revision")
+        REVISION_FIELD_NUMBER: _ClassVar[int]
+        SENDER_ID_FIELD_NUMBER: _ClassVar[int]
+        MESSAGE_ID_FIELD_NUMBER: _ClassVar[int]
+        ENCODED_FIELD_NUMBER: _ClassVar[int]
+        NUMBER_FIELD_NUMBER: _ClassVar[int]
+        FLOOR_REVISION_FIELD_NUMBER: _ClassVar[int]
+        revision: int
+        sender_id: str
+        message_id: str
+        encoded: bytes
+        number: int
+        floor_revision: int
+        def __init__(self, revision: _Optional[int] = ..., sender_id: _Optional[str] = ..., message_id: _Optional[str] = ..., encoded: _Optional[bytes] = ..., number: _Optional[int] = ..., floor_revision: _Optional[int] = ...) -> None: ...
+    class DirectImport(_message.Message):
+        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us")
+        USER_ID_FIELD_NUMBER: _ClassVar[int]
+        ENTRIES_FIELD_NUMBER: _ClassVar[int]
+        REACTED_FIELD_NUMBER: _ClassVar[int]
+        READ_TIMES_FIELD_NUMBER: _ClassVar[int]
+        LAST_TIME_US_FIELD_NUMBER: _ClassVar[int]
+        user_id: str
+        entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
+        reacted: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.Item]
+        read_times: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.ReadTime]
+        last_time_us: int
+        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ...) -> None: ...
+    class GroupImport(_message.Message):
+        __slots__ = ("group_id", "entries", "read")
+        GROUP_ID_FIELD_NUMBER: _ClassVar[int]
+        ENTRIES_FIELD_NUMBER: _ClassVar[int]
+        READ_FIELD_NUMBER: _ClassVar[int]
+        group_id: str
+        entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
+        read: Effect.Membership.Position
+        def __init__(self, group_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., read: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ...) -> None: ...
     class Membership(_message.Message):
         __slots__ = ("group_id", "join_revision", "joined", "last", "read", "floor_revision")
         class Position(_message.Message):
@@ -652,6 +690,9 @@ class Effect(_message.Message):
     MEMBERSHIP_FIELD_NUMBER: _ClassVar[int]
     FLUSH_FIELD_NUMBER: _ClassVar[int]
     BLOCKED_FIELD_NUMBER: _ClassVar[int]
+    IMPORTED_USER_FIELD_NUMBER: _ClassVar[int]
+    DIRECT_IMPORT_FIELD_NUMBER: _ClassVar[int]
+    GROUP_IMPORT_FIELD_NUMBER: _ClassVar[int]
     owner_ids: _containers.RepeatedScalarFieldContainer[str]
     revision: int
     clock_ms: int
@@ -698,4 +739,7 @@ class Effect(_message.Message):
     membership: Effect.Membership
     flush: bool
     blocked: bool
-    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ...) -> None: ...
+    imported_user: bool
+    direct_import: Effect.DirectImport
+    group_import: Effect.GroupImport
+    def __init__(self, owner_ids: _Optional[_Iterable[str]] = ..., revision: _Optional[int] = ..., clock_ms: _Optional[int] = ..., message: _Optional[bytes] = ..., body_id: _Optional[int] = ..., incarnations: _Optional[_Iterable[int]] = ..., has_copy: _Optional[bool] = ..., enqueue: _Optional[_Union[Effect.Enqueue, _Mapping]] = ..., keep_for_sender: _Optional[bool] = ..., marker: _Optional[_Union[Effect.Marker, _Mapping]] = ..., joined: _Optional[str] = ..., left: _Optional[str] = ..., erased: _Optional[_Union[Effect.Erased, _Mapping]] = ..., change: _Optional[_Union[Effect.Change, _Mapping]] = ..., reaction: _Optional[bool] = ..., reaction_erasure: _Optional[_Union[Effect.ReactionErasure, _Mapping]] = ..., sessions: _Optional[_Union[Effect.SessionChanges, _Mapping]] = ..., revocations: _Optional[_Union[RowsCommand, _Mapping]] = ..., media_share: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_withdrawal: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., media_unlink: _Optional[bytes] = ..., media_reader: _Optional[bool] = ..., feed_entry: _Optional[bytes] = ..., feed_erasure: _Optional[_Union[Effect.FeedErasure, _Mapping]] = ..., keys_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., directory_changed: _Optional[_Union[Effect.DirectoryChange, _Mapping]] = ..., erasure: _Optional[bool] = ..., erased_user: _Optional[_Union[ErasedUser, _Mapping]] = ..., log_floor_request: _Optional[str] = ..., log_floor: _Optional[_Union[Effect.LogFloor, _Mapping]] = ..., cancellation: _Optional[_Union[Effect.Cancellation, _Mapping]] = ..., media_removal: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_probe: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_release: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_revocation: _Optional[_Union[Effect.MediaCopies, _Mapping]] = ..., media_deletion: _Optional[_Union[Effect.MediaShare, _Mapping]] = ..., disappearance: _Optional[_Union[Effect.Disappearance, _Mapping]] = ..., claim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., unclaim_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., release_token: _Optional[_Union[Effect.TokenClaim, _Mapping]] = ..., claim_old_tokens: _Optional[bool] = ..., group_changed: _Optional[str] = ..., group_announced: _Optional[str] = ..., membership: _Optional[_Union[Effect.Membership, _Mapping]] = ..., flush: _Optional[bool] = ..., blocked: _Optional[bool] = ..., imported_user: _Optional[bool] = ..., direct_import: _Optional[_Union[Effect.DirectImport, _Mapping]] = ..., group_import: _Optional[_Union[Effect.GroupImport, _Mapping]] = ...) -> None: ...

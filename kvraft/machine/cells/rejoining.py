@@ -96,8 +96,9 @@ def is_erased(state: StateReader, user_id: str) -> bool:
     """Returns whether a user's rows are from before an erasure of that user."""
     erase_ms = revocations.find(state, user_id).erase_time_ms
     found = find_user(state, user_id) if erase_ms else None
-    return found is not None and any(
-        each.create_time.ToMilliseconds() < erase_ms for each in found[0].devices
+    # A user without devices was imported, which is refused after an erasure.
+    return found is not None and erase_ms > min(
+        (each.create_time.ToMilliseconds() for each in found[0].devices), default=0
     )
 
 

@@ -19,7 +19,7 @@ from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows
 from kvraft.node.serving import Serving
-from kvraft.rpc.auth.request_fields import Field, Kind, fields_of
+from kvraft.rpc.auth.request_fields import IMPORTS, Field, Kind, fields_of
 from kvraft.rpc.auth.write_quota import WriteQuota, is_charged
 from kvraft.v1 import cluster_pb2, group_pb2, message_pb2, operation_pb2, session_pb2
 from kvraft.wire.rate_limit import Pace
@@ -160,6 +160,8 @@ class EndUser:
         request that names none would cover all users."""
         if operation.owners == ("user_id",) and getattr(request, "user_id", None) == self.user_id:
             return
+        if isinstance(request, IMPORTS):
+            raise _not_for_end_users(operation)
         fields = fields_of(operation, type(request))
         # The state machine checks who owns a lease or client.
         if all(field.kind is Kind.HELD for field in fields):

@@ -19,7 +19,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.caller import Caller
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.accounts.conversation_settings import concerns_peer
-from kvraft.rpc.auth.request_fields import Field, Kind, fields_of
+from kvraft.rpc.auth.request_fields import IMPORTS, Field, Kind, fields_of
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.kv.kv_requests import Bounds, check_range
 from kvraft.v1 import auth_pb2, operation_pb2
@@ -114,7 +114,7 @@ class Rights:
             if values := field.read(request):
                 names_owner |= field.is_owner
                 self._check_values(access, field, values)
-        if not names_owner:
+        if not names_owner or type(request) in IMPORTS:
             self._check_all(access, fields)
         for path in operation.parties:
             if party_id := _getter(path)(request):

@@ -12,8 +12,10 @@ from typing import Any, NamedTuple
 from google.protobuf.message import Message
 
 from kvraft.api.operations import Operation
-from kvraft.v1 import kv_pb2, pipeline_pb2
+from kvraft.v1 import group_pb2, kv_pb2, message_pb2, pipeline_pb2
 
+IMPORTS = (group_pb2.ImportGroupRequest, message_pb2.ImportHistoryRequest)
+"""These requests create users and write in their names, so they need access to all users."""
 Read = Callable[[Any], Sequence[Any]]
 """Returns the non-empty values of a request field, as a sequence even if it is not repeated."""
 

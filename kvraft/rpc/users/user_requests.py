@@ -26,6 +26,7 @@ from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.auth import auth_requests
 from kvraft.rpc.core.rules import Write, encoded_request_id, invalid, within
+from kvraft.rpc.users import import_requests
 from kvraft.rpc.users.accounts import contact_requests, prekey_requests, settings_requests
 from kvraft.rpc.users.admin import admin_requests
 from kvraft.rpc.users.feeds import change_requests, push_requests

@@ -6,11 +6,16 @@ import unicodedata
 from collections.abc import Callable
 from contextvars import ContextVar
 
-from kvraft.api.limits import DEVICE_ID_BYTES_MAX, GROUP_ID_BYTES_MAX, MEDIA_ID_BYTES_MAX, USER_ID_BYTES_MAX
+from kvraft.api.limits import (
+    DEVICE_ID_BYTES_MAX,
+    GROUP_ID_BYTES_MAX,
+    MEDIA_ID_BYTES_MAX,
+    MESSAGE_ID_BYTES_MAX,
+    USER_ID_BYTES_MAX,
+)
 from kvraft.api.media_uris import MEDIA_ID
 from kvraft.rpc.core.rules import invalid
 
-MESSAGE_ID_BYTES_MAX = 36
 IS_STORED = ContextVar[Callable[[str, str], bool]]("is_stored", default=lambda _field, _value: False)
 """Returns whether an ID is already stored, given its field and value. Used by `check_new_id`."""
 _CONTROLS = frozenset(map(chr, (*range(0x20), 0x7F)))

@@ -221,8 +221,13 @@ class RequestRow(_CallingRow):
         self._cursor = response.cursor
 
     def check_admin_calls(self) -> None:
-        """They are forbidden even for the caller's own user."""
-        for request in admin_calls(self.user):
+        """They are forbidden even for the caller's own user, and so are imports."""
+        own = [{"user_id": self.user}]
+        imports = [
+            message_pb2.ImportHistoryRequest(user_id=self.user, peer_id=self.user),
+            group_pb2.ImportGroupRequest(group={"group_id": f"{self.user}-imported"}, members=own),
+        ]
+        for request in admin_calls(self.user) + imports:
             if carries(self.route, request):
                 assert settle(partial(self._send, request)).verdict == _FORBIDDEN, request
         assert self._admin.admin.user_status(self.user).suspension_end_time is None

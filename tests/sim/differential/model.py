@@ -182,6 +182,7 @@ class Message:
     deleted: Outcome | None = None
     is_canceled: bool = False
     """Whether its sender left the group before it was due."""
+    is_imported: bool = False
     is_unchecked: bool = False
     """Whether it has a file, and a member's cell was unavailable when their blocks were read."""
 
@@ -240,6 +241,10 @@ class Model:
             return {ACCEPTED if step.to in self.accounts[step.user].views else "CONVERSATION_NOT_FOUND"}
         if isinstance(step, steps.React):
             return {self._result_of_reaction(step)}
+        if isinstance(step, steps.Import):
+            is_missing = any(each.message not in self.messages for each in step.messages)
+            is_erased = step.to in self.erased or step.peer in self.erased
+            return {"IMPORT_REFUSED" if is_erased or (is_missing and self._is_live(step)) else ACCEPTED}
         if not isinstance(step, steps.InConversation):
             return {ACCEPTED}
         result = self._result_in_scope(step) or self._result_at_destination(step)
@@ -247,6 +252,14 @@ class Model:
             access = self.access(step.file, self.accounts[step.user])
             return {result if each else "MEDIA_NOT_FOUND" for each in access}
         return {result}
+
+    def _is_live(self, step: steps.Import) -> bool:
+        """Returns whether a conversation has a message that was not imported."""
+        sends = [each.send for each in self.messages.values() if each.send.history and not each.is_imported]
+        return any(
+            {each.user, each.to} == {step.to, step.peer} if step.peer else each.to == step.to
+            for each in sends
+        )
 
     def _result_of_reaction(self, step: steps.React) -> str:
         account, group = self.accounts[step.user], self.groups.get(step.to)
@@ -398,6 +411,13 @@ class Model:
                 self._mark_read(step)
             case steps.CreateGroup():
                 self._create_group(step)
+            case steps.ImportGroup():
+                group = self.groups[step.to] = Group(step.to, step.members[0], False, 0)
+                for account in map(self._imported_account, step.members):
+                    group.members[account] = len(self.messages)
+                    account.groups[step.to].set(self.effects.issue(account), True)
+            case steps.Import():
+                response = {"imported": 0 if self._is_live(step) else self._import(step)}
             case steps.DeleteGroup():
                 response = {"deleted": self._delete_group(step)}
             case steps.AddMember():
@@ -636,6 +656,77 @@ class Model:
                 outcome = self._issue(sender, step.user).given(partial(sender.accepts, step.user, user))
                 self._enqueue(sender, outcome, receipt_name(step.user, step.device, names))
         return {"acknowledged": len(step.names)}
+
+    # --- imports ----------------------------------------------------------------------------------
+
+    def _imported_account(self, user: str) -> Account:
+        return self.accounts.setdefault(user, Account(user, None))
+
+    def _import(self, step: steps.Import) -> int:
+        """Everybody sees an import when it returns. Nothing is queued, and a reused ID gets nothing."""
+        group, new = (
+            self.groups.get(step.to),
+            [each for each in step.messages if each.message not in self.messages],
+        )
+        sides = {each: step.to for each in group.members if not each.previous} if group else {}
+        for user, name in () if group else ((step.to, step.peer), (step.peer, step.to)):
+            sides[self._imported_account(user)] = name
+        for send in new:
+            author = self.accounts.get(send.user) or Account(send.user, None)
+            message = Message(
+                send, author, len(self.messages), self.effects.issue(object()), group, is_imported=True
+            )
+            self.messages[send.message] = message
+            if send.file:
+                self.files[send.file].messages.append(message)
+            if group:
+                group.log.append(send.message, send.user, group.retention)
+            for account, name in sides.items():
+                outcome = self.effects.issue(account).given(partial(account.accepts, *send.judged_as))
+                message.readers[account] = outcome
+                if group or outcome.is_possible:
+                    view = account.views.setdefault(name, View(group.log if group else Log()))
+                    if not group:
+                        view.log.append(send.message, send.user, account.retention)
+                    view.shown[send.message] = outcome
+                    if account is author:
+                        view.seen_index = view.log.entries[send.message].index
+        for account, name in sides.items():
+            if view := account.views.get(name):
+                self._import_into_view(step, account, name, view, has_grown=bool(new))
+        return len(new)
+
+    def _import_into_view(
+        self, step: steps.Import, account: Account, name: str, view: View, *, has_grown: bool
+    ) -> None:
+        def last_entry(through: str, entries: Iterable[Entry]) -> Entry | None:
+            read = [each for each in entries if int(each.name[1:]) <= int(through[1:])]
+            return read[-1] if read else None
+
+        group, read, logged = self.groups.get(name), dict(step.read), view.log.entries.values()
+        for message, user, value in step.reactions:
+            is_shown = user not in self.erased and (group or user not in account.blocks)
+            if is_shown and (entry := view.log.entries.get(message)):
+                entry.reactions[user].set(self.effects.issue(object()), value)
+        through = read.get(account.user, step.messages[-1].message if has_grown else "m0")
+        if entry := last_entry(through, logged):
+            # A marker cannot be beyond the last entry that the user sees.
+            entry = min(entry, *[each for each, _ in view.entries()[-1:]], entry, key=lambda each: each.index)
+            if not view.marker or view.marker.index < entry.index:
+                view.marker, view.seen_index = entry, max(view.seen_index, entry.index)
+        if group and account.user in read and (entry := last_entry(read[account.user], logged)):
+            self._advance(group.markers[account.user], entry)
+        elif (
+            not group
+            and name in read
+            and name not in account.blocks
+            and (entry := last_entry(read[name], logged))
+        ):
+            self._advance(account.markers[name], entry)
+
+    def _advance(self, marker: Value, entry: Entry) -> None:
+        if all(int((each or "m0")[1:]) < int(entry.name[1:]) for each in marker.possible(eventually=True)):
+            marker.set(self.effects.issue(object()), entry.name)
 
     # --- read markers -----------------------------------------------------------------------------
 

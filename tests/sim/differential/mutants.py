@@ -8,7 +8,7 @@ from kvraft.machine.users.core import pending_effects, user_incarnations
 from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.history import conversations, history, reaction_reads, retention
 from kvraft.machine.users.media import media_grants
-from kvraft.machine.users.messages import edits, reactions, scheduled, sends
+from kvraft.machine.users.messages import edits, imported_views, imports, reactions, scheduled, sends
 from kvraft.node.cells import urgent
 from tests.sim.cells.mutants import _edit, _mutant
 
@@ -98,5 +98,14 @@ MUTANTS = (
     _mutant(
         "a scheduled message outlives its sender",
         _edit(scheduled, "is_cancelled", "if revocations.", "if False and revocations."),
+    ),
+    _mutant(
+        "an import is applied twice",
+        _edit(imports, "import_history", "not record.row or", "True or"),
+    ),
+    _mutant("an import ignores live messages", _edit(imports, "import_history", "in sides)", "in ())")),
+    _mutant(
+        "an import leaves a group's messages unread",
+        _edit(imported_views, "send_to_group", "if added else", "if False else"),
     ),
 )

@@ -176,6 +176,8 @@ class Player:
             raise Diverged
         if result != ACCEPTED:
             return
+        if isinstance(step, steps.Import):
+            await self._learn_positions(step)
         is_inherited = isinstance(step, steps.AddMember) and self._was_member(step.member, step.to)
         for field, value in self._model.apply(step).items():
             if (found := getattr(response, field)) != value:
@@ -251,6 +253,8 @@ class Player:
             case steps.Change():
                 target = {"message_id": step.message, "sender_id": step.user, "device_id": step.device}
                 target |= destination(step.to)
+                if self._model.messages[step.message].is_imported:  # it has no deduplication record
+                    target["revision"] = self._checker.positions[step.message]
                 if step.payload is None:
                     return await write(message_pb2.DeleteMessageRequest(**target))
                 return await write(message_pb2.EditMessageRequest(payload=step.payload.encode(), **target))
@@ -263,6 +267,11 @@ class Player:
                 )
             case steps.MarkRead():
                 return await self._mark_read(step)
+            case steps.ImportGroup():
+                members = [{"user_id": each} for each in step.members]
+                return await write(group_pb2.ImportGroupRequest(group={"group_id": step.to}, members=members))
+            case steps.Import():
+                return await write(self._import_request(step))
             case steps.CreateGroup():
                 group = {"group_id": step.to, "membership_events": step.events}
                 group["history_retention"] = {"max_messages": step.retention}
@@ -272,6 +281,31 @@ class Player:
         is_added = isinstance(step, steps.AddMember)
         request = group_pb2.AddGroupMembersRequest if is_added else group_pb2.RemoveGroupMembersRequest
         return await write(request(group_id=step.to, user_ids=[step.member], actor_id=step.user))
+
+    def _import_request(self, step: steps.Import) -> message_pb2.ImportHistoryRequest:
+        request = message_pb2.ImportHistoryRequest(peer_id=step.peer, **destination(step.to))
+        for send in step.messages:
+            message = {"message_id": send.message, "sender_id": send.user, **destination(send.to)}
+            message |= {"content_type": message_pb2.CONTENT_TYPE_TEXT, "payload": send.message.encode()}
+            item = request.messages.add(message=message, reply_to_message_id=send.reply_to)
+            item.message.original_time.seconds = int(send.message[1:])
+            if send.file:
+                item.message.media.uri = f"kvraft://media/{send.user}/{send.file}"
+            for name, user, value in step.reactions:
+                if name == send.message:
+                    item.reactions.add(user_id=user, value=value.encode())
+        for user, name in step.read:
+            request.read_times.add(user_id=user, time={"seconds": int(name[1:])})
+        return request
+
+    async def _learn_positions(self, step: steps.Import) -> None:
+        """An import's response has no revisions, so they are read where some user sees the message."""
+        sides = [(step.to, step.peer), (step.peer, step.to)] if step.peer else []
+        for user, name in sides or [(each.user, step.to) for each in self._model.groups[step.to].members]:
+            for entry in await self._checker.history(user, name):
+                if entry.message.HasField("original_time"):
+                    request = message_pb2.SendMessageRequest(message=entry.message, keep_history=True)
+                    self._checker.note_sent(request, entry.revision)
 
     async def _register(self, step: steps.Register) -> Message | str:
         """Receipts tell the owners of an ID apart by time, which is exact only beyond the clock skew."""

@@ -63,13 +63,14 @@ def _are_exact(values: Iterable[Value]) -> bool:
 class _Generator:
     def __init__(self, seed: int) -> None:
         self._random = random.Random(f"script {seed}")
-        shards = [each for each in range(CELLS * SHARDS_PER_CELL) if each % SHARDS_PER_CELL]
+        shards = self._shards = [each for each in range(CELLS * SHARDS_PER_CELL) if each % SHARDS_PER_CELL]
         self._users = [named(each, self._random.choice(shards)) for each in USER_NAMES]
         self._groups = [named(each, self._random.choice(shards)) for each in GROUP_NAMES]
         self._model, self._script = Model(has_delays=True), Script()
         self._numbers = count(1)
         self._is_held = False
         self._files_max = FILES_MAX
+        self._imported: dict[tuple[str, str], list[steps.Send]] = {}
 
     def run(self, level: int) -> Script:
         chance, owner = self._random, self._users[0]
@@ -106,7 +107,65 @@ class _Generator:
             self._round(actions | {self._schedule: 0, self._reply: 15, self._send_key: 20, self._post: 10})
         for _ in range(REACTION_ROUNDS if level >= features.REACTIONS else 0):
             self._round(actions | {self._schedule: 0, self._react: 60, self._block: 8, self._erase: 6})
+        if level >= steps.IMPORT_LEVEL:
+            self._import_rounds(actions)
         return self._script
+
+    def _import_rounds(self, actions: dict[Callable[[], None], float]) -> None:
+        """Imports a new user's conversations and a group, and then treats them like any others."""
+        chance, model = self._random, self._model
+        newcomer, group = (named(each, chance.choice(self._shards)) for each in ("eve", "clubs"))
+        others = [
+            each for each in self._users if each not in model.erased and not model.accounts[each].retention
+        ]
+        members = (self._users[0], newcomer, *(each for each in others if each != self._users[0]))
+        self._imported = {(each, newcomer): [] for each in others} | {(group, ""): []}
+        self._add(self._stall())
+        self._add(steps.ImportGroup("", group, members))
+        self._is_held = False
+        for _ in range(5):
+            self._import()
+            if self._happens(0.3):
+                self._disturb()
+        self._add(steps.Register(newcomer, DEVICES[0]))
+        self._add(steps.Drain())
+        self._users.append(newcomer)
+        self._groups.append(group)
+        unchanged = (self._schedule, self._set_retention, self._delete_group, self._create_group)
+        actions = actions | dict.fromkeys(unchanged, 0) | {self._change: 12, self._react: 12, self._erase: 3}
+        self._round(actions)
+        for _ in range(3):
+            self._import()
+        self._add(steps.Drain())
+
+    def _import(self) -> None:
+        """Imports a conversation again, usually with further messages. No effect of a send is in flight."""
+        chance, model = self._random, self._model
+        (to, peer), known = chance.choice(list(self._imported.items()))
+        to, peer = (peer, to) if peer and self._happens(0.5) else (to, peer)
+        users = [to, peer] if peer else [each.user for each in model.groups[to].members if not each.previous]
+        sends = known[-2:] if not any(each.file for each in known[-2:]) else []
+        for _ in range(chance.choice((0, 2, 4)) or (not sends)):
+            author = "gone" if not peer and self._happens(0.2) else chance.choice(users)
+            send = steps.Send(
+                author, "", peer if author == to else to, f"m{next(self._numbers)}", history=True
+            )
+            send = replace(
+                send, reply_to=chance.choice(sends).message if sends and self._happens(0.3) else ""
+            )
+            if author in model.accounts and send.to == to and self._happens(0.25):
+                send = replace(send, file=f"f{len(model.files) + 1}")
+                self._add(steps.Upload(author, send.file))
+            sends.append(send)
+        is_intact = not (
+            sends[0].message in model.messages and any(model.messages[each.message].deleted for each in known)
+        )
+        reactions = [
+            (chance.choice(sends).message, user, "a") for user in users if is_intact and self._happens(0.3)
+        ]
+        read = [(user, chance.choice(sends).message) for user in users if self._happens(0.4)]
+        if self._add(steps.Import("", to, peer, tuple(sends), tuple(reactions), tuple(read))):
+            known += [each for each in sends if each not in known]
 
     def _round(self, actions: dict[Callable[[], None], float]) -> None:
         self._is_held = self._happens(0.3)

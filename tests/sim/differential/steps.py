@@ -10,6 +10,7 @@ CELLS, SHARDS_PER_CELL = 3, 4
 """Cell N starts with the shards from 4 N. The first of them has only background traffic."""
 QUEUE_BYTES, LARGE_BYTES = 100_000, 60_000
 """A queue has room for one large message, and for all others of a run."""
+IMPORT_LEVEL = 7
 PERIOD_S = 3_600
 """By how much `Elapse` advances the clocks. The other steps of a run together take far less."""
 
@@ -131,6 +132,27 @@ class CreateGroup(Write):
     members: tuple[str, ...]
     events: bool = False
     retention: int = 0
+
+
+@dataclass(frozen=True)
+class ImportGroup(Write):
+    """The first member is the owner."""
+
+    to: str
+    members: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class Import(Write):
+    """Imports into a group, or into the conversation of `to` with `peer`. A message's number is its time."""
+
+    to: str
+    peer: str
+    messages: tuple[Send, ...]
+    reactions: tuple[tuple[str, str, str], ...] = ()
+    """The message, user and value of each."""
+    read: tuple[tuple[str, str], ...] = ()
+    """Users, each with the last message that they have read."""
 
 
 @dataclass(frozen=True)

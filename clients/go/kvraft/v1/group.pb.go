@@ -1493,6 +1493,125 @@ func (x *ListUserGroupsResponse) GetNextPageToken() string {
 	return ""
 }
 
+// Request for ImportGroup.
+type ImportGroupRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The group. An update changes only the fields that are set.
+	Group *Group `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// Its 1 to 1,000 members with their roles (default MEMBER). Without an owner, the first becomes one.
+	Members []*GroupMember `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportGroupRequest) Reset() {
+	*x = ImportGroupRequest{}
+	mi := &file_kvraft_v1_group_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportGroupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportGroupRequest) ProtoMessage() {}
+
+func (x *ImportGroupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_group_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportGroupRequest.ProtoReflect.Descriptor instead.
+func (*ImportGroupRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_group_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ImportGroupRequest) GetGroup() *Group {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
+func (x *ImportGroupRequest) GetMembers() []*GroupMember {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *ImportGroupRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from ImportGroup.
+type ImportGroupResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Contains the revision of the change, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// The group as it is now.
+	Group         *Group `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportGroupResponse) Reset() {
+	*x = ImportGroupResponse{}
+	mi := &file_kvraft_v1_group_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportGroupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportGroupResponse) ProtoMessage() {}
+
+func (x *ImportGroupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_group_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportGroupResponse.ProtoReflect.Descriptor instead.
+func (*ImportGroupResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_group_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *ImportGroupResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ImportGroupResponse) GetGroup() *Group {
+	if x != nil {
+		return x.Group
+	}
+	return nil
+}
+
 // A user's membership in a group.
 type ListUserGroupsResponse_UserGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1510,7 +1629,7 @@ type ListUserGroupsResponse_UserGroup struct {
 
 func (x *ListUserGroupsResponse_UserGroup) Reset() {
 	*x = ListUserGroupsResponse_UserGroup{}
-	mi := &file_kvraft_v1_group_proto_msgTypes[20]
+	mi := &file_kvraft_v1_group_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1522,7 +1641,7 @@ func (x *ListUserGroupsResponse_UserGroup) String() string {
 func (*ListUserGroupsResponse_UserGroup) ProtoMessage() {}
 
 func (x *ListUserGroupsResponse_UserGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_group_proto_msgTypes[20]
+	mi := &file_kvraft_v1_group_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1681,12 +1800,20 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
 	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\x12 \n" +
-	"\vunavailable\x18\x04 \x01(\bR\vunavailable*j\n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xa3\x01\n" +
+	"\x12ImportGroupRequest\x12&\n" +
+	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x120\n" +
+	"\amembers\x18\x02 \x03(\v2\x16.kvraft.v1.GroupMemberR\amembers\x123\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"p\n" +
+	"\x13ImportGroupResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
+	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group*j\n" +
 	"\tGroupRole\x12\x1a\n" +
 	"\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +
 	"\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n" +
-	"\x10GROUP_ROLE_OWNER\x10\x032\x8f\b\n" +
+	"\x10GROUP_ROLE_OWNER\x10\x032\xfc\b\n" +
 	"\fGroupService\x12p\n" +
 	"\vCreateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n" +
 	"\x0egroup.group_id\x18\x02 \x012\bowner_id\x12X\n" +
@@ -1701,7 +1828,9 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n" +
 	"\bgroup_id\x18\x02 \x022\bactor_id\x12\x7f\n" +
 	"\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n" +
-	"\bgroup_id\x18\x02 \x032\bactor_id\x12p\n" +
+	"\bgroup_id\x18\x02 \x032\bactor_id\x12k\n" +
+	"\vImportGroup\x12\x1d.kvraft.v1.ImportGroupRequest\x1a\x1e.kvraft.v1.ImportGroupResponse\"\x1d\xaa\xbb\x18\x16\n" +
+	"\x0egroup.group_id\x18\x02 \x01(\a\x90\x02\x02\x12p\n" +
 	"\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\xaa\xbb\x18\f\n" +
 	"\bgroup_id\x18\x01\x90\x02\x01\x12i\n" +
 	"\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\xaa\xbb\x18\v\n" +
@@ -1721,7 +1850,7 @@ func file_kvraft_v1_group_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_group_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_kvraft_v1_group_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_kvraft_v1_group_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_kvraft_v1_group_proto_goTypes = []any{
 	(GroupRole)(0),                           // 0: kvraft.v1.GroupRole
 	(*Group)(nil),                            // 1: kvraft.v1.Group
@@ -1744,72 +1873,81 @@ var file_kvraft_v1_group_proto_goTypes = []any{
 	(*ListGroupMembersResponse)(nil),         // 18: kvraft.v1.ListGroupMembersResponse
 	(*ListUserGroupsRequest)(nil),            // 19: kvraft.v1.ListUserGroupsRequest
 	(*ListUserGroupsResponse)(nil),           // 20: kvraft.v1.ListUserGroupsResponse
-	(*ListUserGroupsResponse_UserGroup)(nil), // 21: kvraft.v1.ListUserGroupsResponse.UserGroup
-	(*timestamppb.Timestamp)(nil),            // 22: google.protobuf.Timestamp
-	(*Retention)(nil),                        // 23: kvraft.v1.Retention
-	(*durationpb.Duration)(nil),              // 24: google.protobuf.Duration
-	(*RequestId)(nil),                        // 25: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                   // 26: kvraft.v1.ResponseHeader
-	(Consistency)(0),                         // 27: kvraft.v1.Consistency
-	(*fieldmaskpb.FieldMask)(nil),            // 28: google.protobuf.FieldMask
+	(*ImportGroupRequest)(nil),               // 21: kvraft.v1.ImportGroupRequest
+	(*ImportGroupResponse)(nil),              // 22: kvraft.v1.ImportGroupResponse
+	(*ListUserGroupsResponse_UserGroup)(nil), // 23: kvraft.v1.ListUserGroupsResponse.UserGroup
+	(*timestamppb.Timestamp)(nil),            // 24: google.protobuf.Timestamp
+	(*Retention)(nil),                        // 25: kvraft.v1.Retention
+	(*durationpb.Duration)(nil),              // 26: google.protobuf.Duration
+	(*RequestId)(nil),                        // 27: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                   // 28: kvraft.v1.ResponseHeader
+	(Consistency)(0),                         // 29: kvraft.v1.Consistency
+	(*fieldmaskpb.FieldMask)(nil),            // 30: google.protobuf.FieldMask
 }
 var file_kvraft_v1_group_proto_depIdxs = []int32{
-	22, // 0: kvraft.v1.Group.create_time:type_name -> google.protobuf.Timestamp
-	23, // 1: kvraft.v1.Group.history_retention:type_name -> kvraft.v1.Retention
-	24, // 2: kvraft.v1.Group.disappear_after:type_name -> google.protobuf.Duration
+	24, // 0: kvraft.v1.Group.create_time:type_name -> google.protobuf.Timestamp
+	25, // 1: kvraft.v1.Group.history_retention:type_name -> kvraft.v1.Retention
+	26, // 2: kvraft.v1.Group.disappear_after:type_name -> google.protobuf.Duration
 	0,  // 3: kvraft.v1.GroupMember.role:type_name -> kvraft.v1.GroupRole
 	1,  // 4: kvraft.v1.CreateGroupRequest.group:type_name -> kvraft.v1.Group
-	25, // 5: kvraft.v1.CreateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 6: kvraft.v1.CreateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 5: kvraft.v1.CreateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 6: kvraft.v1.CreateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 7: kvraft.v1.CreateGroupResponse.group:type_name -> kvraft.v1.Group
-	27, // 8: kvraft.v1.GetGroupRequest.consistency:type_name -> kvraft.v1.Consistency
-	26, // 9: kvraft.v1.GetGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 8: kvraft.v1.GetGroupRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 9: kvraft.v1.GetGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 10: kvraft.v1.GetGroupResponse.group:type_name -> kvraft.v1.Group
 	1,  // 11: kvraft.v1.UpdateGroupRequest.group:type_name -> kvraft.v1.Group
-	28, // 12: kvraft.v1.UpdateGroupRequest.update_mask:type_name -> google.protobuf.FieldMask
-	25, // 13: kvraft.v1.UpdateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 14: kvraft.v1.UpdateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	30, // 12: kvraft.v1.UpdateGroupRequest.update_mask:type_name -> google.protobuf.FieldMask
+	27, // 13: kvraft.v1.UpdateGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 14: kvraft.v1.UpdateGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 15: kvraft.v1.UpdateGroupResponse.group:type_name -> kvraft.v1.Group
-	25, // 16: kvraft.v1.DeleteGroupRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 17: kvraft.v1.DeleteGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
-	25, // 18: kvraft.v1.AddGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 19: kvraft.v1.AddGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 16: kvraft.v1.DeleteGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 17: kvraft.v1.DeleteGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 18: kvraft.v1.AddGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 19: kvraft.v1.AddGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	1,  // 20: kvraft.v1.AddGroupMembersResponse.group:type_name -> kvraft.v1.Group
-	25, // 21: kvraft.v1.RemoveGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 22: kvraft.v1.RemoveGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 21: kvraft.v1.RemoveGroupMembersRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 22: kvraft.v1.RemoveGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 23: kvraft.v1.SetGroupMemberRoleRequest.role:type_name -> kvraft.v1.GroupRole
-	25, // 24: kvraft.v1.SetGroupMemberRoleRequest.request_id:type_name -> kvraft.v1.RequestId
-	26, // 25: kvraft.v1.SetGroupMemberRoleResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 26: kvraft.v1.ListGroupMembersRequest.consistency:type_name -> kvraft.v1.Consistency
-	26, // 27: kvraft.v1.ListGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 24: kvraft.v1.SetGroupMemberRoleRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 25: kvraft.v1.SetGroupMemberRoleResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 26: kvraft.v1.ListGroupMembersRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 27: kvraft.v1.ListGroupMembersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 28: kvraft.v1.ListGroupMembersResponse.members:type_name -> kvraft.v1.GroupMember
-	27, // 29: kvraft.v1.ListUserGroupsRequest.consistency:type_name -> kvraft.v1.Consistency
-	26, // 30: kvraft.v1.ListUserGroupsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	21, // 31: kvraft.v1.ListUserGroupsResponse.groups:type_name -> kvraft.v1.ListUserGroupsResponse.UserGroup
-	0,  // 32: kvraft.v1.ListUserGroupsResponse.UserGroup.role:type_name -> kvraft.v1.GroupRole
-	3,  // 33: kvraft.v1.GroupService.CreateGroup:input_type -> kvraft.v1.CreateGroupRequest
-	5,  // 34: kvraft.v1.GroupService.GetGroup:input_type -> kvraft.v1.GetGroupRequest
-	7,  // 35: kvraft.v1.GroupService.UpdateGroup:input_type -> kvraft.v1.UpdateGroupRequest
-	9,  // 36: kvraft.v1.GroupService.DeleteGroup:input_type -> kvraft.v1.DeleteGroupRequest
-	11, // 37: kvraft.v1.GroupService.AddGroupMembers:input_type -> kvraft.v1.AddGroupMembersRequest
-	13, // 38: kvraft.v1.GroupService.RemoveGroupMembers:input_type -> kvraft.v1.RemoveGroupMembersRequest
-	15, // 39: kvraft.v1.GroupService.SetGroupMemberRole:input_type -> kvraft.v1.SetGroupMemberRoleRequest
-	17, // 40: kvraft.v1.GroupService.ListGroupMembers:input_type -> kvraft.v1.ListGroupMembersRequest
-	19, // 41: kvraft.v1.GroupService.ListUserGroups:input_type -> kvraft.v1.ListUserGroupsRequest
-	4,  // 42: kvraft.v1.GroupService.CreateGroup:output_type -> kvraft.v1.CreateGroupResponse
-	6,  // 43: kvraft.v1.GroupService.GetGroup:output_type -> kvraft.v1.GetGroupResponse
-	8,  // 44: kvraft.v1.GroupService.UpdateGroup:output_type -> kvraft.v1.UpdateGroupResponse
-	10, // 45: kvraft.v1.GroupService.DeleteGroup:output_type -> kvraft.v1.DeleteGroupResponse
-	12, // 46: kvraft.v1.GroupService.AddGroupMembers:output_type -> kvraft.v1.AddGroupMembersResponse
-	14, // 47: kvraft.v1.GroupService.RemoveGroupMembers:output_type -> kvraft.v1.RemoveGroupMembersResponse
-	16, // 48: kvraft.v1.GroupService.SetGroupMemberRole:output_type -> kvraft.v1.SetGroupMemberRoleResponse
-	18, // 49: kvraft.v1.GroupService.ListGroupMembers:output_type -> kvraft.v1.ListGroupMembersResponse
-	20, // 50: kvraft.v1.GroupService.ListUserGroups:output_type -> kvraft.v1.ListUserGroupsResponse
-	42, // [42:51] is the sub-list for method output_type
-	33, // [33:42] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	29, // 29: kvraft.v1.ListUserGroupsRequest.consistency:type_name -> kvraft.v1.Consistency
+	28, // 30: kvraft.v1.ListUserGroupsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	23, // 31: kvraft.v1.ListUserGroupsResponse.groups:type_name -> kvraft.v1.ListUserGroupsResponse.UserGroup
+	1,  // 32: kvraft.v1.ImportGroupRequest.group:type_name -> kvraft.v1.Group
+	2,  // 33: kvraft.v1.ImportGroupRequest.members:type_name -> kvraft.v1.GroupMember
+	27, // 34: kvraft.v1.ImportGroupRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 35: kvraft.v1.ImportGroupResponse.header:type_name -> kvraft.v1.ResponseHeader
+	1,  // 36: kvraft.v1.ImportGroupResponse.group:type_name -> kvraft.v1.Group
+	0,  // 37: kvraft.v1.ListUserGroupsResponse.UserGroup.role:type_name -> kvraft.v1.GroupRole
+	3,  // 38: kvraft.v1.GroupService.CreateGroup:input_type -> kvraft.v1.CreateGroupRequest
+	5,  // 39: kvraft.v1.GroupService.GetGroup:input_type -> kvraft.v1.GetGroupRequest
+	7,  // 40: kvraft.v1.GroupService.UpdateGroup:input_type -> kvraft.v1.UpdateGroupRequest
+	9,  // 41: kvraft.v1.GroupService.DeleteGroup:input_type -> kvraft.v1.DeleteGroupRequest
+	11, // 42: kvraft.v1.GroupService.AddGroupMembers:input_type -> kvraft.v1.AddGroupMembersRequest
+	13, // 43: kvraft.v1.GroupService.RemoveGroupMembers:input_type -> kvraft.v1.RemoveGroupMembersRequest
+	15, // 44: kvraft.v1.GroupService.SetGroupMemberRole:input_type -> kvraft.v1.SetGroupMemberRoleRequest
+	21, // 45: kvraft.v1.GroupService.ImportGroup:input_type -> kvraft.v1.ImportGroupRequest
+	17, // 46: kvraft.v1.GroupService.ListGroupMembers:input_type -> kvraft.v1.ListGroupMembersRequest
+	19, // 47: kvraft.v1.GroupService.ListUserGroups:input_type -> kvraft.v1.ListUserGroupsRequest
+	4,  // 48: kvraft.v1.GroupService.CreateGroup:output_type -> kvraft.v1.CreateGroupResponse
+	6,  // 49: kvraft.v1.GroupService.GetGroup:output_type -> kvraft.v1.GetGroupResponse
+	8,  // 50: kvraft.v1.GroupService.UpdateGroup:output_type -> kvraft.v1.UpdateGroupResponse
+	10, // 51: kvraft.v1.GroupService.DeleteGroup:output_type -> kvraft.v1.DeleteGroupResponse
+	12, // 52: kvraft.v1.GroupService.AddGroupMembers:output_type -> kvraft.v1.AddGroupMembersResponse
+	14, // 53: kvraft.v1.GroupService.RemoveGroupMembers:output_type -> kvraft.v1.RemoveGroupMembersResponse
+	16, // 54: kvraft.v1.GroupService.SetGroupMemberRole:output_type -> kvraft.v1.SetGroupMemberRoleResponse
+	22, // 55: kvraft.v1.GroupService.ImportGroup:output_type -> kvraft.v1.ImportGroupResponse
+	18, // 56: kvraft.v1.GroupService.ListGroupMembers:output_type -> kvraft.v1.ListGroupMembersResponse
+	20, // 57: kvraft.v1.GroupService.ListUserGroups:output_type -> kvraft.v1.ListUserGroupsResponse
+	48, // [48:58] is the sub-list for method output_type
+	38, // [38:48] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_group_proto_init() }
@@ -1825,7 +1963,7 @@ func file_kvraft_v1_group_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_group_proto_rawDesc), len(file_kvraft_v1_group_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	GroupService_AddGroupMembers_FullMethodName    = "/kvraft.v1.GroupService/AddGroupMembers"
 	GroupService_RemoveGroupMembers_FullMethodName = "/kvraft.v1.GroupService/RemoveGroupMembers"
 	GroupService_SetGroupMemberRole_FullMethodName = "/kvraft.v1.GroupService/SetGroupMemberRole"
+	GroupService_ImportGroup_FullMethodName        = "/kvraft.v1.GroupService/ImportGroup"
 	GroupService_ListGroupMembers_FullMethodName   = "/kvraft.v1.GroupService/ListGroupMembers"
 	GroupService_ListUserGroups_FullMethodName     = "/kvraft.v1.GroupService/ListUserGroups"
 )
@@ -69,6 +70,13 @@ type GroupServiceClient interface {
 	// FAILED_PRECONDITION with reason LAST_OWNER. A non-member returns NOT_FOUND with reason
 	// MEMBER_NOT_FOUND.
 	SetGroupMemberRole(ctx context.Context, in *SetGroupMemberRoleRequest, opts ...grpc.CallOption) (*SetGroupMemberRoleResponse, error)
+	// Creates a group for HistoryService.ImportHistory, with the same permissions, or updates one that it
+	// has created. The group gets exactly these members, and users that do not exist are created without
+	// devices. Erased users are left out. There is no membership event and no change feed entry.
+	//
+	// To change a group that has a message that was not imported, or that no import has written, returns
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	ImportGroup(ctx context.Context, in *ImportGroupRequest, opts ...grpc.CallOption) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.
 	ListGroupMembers(ctx context.Context, in *ListGroupMembersRequest, opts ...grpc.CallOption) (*ListGroupMembersResponse, error)
@@ -154,6 +162,16 @@ func (c *groupServiceClient) SetGroupMemberRole(ctx context.Context, in *SetGrou
 	return out, nil
 }
 
+func (c *groupServiceClient) ImportGroup(ctx context.Context, in *ImportGroupRequest, opts ...grpc.CallOption) (*ImportGroupResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImportGroupResponse)
+	err := c.cc.Invoke(ctx, GroupService_ImportGroup_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *groupServiceClient) ListGroupMembers(ctx context.Context, in *ListGroupMembersRequest, opts ...grpc.CallOption) (*ListGroupMembersResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListGroupMembersResponse)
@@ -208,6 +226,13 @@ type GroupServiceServer interface {
 	// FAILED_PRECONDITION with reason LAST_OWNER. A non-member returns NOT_FOUND with reason
 	// MEMBER_NOT_FOUND.
 	SetGroupMemberRole(context.Context, *SetGroupMemberRoleRequest) (*SetGroupMemberRoleResponse, error)
+	// Creates a group for HistoryService.ImportHistory, with the same permissions, or updates one that it
+	// has created. The group gets exactly these members, and users that do not exist are created without
+	// devices. Erased users are left out. There is no membership event and no change feed entry.
+	//
+	// To change a group that has a message that was not imported, or that no import has written, returns
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	ImportGroup(context.Context, *ImportGroupRequest) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.
 	ListGroupMembers(context.Context, *ListGroupMembersRequest) (*ListGroupMembersResponse, error)
@@ -243,6 +268,9 @@ func (UnimplementedGroupServiceServer) RemoveGroupMembers(context.Context, *Remo
 }
 func (UnimplementedGroupServiceServer) SetGroupMemberRole(context.Context, *SetGroupMemberRoleRequest) (*SetGroupMemberRoleResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetGroupMemberRole not implemented")
+}
+func (UnimplementedGroupServiceServer) ImportGroup(context.Context, *ImportGroupRequest) (*ImportGroupResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ImportGroup not implemented")
 }
 func (UnimplementedGroupServiceServer) ListGroupMembers(context.Context, *ListGroupMembersRequest) (*ListGroupMembersResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListGroupMembers not implemented")
@@ -397,6 +425,24 @@ func _GroupService_SetGroupMemberRole_Handler(srv interface{}, ctx context.Conte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _GroupService_ImportGroup_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportGroupRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(GroupServiceServer).ImportGroup(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: GroupService_ImportGroup_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(GroupServiceServer).ImportGroup(ctx, req.(*ImportGroupRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _GroupService_ListGroupMembers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListGroupMembersRequest)
 	if err := dec(in); err != nil {
@@ -467,6 +513,10 @@ var GroupService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SetGroupMemberRole",
 			Handler:    _GroupService_SetGroupMemberRole_Handler,
+		},
+		{
+			MethodName: "ImportGroup",
+			Handler:    _GroupService_ImportGroup_Handler,
 		},
 		{
 			MethodName: "ListGroupMembers",

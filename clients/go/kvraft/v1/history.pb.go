@@ -2288,8 +2288,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x9a\n" +
-	"\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x90\v\n" +
 	"\x0eHistoryService\x12t\n" +
 	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
@@ -2307,7 +2306,10 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\rListReactions\x12\x1f.kvraft.v1.ListReactionsRequest\x1a .kvraft.v1.ListReactionsResponse\"'\xaa\xbb\x18 \n" +
 	"\auser_id\x18\x01(\x04:\apeer_id:\bgroup_id\x90\x02\x01\x12s\n" +
 	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x03(\x03\x12\x8e\x01\n" +
+	"\auser_id\x18\x02 \x03(\x03\x12t\n" +
+	"\rImportHistory\x12\x1f.kvraft.v1.ImportHistoryRequest\x1a .kvraft.v1.ImportHistoryResponse\" \xaa\xbb\x18\x19\n" +
+	"\bgroup_id\n" +
+	"\auser_id\x18\x02 \x01(\a\x90\x02\x02\x12\x8e\x01\n" +
 	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x02 \x03(\x03\x12\x89\x01\n" +
 	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
@@ -2363,11 +2365,13 @@ var file_kvraft_v1_history_proto_goTypes = []any{
 	(*MarkReadRequest)(nil),                       // 29: kvraft.v1.MarkReadRequest
 	(*SetReactionRequest)(nil),                    // 30: kvraft.v1.SetReactionRequest
 	(*ClearConversationRequest)(nil),              // 31: kvraft.v1.ClearConversationRequest
-	(*UpdateConversationSettingsRequest)(nil),     // 32: kvraft.v1.UpdateConversationSettingsRequest
-	(*MarkReadResponse)(nil),                      // 33: kvraft.v1.MarkReadResponse
-	(*SetReactionResponse)(nil),                   // 34: kvraft.v1.SetReactionResponse
-	(*ClearConversationResponse)(nil),             // 35: kvraft.v1.ClearConversationResponse
-	(*UpdateConversationSettingsResponse)(nil),    // 36: kvraft.v1.UpdateConversationSettingsResponse
+	(*ImportHistoryRequest)(nil),                  // 32: kvraft.v1.ImportHistoryRequest
+	(*UpdateConversationSettingsRequest)(nil),     // 33: kvraft.v1.UpdateConversationSettingsRequest
+	(*MarkReadResponse)(nil),                      // 34: kvraft.v1.MarkReadResponse
+	(*SetReactionResponse)(nil),                   // 35: kvraft.v1.SetReactionResponse
+	(*ClearConversationResponse)(nil),             // 36: kvraft.v1.ClearConversationResponse
+	(*ImportHistoryResponse)(nil),                 // 37: kvraft.v1.ImportHistoryResponse
+	(*UpdateConversationSettingsResponse)(nil),    // 38: kvraft.v1.UpdateConversationSettingsResponse
 }
 var file_kvraft_v1_history_proto_depIdxs = []int32{
 	22, // 0: kvraft.v1.HistoryEntry.message:type_name -> kvraft.v1.Message
@@ -2412,22 +2416,24 @@ var file_kvraft_v1_history_proto_depIdxs = []int32{
 	30, // 39: kvraft.v1.HistoryService.SetReaction:input_type -> kvraft.v1.SetReactionRequest
 	12, // 40: kvraft.v1.HistoryService.ListReactions:input_type -> kvraft.v1.ListReactionsRequest
 	31, // 41: kvraft.v1.HistoryService.ClearConversation:input_type -> kvraft.v1.ClearConversationRequest
-	32, // 42: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
-	15, // 43: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
-	17, // 44: kvraft.v1.HistoryService.Synchronize:input_type -> kvraft.v1.SynchronizeRequest
-	5,  // 45: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
-	7,  // 46: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
-	9,  // 47: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
-	11, // 48: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
-	33, // 49: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
-	34, // 50: kvraft.v1.HistoryService.SetReaction:output_type -> kvraft.v1.SetReactionResponse
-	13, // 51: kvraft.v1.HistoryService.ListReactions:output_type -> kvraft.v1.ListReactionsResponse
-	35, // 52: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
-	36, // 53: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
-	16, // 54: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
-	18, // 55: kvraft.v1.HistoryService.Synchronize:output_type -> kvraft.v1.SynchronizeResponse
-	45, // [45:56] is the sub-list for method output_type
-	34, // [34:45] is the sub-list for method input_type
+	32, // 42: kvraft.v1.HistoryService.ImportHistory:input_type -> kvraft.v1.ImportHistoryRequest
+	33, // 43: kvraft.v1.HistoryService.UpdateConversationSettings:input_type -> kvraft.v1.UpdateConversationSettingsRequest
+	15, // 44: kvraft.v1.HistoryService.ListConversationSettings:input_type -> kvraft.v1.ListConversationSettingsRequest
+	17, // 45: kvraft.v1.HistoryService.Synchronize:input_type -> kvraft.v1.SynchronizeRequest
+	5,  // 46: kvraft.v1.HistoryService.ListConversations:output_type -> kvraft.v1.ListConversationsResponse
+	7,  // 47: kvraft.v1.HistoryService.GetConversation:output_type -> kvraft.v1.GetConversationResponse
+	9,  // 48: kvraft.v1.HistoryService.GetUnreadTotal:output_type -> kvraft.v1.GetUnreadTotalResponse
+	11, // 49: kvraft.v1.HistoryService.ListHistory:output_type -> kvraft.v1.ListHistoryResponse
+	34, // 50: kvraft.v1.HistoryService.MarkRead:output_type -> kvraft.v1.MarkReadResponse
+	35, // 51: kvraft.v1.HistoryService.SetReaction:output_type -> kvraft.v1.SetReactionResponse
+	13, // 52: kvraft.v1.HistoryService.ListReactions:output_type -> kvraft.v1.ListReactionsResponse
+	36, // 53: kvraft.v1.HistoryService.ClearConversation:output_type -> kvraft.v1.ClearConversationResponse
+	37, // 54: kvraft.v1.HistoryService.ImportHistory:output_type -> kvraft.v1.ImportHistoryResponse
+	38, // 55: kvraft.v1.HistoryService.UpdateConversationSettings:output_type -> kvraft.v1.UpdateConversationSettingsResponse
+	16, // 56: kvraft.v1.HistoryService.ListConversationSettings:output_type -> kvraft.v1.ListConversationSettingsResponse
+	18, // 57: kvraft.v1.HistoryService.Synchronize:output_type -> kvraft.v1.SynchronizeResponse
+	46, // [46:58] is the sub-list for method output_type
+	34, // [34:46] is the sub-list for method input_type
 	34, // [34:34] is the sub-list for extension type_name
 	34, // [34:34] is the sub-list for extension extendee
 	0,  // [0:34] is the sub-list for field type_name

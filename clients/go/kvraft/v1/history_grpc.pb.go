@@ -33,6 +33,7 @@ const (
 	HistoryService_SetReaction_FullMethodName                = "/kvraft.v1.HistoryService/SetReaction"
 	HistoryService_ListReactions_FullMethodName              = "/kvraft.v1.HistoryService/ListReactions"
 	HistoryService_ClearConversation_FullMethodName          = "/kvraft.v1.HistoryService/ClearConversation"
+	HistoryService_ImportHistory_FullMethodName              = "/kvraft.v1.HistoryService/ImportHistory"
 	HistoryService_UpdateConversationSettings_FullMethodName = "/kvraft.v1.HistoryService/UpdateConversationSettings"
 	HistoryService_ListConversationSettings_FullMethodName   = "/kvraft.v1.HistoryService/ListConversationSettings"
 	HistoryService_Synchronize_FullMethodName                = "/kvraft.v1.HistoryService/Synchronize"
@@ -107,6 +108,17 @@ type HistoryServiceClient interface {
 	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
 	// there is no event.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
+	// Appends messages from another system to a conversation's history, and creates its users without
+	// devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+	// to a send at this time. The caller needs write access to all users, and cannot be an end user.
+	//
+	// Messages that were imported before are skipped, until 90 days after the conversation's last import,
+	// even if they have been deleted since. Make the calls for one conversation one at a time.
+	//
+	// A conversation with a message that was not imported does not change any more. If a message is
+	// missing there, or if a user of a direct conversation has been erased, the call returns
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	ImportHistory(ctx context.Context, in *ImportHistoryRequest, opts ...grpc.CallOption) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
 	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
@@ -227,6 +239,16 @@ func (c *historyServiceClient) ClearConversation(ctx context.Context, in *ClearC
 	return out, nil
 }
 
+func (c *historyServiceClient) ImportHistory(ctx context.Context, in *ImportHistoryRequest, opts ...grpc.CallOption) (*ImportHistoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ImportHistoryResponse)
+	err := c.cc.Invoke(ctx, HistoryService_ImportHistory_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *historyServiceClient) UpdateConversationSettings(ctx context.Context, in *UpdateConversationSettingsRequest, opts ...grpc.CallOption) (*UpdateConversationSettingsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UpdateConversationSettingsResponse)
@@ -326,6 +348,17 @@ type HistoryServiceServer interface {
 	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
 	// there is no event.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
+	// Appends messages from another system to a conversation's history, and creates its users without
+	// devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+	// to a send at this time. The caller needs write access to all users, and cannot be an end user.
+	//
+	// Messages that were imported before are skipped, until 90 days after the conversation's last import,
+	// even if they have been deleted since. Make the calls for one conversation one at a time.
+	//
+	// A conversation with a message that was not imported does not change any more. If a message is
+	// missing there, or if a user of a direct conversation has been erased, the call returns
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	ImportHistory(context.Context, *ImportHistoryRequest) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
 	// `disappear_after` requires that the peer exists, and muting a group that the user is a member.
@@ -389,6 +422,9 @@ func (UnimplementedHistoryServiceServer) ListReactions(context.Context, *ListRea
 }
 func (UnimplementedHistoryServiceServer) ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClearConversation not implemented")
+}
+func (UnimplementedHistoryServiceServer) ImportHistory(context.Context, *ImportHistoryRequest) (*ImportHistoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ImportHistory not implemented")
 }
 func (UnimplementedHistoryServiceServer) UpdateConversationSettings(context.Context, *UpdateConversationSettingsRequest) (*UpdateConversationSettingsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method UpdateConversationSettings not implemented")
@@ -564,6 +600,24 @@ func _HistoryService_ClearConversation_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _HistoryService_ImportHistory_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ImportHistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(HistoryServiceServer).ImportHistory(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: HistoryService_ImportHistory_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(HistoryServiceServer).ImportHistory(ctx, req.(*ImportHistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _HistoryService_UpdateConversationSettings_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(UpdateConversationSettingsRequest)
 	if err := dec(in); err != nil {
@@ -656,6 +710,10 @@ var HistoryService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClearConversation",
 			Handler:    _HistoryService_ClearConversation_Handler,
+		},
+		{
+			MethodName: "ImportHistory",
+			Handler:    _HistoryService_ImportHistory_Handler,
 		},
 		{
 			MethodName: "UpdateConversationSettings",

@@ -615,7 +615,7 @@ func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use UpdateUploadCommand_Step.Descriptor instead.
 func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68, 0}
 }
 
 // A reference to an externally stored file.
@@ -766,8 +766,11 @@ type Message struct {
 	// Output only. On a silent message to a user who has a device with `Hello.receipt_times`: the time of
 	// the sending device's last delivery receipt to that user before this message. It is kept for 30 days.
 	LastReceiptTime *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=last_receipt_time,json=lastReceiptTime,proto3" json:"last_receipt_time,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Set only by ImportHistory: when the message was sent in another system. Show it instead of the accept
+	// time, which is that of the import.
+	OriginalTime  *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=original_time,json=originalTime,proto3" json:"original_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -947,6 +950,13 @@ func (x *Message) GetSystem() bool {
 func (x *Message) GetLastReceiptTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.LastReceiptTime
+	}
+	return nil
+}
+
+func (x *Message) GetOriginalTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.OriginalTime
 	}
 	return nil
 }
@@ -5148,6 +5158,182 @@ func (x *MarkReadResponse) GetUnreadCount() uint64 {
 	return 0
 }
 
+// Request for ImportHistory.
+type ImportHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One user of a direct conversation. It must be the recipient of each message whose file is in the media
+	// store. Empty for a group.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The other user of a direct conversation.
+	PeerId string `protobuf:"bytes,2,opt,name=peer_id,json=peerId,proto3" json:"peer_id,omitempty"`
+	// ID of the group, which must exist.
+	GroupId string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	// Up to 100 messages, oldest first, with at most 1,000 reactions and 1 MiB in all.
+	Messages []*ImportHistoryRequest_Item `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"`
+	// How far participants have read; at most 1,000. Repeat them in each request: a participant who is not
+	// listed has read all of its new messages. A read marker never moves back.
+	ReadTimes []*ImportHistoryRequest_ReadTime `protobuf:"bytes,5,rep,name=read_times,json=readTimes,proto3" json:"read_times,omitempty"`
+	// Optional request ID. Messages are already deduplicated by `message_id`.
+	RequestId     *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryRequest) Reset() {
+	*x = ImportHistoryRequest{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryRequest) ProtoMessage() {}
+
+func (x *ImportHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryRequest.ProtoReflect.Descriptor instead.
+func (*ImportHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *ImportHistoryRequest) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest) GetPeerId() string {
+	if x != nil {
+		return x.PeerId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest) GetMessages() []*ImportHistoryRequest_Item {
+	if x != nil {
+		return x.Messages
+	}
+	return nil
+}
+
+func (x *ImportHistoryRequest) GetReadTimes() []*ImportHistoryRequest_ReadTime {
+	if x != nil {
+		return x.ReadTimes
+	}
+	return nil
+}
+
+func (x *ImportHistoryRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from ImportHistory.
+type ImportHistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Contains the revision of the change, or the current revision if nothing changed.
+	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	// Number of messages added. The others were imported before, or are in `out_of_order_message_ids`.
+	Imported uint32 `protobuf:"varint,2,opt,name=imported,proto3" json:"imported,omitempty"`
+	// Messages that were not added, because they are older than the conversation's last imported one.
+	OutOfOrderMessageIds []string `protobuf:"bytes,3,rep,name=out_of_order_message_ids,json=outOfOrderMessageIds,proto3" json:"out_of_order_message_ids,omitempty"`
+	// Number of replies that were added as plain messages, because no imported message has the ID that they name.
+	UnlinkedReplies uint32 `protobuf:"varint,4,opt,name=unlinked_replies,json=unlinkedReplies,proto3" json:"unlinked_replies,omitempty"`
+	// Number of messages and reactions that a quota or `max_messages` has removed or kept out. It omits those of a
+	// peer in another cell.
+	Evicted       uint32 `protobuf:"varint,5,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryResponse) Reset() {
+	*x = ImportHistoryResponse{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryResponse) ProtoMessage() {}
+
+func (x *ImportHistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryResponse.ProtoReflect.Descriptor instead.
+func (*ImportHistoryResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *ImportHistoryResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ImportHistoryResponse) GetImported() uint32 {
+	if x != nil {
+		return x.Imported
+	}
+	return 0
+}
+
+func (x *ImportHistoryResponse) GetOutOfOrderMessageIds() []string {
+	if x != nil {
+		return x.OutOfOrderMessageIds
+	}
+	return nil
+}
+
+func (x *ImportHistoryResponse) GetUnlinkedReplies() uint32 {
+	if x != nil {
+		return x.UnlinkedReplies
+	}
+	return 0
+}
+
+func (x *ImportHistoryResponse) GetEvicted() uint32 {
+	if x != nil {
+		return x.Evicted
+	}
+	return 0
+}
+
 // Request for ClearConversation.
 type ClearConversationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5173,7 +5359,7 @@ type ClearConversationRequest struct {
 
 func (x *ClearConversationRequest) Reset() {
 	*x = ClearConversationRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5185,7 +5371,7 @@ func (x *ClearConversationRequest) String() string {
 func (*ClearConversationRequest) ProtoMessage() {}
 
 func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[48]
+	mi := &file_kvraft_v1_message_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5198,7 +5384,7 @@ func (x *ClearConversationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationRequest.ProtoReflect.Descriptor instead.
 func (*ClearConversationRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ClearConversationRequest) GetUserId() string {
@@ -5285,7 +5471,7 @@ type ClearConversationResponse struct {
 
 func (x *ClearConversationResponse) Reset() {
 	*x = ClearConversationResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5297,7 +5483,7 @@ func (x *ClearConversationResponse) String() string {
 func (*ClearConversationResponse) ProtoMessage() {}
 
 func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[49]
+	mi := &file_kvraft_v1_message_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5310,7 +5496,7 @@ func (x *ClearConversationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClearConversationResponse.ProtoReflect.Descriptor instead.
 func (*ClearConversationResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ClearConversationResponse) GetHeader() *ResponseHeader {
@@ -5343,7 +5529,7 @@ type PushToken struct {
 
 func (x *PushToken) Reset() {
 	*x = PushToken{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5355,7 +5541,7 @@ func (x *PushToken) String() string {
 func (*PushToken) ProtoMessage() {}
 
 func (x *PushToken) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[50]
+	mi := &file_kvraft_v1_message_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5368,7 +5554,7 @@ func (x *PushToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushToken.ProtoReflect.Descriptor instead.
 func (*PushToken) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{50}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PushToken) GetProvider() string {
@@ -5411,7 +5597,7 @@ type SetPushTokenRequest struct {
 
 func (x *SetPushTokenRequest) Reset() {
 	*x = SetPushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5609,7 @@ func (x *SetPushTokenRequest) String() string {
 func (*SetPushTokenRequest) ProtoMessage() {}
 
 func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[51]
+	mi := &file_kvraft_v1_message_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5622,7 @@ func (x *SetPushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenRequest.ProtoReflect.Descriptor instead.
 func (*SetPushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{51}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetPushTokenRequest) GetUserId() string {
@@ -5485,7 +5671,7 @@ type SetPushTokenResponse struct {
 
 func (x *SetPushTokenResponse) Reset() {
 	*x = SetPushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5497,7 +5683,7 @@ func (x *SetPushTokenResponse) String() string {
 func (*SetPushTokenResponse) ProtoMessage() {}
 
 func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[52]
+	mi := &file_kvraft_v1_message_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5510,7 +5696,7 @@ func (x *SetPushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPushTokenResponse.ProtoReflect.Descriptor instead.
 func (*SetPushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{52}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetPushTokenResponse) GetHeader() *ResponseHeader {
@@ -5537,7 +5723,7 @@ type DeletePushTokenRequest struct {
 
 func (x *DeletePushTokenRequest) Reset() {
 	*x = DeletePushTokenRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5549,7 +5735,7 @@ func (x *DeletePushTokenRequest) String() string {
 func (*DeletePushTokenRequest) ProtoMessage() {}
 
 func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[53]
+	mi := &file_kvraft_v1_message_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5562,7 +5748,7 @@ func (x *DeletePushTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenRequest.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{53}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DeletePushTokenRequest) GetUserId() string {
@@ -5606,7 +5792,7 @@ type DeletePushTokenResponse struct {
 
 func (x *DeletePushTokenResponse) Reset() {
 	*x = DeletePushTokenResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5618,7 +5804,7 @@ func (x *DeletePushTokenResponse) String() string {
 func (*DeletePushTokenResponse) ProtoMessage() {}
 
 func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[54]
+	mi := &file_kvraft_v1_message_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5631,7 +5817,7 @@ func (x *DeletePushTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeletePushTokenResponse.ProtoReflect.Descriptor instead.
 func (*DeletePushTokenResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{54}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *DeletePushTokenResponse) GetHeader() *ResponseHeader {
@@ -5688,7 +5874,7 @@ type PushEntry struct {
 
 func (x *PushEntry) Reset() {
 	*x = PushEntry{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5700,7 +5886,7 @@ func (x *PushEntry) String() string {
 func (*PushEntry) ProtoMessage() {}
 
 func (x *PushEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[55]
+	mi := &file_kvraft_v1_message_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5713,7 +5899,7 @@ func (x *PushEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry.ProtoReflect.Descriptor instead.
 func (*PushEntry) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PushEntry) GetUserId() string {
@@ -5824,7 +6010,7 @@ type LeasePushEntriesRequest struct {
 
 func (x *LeasePushEntriesRequest) Reset() {
 	*x = LeasePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5836,7 +6022,7 @@ func (x *LeasePushEntriesRequest) String() string {
 func (*LeasePushEntriesRequest) ProtoMessage() {}
 
 func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[56]
+	mi := &file_kvraft_v1_message_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5849,7 +6035,7 @@ func (x *LeasePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{56}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *LeasePushEntriesRequest) GetMaxEntries() uint32 {
@@ -5907,7 +6093,7 @@ type LeasePushEntriesResponse struct {
 
 func (x *LeasePushEntriesResponse) Reset() {
 	*x = LeasePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +6105,7 @@ func (x *LeasePushEntriesResponse) String() string {
 func (*LeasePushEntriesResponse) ProtoMessage() {}
 
 func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[57]
+	mi := &file_kvraft_v1_message_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +6118,7 @@ func (x *LeasePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeasePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*LeasePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LeasePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -5972,7 +6158,7 @@ type PushResult struct {
 
 func (x *PushResult) Reset() {
 	*x = PushResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5984,7 +6170,7 @@ func (x *PushResult) String() string {
 func (*PushResult) ProtoMessage() {}
 
 func (x *PushResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[58]
+	mi := &file_kvraft_v1_message_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5997,7 +6183,7 @@ func (x *PushResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushResult.ProtoReflect.Descriptor instead.
 func (*PushResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{58}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PushResult) GetUserId() string {
@@ -6062,7 +6248,7 @@ type AcknowledgePushEntriesRequest struct {
 
 func (x *AcknowledgePushEntriesRequest) Reset() {
 	*x = AcknowledgePushEntriesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6074,7 +6260,7 @@ func (x *AcknowledgePushEntriesRequest) String() string {
 func (*AcknowledgePushEntriesRequest) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[59]
+	mi := &file_kvraft_v1_message_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6087,7 +6273,7 @@ func (x *AcknowledgePushEntriesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{59}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *AcknowledgePushEntriesRequest) GetResults() []*PushResult {
@@ -6117,7 +6303,7 @@ type AcknowledgePushEntriesResponse struct {
 
 func (x *AcknowledgePushEntriesResponse) Reset() {
 	*x = AcknowledgePushEntriesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6129,7 +6315,7 @@ func (x *AcknowledgePushEntriesResponse) String() string {
 func (*AcknowledgePushEntriesResponse) ProtoMessage() {}
 
 func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[60]
+	mi := &file_kvraft_v1_message_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6142,7 +6328,7 @@ func (x *AcknowledgePushEntriesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgePushEntriesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgePushEntriesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{60}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *AcknowledgePushEntriesResponse) GetHeader() *ResponseHeader {
@@ -6186,7 +6372,7 @@ type Media struct {
 
 func (x *Media) Reset() {
 	*x = Media{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6198,7 +6384,7 @@ func (x *Media) String() string {
 func (*Media) ProtoMessage() {}
 
 func (x *Media) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[61]
+	mi := &file_kvraft_v1_message_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6211,7 +6397,7 @@ func (x *Media) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Media.ProtoReflect.Descriptor instead.
 func (*Media) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{61}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Media) GetUserId() string {
@@ -6283,7 +6469,7 @@ type DeleteMediaRequest struct {
 
 func (x *DeleteMediaRequest) Reset() {
 	*x = DeleteMediaRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6295,7 +6481,7 @@ func (x *DeleteMediaRequest) String() string {
 func (*DeleteMediaRequest) ProtoMessage() {}
 
 func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[62]
+	mi := &file_kvraft_v1_message_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6308,7 +6494,7 @@ func (x *DeleteMediaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteMediaRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{62}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *DeleteMediaRequest) GetUserId() string {
@@ -6352,7 +6538,7 @@ type DeleteMediaResponse struct {
 
 func (x *DeleteMediaResponse) Reset() {
 	*x = DeleteMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6550,7 @@ func (x *DeleteMediaResponse) String() string {
 func (*DeleteMediaResponse) ProtoMessage() {}
 
 func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[63]
+	mi := &file_kvraft_v1_message_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6563,7 @@ func (x *DeleteMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMediaResponse.ProtoReflect.Descriptor instead.
 func (*DeleteMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{63}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *DeleteMediaResponse) GetHeader() *ResponseHeader {
@@ -6428,7 +6614,7 @@ type ReserveMediaCommand struct {
 
 func (x *ReserveMediaCommand) Reset() {
 	*x = ReserveMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6440,7 +6626,7 @@ func (x *ReserveMediaCommand) String() string {
 func (*ReserveMediaCommand) ProtoMessage() {}
 
 func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[64]
+	mi := &file_kvraft_v1_message_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6453,7 +6639,7 @@ func (x *ReserveMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaCommand.ProtoReflect.Descriptor instead.
 func (*ReserveMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{64}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ReserveMediaCommand) GetUserId() string {
@@ -6551,7 +6737,7 @@ type ReserveMediaResponse struct {
 
 func (x *ReserveMediaResponse) Reset() {
 	*x = ReserveMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6563,7 +6749,7 @@ func (x *ReserveMediaResponse) String() string {
 func (*ReserveMediaResponse) ProtoMessage() {}
 
 func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[65]
+	mi := &file_kvraft_v1_message_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6762,7 @@ func (x *ReserveMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReserveMediaResponse.ProtoReflect.Descriptor instead.
 func (*ReserveMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{65}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ReserveMediaResponse) GetMedia() *Media {
@@ -6619,7 +6805,7 @@ type UpdateUploadCommand struct {
 
 func (x *UpdateUploadCommand) Reset() {
 	*x = UpdateUploadCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +6817,7 @@ func (x *UpdateUploadCommand) String() string {
 func (*UpdateUploadCommand) ProtoMessage() {}
 
 func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[66]
+	mi := &file_kvraft_v1_message_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +6830,7 @@ func (x *UpdateUploadCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadCommand.ProtoReflect.Descriptor instead.
 func (*UpdateUploadCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{66}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *UpdateUploadCommand) GetUserId() string {
@@ -6735,7 +6921,7 @@ type UpdateUploadResponse struct {
 
 func (x *UpdateUploadResponse) Reset() {
 	*x = UpdateUploadResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6747,7 +6933,7 @@ func (x *UpdateUploadResponse) String() string {
 func (*UpdateUploadResponse) ProtoMessage() {}
 
 func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[67]
+	mi := &file_kvraft_v1_message_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6760,7 +6946,7 @@ func (x *UpdateUploadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateUploadResponse.ProtoReflect.Descriptor instead.
 func (*UpdateUploadResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{67}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *UpdateUploadResponse) GetMedia() *Media {
@@ -6785,7 +6971,7 @@ type BindMediaStoreCommand struct {
 
 func (x *BindMediaStoreCommand) Reset() {
 	*x = BindMediaStoreCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6797,7 +6983,7 @@ func (x *BindMediaStoreCommand) String() string {
 func (*BindMediaStoreCommand) ProtoMessage() {}
 
 func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[68]
+	mi := &file_kvraft_v1_message_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6810,7 +6996,7 @@ func (x *BindMediaStoreCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreCommand.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BindMediaStoreCommand) GetStoreId() []byte {
@@ -6843,7 +7029,7 @@ type BindMediaStoreResponse struct {
 
 func (x *BindMediaStoreResponse) Reset() {
 	*x = BindMediaStoreResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6855,7 +7041,7 @@ func (x *BindMediaStoreResponse) String() string {
 func (*BindMediaStoreResponse) ProtoMessage() {}
 
 func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[69]
+	mi := &file_kvraft_v1_message_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6868,7 +7054,7 @@ func (x *BindMediaStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BindMediaStoreResponse.ProtoReflect.Descriptor instead.
 func (*BindMediaStoreResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{69}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{71}
 }
 
 // Internal: removes objects from the garbage list after their deletion from the store.
@@ -6882,7 +7068,7 @@ type ForgetMediaCommand struct {
 
 func (x *ForgetMediaCommand) Reset() {
 	*x = ForgetMediaCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6894,7 +7080,7 @@ func (x *ForgetMediaCommand) String() string {
 func (*ForgetMediaCommand) ProtoMessage() {}
 
 func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[70]
+	mi := &file_kvraft_v1_message_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6907,7 +7093,7 @@ func (x *ForgetMediaCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaCommand.ProtoReflect.Descriptor instead.
 func (*ForgetMediaCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{70}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ForgetMediaCommand) GetEntries() [][]byte {
@@ -6926,7 +7112,7 @@ type ForgetMediaResponse struct {
 
 func (x *ForgetMediaResponse) Reset() {
 	*x = ForgetMediaResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6938,7 +7124,7 @@ func (x *ForgetMediaResponse) String() string {
 func (*ForgetMediaResponse) ProtoMessage() {}
 
 func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[71]
+	mi := &file_kvraft_v1_message_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6951,7 +7137,7 @@ func (x *ForgetMediaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetMediaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetMediaResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{71}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
 }
 
 // A named selection of events of the change feed.
@@ -6975,7 +7161,7 @@ type Subscription struct {
 
 func (x *Subscription) Reset() {
 	*x = Subscription{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6987,7 +7173,7 @@ func (x *Subscription) String() string {
 func (*Subscription) ProtoMessage() {}
 
 func (x *Subscription) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[72]
+	mi := &file_kvraft_v1_message_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7000,7 +7186,7 @@ func (x *Subscription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
 func (*Subscription) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{72}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Subscription) GetName() string {
@@ -7085,7 +7271,7 @@ type ChangeEvent struct {
 
 func (x *ChangeEvent) Reset() {
 	*x = ChangeEvent{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7097,7 +7283,7 @@ func (x *ChangeEvent) String() string {
 func (*ChangeEvent) ProtoMessage() {}
 
 func (x *ChangeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[73]
+	mi := &file_kvraft_v1_message_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7110,7 +7296,7 @@ func (x *ChangeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeEvent.ProtoReflect.Descriptor instead.
 func (*ChangeEvent) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{73}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ChangeEvent) GetKind() ChangeKind {
@@ -7239,7 +7425,7 @@ type ChangeBatch struct {
 
 func (x *ChangeBatch) Reset() {
 	*x = ChangeBatch{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7251,7 +7437,7 @@ func (x *ChangeBatch) String() string {
 func (*ChangeBatch) ProtoMessage() {}
 
 func (x *ChangeBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[74]
+	mi := &file_kvraft_v1_message_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7264,7 +7450,7 @@ func (x *ChangeBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeBatch.ProtoReflect.Descriptor instead.
 func (*ChangeBatch) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{74}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ChangeBatch) GetPartition() uint32 {
@@ -7310,7 +7496,7 @@ type AcknowledgeChangesRequest struct {
 
 func (x *AcknowledgeChangesRequest) Reset() {
 	*x = AcknowledgeChangesRequest{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7322,7 +7508,7 @@ func (x *AcknowledgeChangesRequest) String() string {
 func (*AcknowledgeChangesRequest) ProtoMessage() {}
 
 func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[75]
+	mi := &file_kvraft_v1_message_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7335,7 +7521,7 @@ func (x *AcknowledgeChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{75}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *AcknowledgeChangesRequest) GetSubscription() string {
@@ -7374,7 +7560,7 @@ type ChangeResult struct {
 
 func (x *ChangeResult) Reset() {
 	*x = ChangeResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7386,7 +7572,7 @@ func (x *ChangeResult) String() string {
 func (*ChangeResult) ProtoMessage() {}
 
 func (x *ChangeResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[76]
+	mi := &file_kvraft_v1_message_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7399,7 +7585,7 @@ func (x *ChangeResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeResult.ProtoReflect.Descriptor instead.
 func (*ChangeResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{76}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ChangeResult) GetPartition() uint32 {
@@ -7436,7 +7622,7 @@ type AcknowledgeChangesResponse struct {
 
 func (x *AcknowledgeChangesResponse) Reset() {
 	*x = AcknowledgeChangesResponse{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7448,7 +7634,7 @@ func (x *AcknowledgeChangesResponse) String() string {
 func (*AcknowledgeChangesResponse) ProtoMessage() {}
 
 func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[77]
+	mi := &file_kvraft_v1_message_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7461,7 +7647,7 @@ func (x *AcknowledgeChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeChangesResponse.ProtoReflect.Descriptor instead.
 func (*AcknowledgeChangesResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{77}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *AcknowledgeChangesResponse) GetHeader() *ResponseHeader {
@@ -7489,7 +7675,7 @@ type UpdateSubscriptionCommand struct {
 
 func (x *UpdateSubscriptionCommand) Reset() {
 	*x = UpdateSubscriptionCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7501,7 +7687,7 @@ func (x *UpdateSubscriptionCommand) String() string {
 func (*UpdateSubscriptionCommand) ProtoMessage() {}
 
 func (x *UpdateSubscriptionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[78]
+	mi := &file_kvraft_v1_message_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7514,7 +7700,7 @@ func (x *UpdateSubscriptionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionCommand.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{78}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *UpdateSubscriptionCommand) GetSubscription() *Subscription {
@@ -7535,7 +7721,7 @@ type UpdateSubscriptionResult struct {
 
 func (x *UpdateSubscriptionResult) Reset() {
 	*x = UpdateSubscriptionResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7547,7 +7733,7 @@ func (x *UpdateSubscriptionResult) String() string {
 func (*UpdateSubscriptionResult) ProtoMessage() {}
 
 func (x *UpdateSubscriptionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[79]
+	mi := &file_kvraft_v1_message_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7560,7 +7746,7 @@ func (x *UpdateSubscriptionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSubscriptionResult.ProtoReflect.Descriptor instead.
 func (*UpdateSubscriptionResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{79}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *UpdateSubscriptionResult) GetSubscription() *Subscription {
@@ -7581,7 +7767,7 @@ type DeleteSubscriptionCommand struct {
 
 func (x *DeleteSubscriptionCommand) Reset() {
 	*x = DeleteSubscriptionCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7593,7 +7779,7 @@ func (x *DeleteSubscriptionCommand) String() string {
 func (*DeleteSubscriptionCommand) ProtoMessage() {}
 
 func (x *DeleteSubscriptionCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[80]
+	mi := &file_kvraft_v1_message_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7606,7 +7792,7 @@ func (x *DeleteSubscriptionCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionCommand.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{80}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *DeleteSubscriptionCommand) GetSubscription() string {
@@ -7627,7 +7813,7 @@ type DeleteSubscriptionResult struct {
 
 func (x *DeleteSubscriptionResult) Reset() {
 	*x = DeleteSubscriptionResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7639,7 +7825,7 @@ func (x *DeleteSubscriptionResult) String() string {
 func (*DeleteSubscriptionResult) ProtoMessage() {}
 
 func (x *DeleteSubscriptionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[81]
+	mi := &file_kvraft_v1_message_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7652,7 +7838,7 @@ func (x *DeleteSubscriptionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSubscriptionResult.ProtoReflect.Descriptor instead.
 func (*DeleteSubscriptionResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{81}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *DeleteSubscriptionResult) GetDeleted() bool {
@@ -7677,7 +7863,7 @@ type LeaseChangesCommand struct {
 
 func (x *LeaseChangesCommand) Reset() {
 	*x = LeaseChangesCommand{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7689,7 +7875,7 @@ func (x *LeaseChangesCommand) String() string {
 func (*LeaseChangesCommand) ProtoMessage() {}
 
 func (x *LeaseChangesCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[82]
+	mi := &file_kvraft_v1_message_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7702,7 +7888,7 @@ func (x *LeaseChangesCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesCommand.ProtoReflect.Descriptor instead.
 func (*LeaseChangesCommand) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{82}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *LeaseChangesCommand) GetSubscription() string {
@@ -7737,7 +7923,7 @@ type LeaseChangesResult struct {
 
 func (x *LeaseChangesResult) Reset() {
 	*x = LeaseChangesResult{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7749,7 +7935,7 @@ func (x *LeaseChangesResult) String() string {
 func (*LeaseChangesResult) ProtoMessage() {}
 
 func (x *LeaseChangesResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[83]
+	mi := &file_kvraft_v1_message_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7762,7 +7948,7 @@ func (x *LeaseChangesResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseChangesResult.ProtoReflect.Descriptor instead.
 func (*LeaseChangesResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{83}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *LeaseChangesResult) GetBatches() []*ChangeBatch {
@@ -7787,7 +7973,7 @@ type MessageEvent_Reacted struct {
 
 func (x *MessageEvent_Reacted) Reset() {
 	*x = MessageEvent_Reacted{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7799,7 +7985,7 @@ func (x *MessageEvent_Reacted) String() string {
 func (*MessageEvent_Reacted) ProtoMessage() {}
 
 func (x *MessageEvent_Reacted) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[84]
+	mi := &file_kvraft_v1_message_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7846,7 +8032,7 @@ type MessageEvent_LowPrekeys struct {
 
 func (x *MessageEvent_LowPrekeys) Reset() {
 	*x = MessageEvent_LowPrekeys{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8044,7 @@ func (x *MessageEvent_LowPrekeys) String() string {
 func (*MessageEvent_LowPrekeys) ProtoMessage() {}
 
 func (x *MessageEvent_LowPrekeys) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[85]
+	mi := &file_kvraft_v1_message_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7891,7 +8077,7 @@ type MessageEvent_DirectoryChanged struct {
 
 func (x *MessageEvent_DirectoryChanged) Reset() {
 	*x = MessageEvent_DirectoryChanged{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[86]
+	mi := &file_kvraft_v1_message_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7903,7 +8089,7 @@ func (x *MessageEvent_DirectoryChanged) String() string {
 func (*MessageEvent_DirectoryChanged) ProtoMessage() {}
 
 func (x *MessageEvent_DirectoryChanged) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[86]
+	mi := &file_kvraft_v1_message_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7945,7 +8131,7 @@ type MessageEvent_Synchronize struct {
 
 func (x *MessageEvent_Synchronize) Reset() {
 	*x = MessageEvent_Synchronize{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[87]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7957,7 +8143,7 @@ func (x *MessageEvent_Synchronize) String() string {
 func (*MessageEvent_Synchronize) ProtoMessage() {}
 
 func (x *MessageEvent_Synchronize) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[87]
+	mi := &file_kvraft_v1_message_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8043,7 +8229,7 @@ type MessageEvent_GroupUpdate struct {
 
 func (x *MessageEvent_GroupUpdate) Reset() {
 	*x = MessageEvent_GroupUpdate{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[88]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8055,7 +8241,7 @@ func (x *MessageEvent_GroupUpdate) String() string {
 func (*MessageEvent_GroupUpdate) ProtoMessage() {}
 
 func (x *MessageEvent_GroupUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[88]
+	mi := &file_kvraft_v1_message_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8096,7 +8282,7 @@ type MessageEvent_Cleared struct {
 
 func (x *MessageEvent_Cleared) Reset() {
 	*x = MessageEvent_Cleared{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[89]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8108,7 +8294,7 @@ func (x *MessageEvent_Cleared) String() string {
 func (*MessageEvent_Cleared) ProtoMessage() {}
 
 func (x *MessageEvent_Cleared) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[89]
+	mi := &file_kvraft_v1_message_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8146,7 +8332,7 @@ type MessageEvent_Target struct {
 
 func (x *MessageEvent_Target) Reset() {
 	*x = MessageEvent_Target{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[90]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8158,7 +8344,7 @@ func (x *MessageEvent_Target) String() string {
 func (*MessageEvent_Target) ProtoMessage() {}
 
 func (x *MessageEvent_Target) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[90]
+	mi := &file_kvraft_v1_message_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8206,7 +8392,7 @@ type MessageEvent_Read struct {
 
 func (x *MessageEvent_Read) Reset() {
 	*x = MessageEvent_Read{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[91]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8218,7 +8404,7 @@ func (x *MessageEvent_Read) String() string {
 func (*MessageEvent_Read) ProtoMessage() {}
 
 func (x *MessageEvent_Read) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[91]
+	mi := &file_kvraft_v1_message_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8252,7 +8438,7 @@ type MessageEvent_Delivered struct {
 
 func (x *MessageEvent_Delivered) Reset() {
 	*x = MessageEvent_Delivered{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8264,7 +8450,7 @@ func (x *MessageEvent_Delivered) String() string {
 func (*MessageEvent_Delivered) ProtoMessage() {}
 
 func (x *MessageEvent_Delivered) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[92]
+	mi := &file_kvraft_v1_message_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8304,7 +8490,7 @@ type MessageEvent_Membership struct {
 
 func (x *MessageEvent_Membership) Reset() {
 	*x = MessageEvent_Membership{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8316,7 +8502,7 @@ func (x *MessageEvent_Membership) String() string {
 func (*MessageEvent_Membership) ProtoMessage() {}
 
 func (x *MessageEvent_Membership) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[93]
+	mi := &file_kvraft_v1_message_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8373,7 +8559,7 @@ type Reactions_Count struct {
 
 func (x *Reactions_Count) Reset() {
 	*x = Reactions_Count{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8385,7 +8571,7 @@ func (x *Reactions_Count) String() string {
 func (*Reactions_Count) ProtoMessage() {}
 
 func (x *Reactions_Count) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[94]
+	mi := &file_kvraft_v1_message_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8431,7 +8617,7 @@ type BatchSendMessagesResponse_Result struct {
 
 func (x *BatchSendMessagesResponse_Result) Reset() {
 	*x = BatchSendMessagesResponse_Result{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[95]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8443,7 +8629,7 @@ func (x *BatchSendMessagesResponse_Result) String() string {
 func (*BatchSendMessagesResponse_Result) ProtoMessage() {}
 
 func (x *BatchSendMessagesResponse_Result) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[95]
+	mi := &file_kvraft_v1_message_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8537,7 +8723,7 @@ type ReceiveCommand_Attach struct {
 
 func (x *ReceiveCommand_Attach) Reset() {
 	*x = ReceiveCommand_Attach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8549,7 +8735,7 @@ func (x *ReceiveCommand_Attach) String() string {
 func (*ReceiveCommand_Attach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Attach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[97]
+	mi := &file_kvraft_v1_message_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8645,7 +8831,7 @@ type ReceiveCommand_Acknowledge struct {
 
 func (x *ReceiveCommand_Acknowledge) Reset() {
 	*x = ReceiveCommand_Acknowledge{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[98]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8657,7 +8843,7 @@ func (x *ReceiveCommand_Acknowledge) String() string {
 func (*ReceiveCommand_Acknowledge) ProtoMessage() {}
 
 func (x *ReceiveCommand_Acknowledge) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[98]
+	mi := &file_kvraft_v1_message_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8714,7 +8900,7 @@ type ReceiveCommand_Detach struct {
 
 func (x *ReceiveCommand_Detach) Reset() {
 	*x = ReceiveCommand_Detach{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8726,7 +8912,7 @@ func (x *ReceiveCommand_Detach) String() string {
 func (*ReceiveCommand_Detach) ProtoMessage() {}
 
 func (x *ReceiveCommand_Detach) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[99]
+	mi := &file_kvraft_v1_message_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8775,7 +8961,7 @@ type ReceiveEvent_Attached struct {
 
 func (x *ReceiveEvent_Attached) Reset() {
 	*x = ReceiveEvent_Attached{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8787,7 +8973,7 @@ func (x *ReceiveEvent_Attached) String() string {
 func (*ReceiveEvent_Attached) ProtoMessage() {}
 
 func (x *ReceiveEvent_Attached) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[100]
+	mi := &file_kvraft_v1_message_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8844,7 +9030,7 @@ type ReceiveEvent_AckConfirmed struct {
 
 func (x *ReceiveEvent_AckConfirmed) Reset() {
 	*x = ReceiveEvent_AckConfirmed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8856,7 +9042,7 @@ func (x *ReceiveEvent_AckConfirmed) String() string {
 func (*ReceiveEvent_AckConfirmed) ProtoMessage() {}
 
 func (x *ReceiveEvent_AckConfirmed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[101]
+	mi := &file_kvraft_v1_message_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8896,7 +9082,7 @@ type ReceiveEvent_QueueEmpty struct {
 
 func (x *ReceiveEvent_QueueEmpty) Reset() {
 	*x = ReceiveEvent_QueueEmpty{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8908,7 +9094,7 @@ func (x *ReceiveEvent_QueueEmpty) String() string {
 func (*ReceiveEvent_QueueEmpty) ProtoMessage() {}
 
 func (x *ReceiveEvent_QueueEmpty) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[102]
+	mi := &file_kvraft_v1_message_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8941,7 +9127,7 @@ type ReceiveEvent_CommandRefused struct {
 
 func (x *ReceiveEvent_CommandRefused) Reset() {
 	*x = ReceiveEvent_CommandRefused{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8953,7 +9139,7 @@ func (x *ReceiveEvent_CommandRefused) String() string {
 func (*ReceiveEvent_CommandRefused) ProtoMessage() {}
 
 func (x *ReceiveEvent_CommandRefused) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[103]
+	mi := &file_kvraft_v1_message_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9010,7 +9196,7 @@ type ReceiveEvent_Closed struct {
 
 func (x *ReceiveEvent_Closed) Reset() {
 	*x = ReceiveEvent_Closed{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9022,7 +9208,7 @@ func (x *ReceiveEvent_Closed) String() string {
 func (*ReceiveEvent_Closed) ProtoMessage() {}
 
 func (x *ReceiveEvent_Closed) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[104]
+	mi := &file_kvraft_v1_message_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9073,6 +9259,181 @@ func (x *ReceiveEvent_Closed) GetLeaderAddress() string {
 	return ""
 }
 
+// A message with its references.
+type ImportHistoryRequest_Item struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The message, with its destination and `original_time`. Its ID must be unique in the conversation.
+	// In a group, the sender need not be a member or a user. It must not be silent.
+	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
+	// ID of the earlier imported message that it replies to, if any.
+	ReplyToMessageId string `protobuf:"bytes,2,opt,name=reply_to_message_id,json=replyToMessageId,proto3" json:"reply_to_message_id,omitempty"`
+	// The reactions to it. They are also set if the message has been imported before.
+	Reactions     []*ImportHistoryRequest_Reaction `protobuf:"bytes,3,rep,name=reactions,proto3" json:"reactions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryRequest_Item) Reset() {
+	*x = ImportHistoryRequest_Item{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryRequest_Item) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryRequest_Item) ProtoMessage() {}
+
+func (x *ImportHistoryRequest_Item) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryRequest_Item.ProtoReflect.Descriptor instead.
+func (*ImportHistoryRequest_Item) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 0}
+}
+
+func (x *ImportHistoryRequest_Item) GetMessage() *Message {
+	if x != nil {
+		return x.Message
+	}
+	return nil
+}
+
+func (x *ImportHistoryRequest_Item) GetReplyToMessageId() string {
+	if x != nil {
+		return x.ReplyToMessageId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest_Item) GetReactions() []*ImportHistoryRequest_Reaction {
+	if x != nil {
+		return x.Reactions
+	}
+	return nil
+}
+
+// One user's reaction.
+type ImportHistoryRequest_Reaction struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the user. In a group, they need not be a member.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// The value, 1 to 128 bytes.
+	Value         []byte `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryRequest_Reaction) Reset() {
+	*x = ImportHistoryRequest_Reaction{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[108]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryRequest_Reaction) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryRequest_Reaction) ProtoMessage() {}
+
+func (x *ImportHistoryRequest_Reaction) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[108]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryRequest_Reaction.ProtoReflect.Descriptor instead.
+func (*ImportHistoryRequest_Reaction) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 1}
+}
+
+func (x *ImportHistoryRequest_Reaction) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest_Reaction) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+// A participant's read state, which the others see as a read marker.
+type ImportHistoryRequest_ReadTime struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// ID of the participant.
+	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	// They have read the messages whose `original_time` is not after this.
+	Time          *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=time,proto3" json:"time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryRequest_ReadTime) Reset() {
+	*x = ImportHistoryRequest_ReadTime{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[109]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryRequest_ReadTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryRequest_ReadTime) ProtoMessage() {}
+
+func (x *ImportHistoryRequest_ReadTime) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[109]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryRequest_ReadTime.ProtoReflect.Descriptor instead.
+func (*ImportHistoryRequest_ReadTime) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{48, 2}
+}
+
+func (x *ImportHistoryRequest_ReadTime) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *ImportHistoryRequest_ReadTime) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
 // The message to announce.
 type PushEntry_Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9096,7 +9457,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[105]
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9108,7 +9469,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[105]
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9121,7 +9482,7 @@ func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PushEntry_Alert.ProtoReflect.Descriptor instead.
 func (*PushEntry_Alert) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{55, 0}
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{57, 0}
 }
 
 func (x *PushEntry_Alert) GetSenderId() string {
@@ -9177,7 +9538,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12!\n" +
-	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\x8c\a\n" +
+	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xd3\a\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -9201,7 +9562,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12*\n" +
 	"\x0escope_group_id\x18\x12 \x01(\tB\x04л\x18\x04R\fscopeGroupId\x12\x1c\n" +
 	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06system\x12L\n" +
-	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\x0flastReceiptTimeB\r\n" +
+	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\x0flastReceiptTime\x12E\n" +
+	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\foriginalTimeB\r\n" +
 	"\vdestination\"\xdd\r\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
@@ -9608,7 +9970,32 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xfe\x01\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xe1\x04\n" +
+	"\x14ImportHistoryRequest\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
+	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\x12@\n" +
+	"\bmessages\x18\x04 \x03(\v2$.kvraft.v1.ImportHistoryRequest.ItemR\bmessages\x12G\n" +
+	"\n" +
+	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeR\treadTimes\x123\n" +
+	"\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x1a\xab\x01\n" +
+	"\x04Item\x12,\n" +
+	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
+	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +
+	"\treactions\x18\x03 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReactionR\treactions\x1a9\n" +
+	"\bReaction\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\x1aS\n" +
+	"\bReadTime\x12\x17\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12.\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xe3\x01\n" +
+	"\x15ImportHistoryResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
+	"\bimported\x18\x02 \x01(\rR\bimported\x126\n" +
+	"\x18out_of_order_message_ids\x18\x03 \x03(\tR\x14outOfOrderMessageIds\x12)\n" +
+	"\x10unlinked_replies\x18\x04 \x01(\rR\x0funlinkedReplies\x12\x18\n" +
+	"\aevicted\x18\x05 \x01(\rR\aevicted\"\xfe\x01\n" +
 	"\x18ClearConversationRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
@@ -9926,7 +10313,7 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                           // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
@@ -9985,250 +10372,263 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(*DeleteDeadLettersResponse)(nil),          // 54: kvraft.v1.DeleteDeadLettersResponse
 	(*MarkReadRequest)(nil),                    // 55: kvraft.v1.MarkReadRequest
 	(*MarkReadResponse)(nil),                   // 56: kvraft.v1.MarkReadResponse
-	(*ClearConversationRequest)(nil),           // 57: kvraft.v1.ClearConversationRequest
-	(*ClearConversationResponse)(nil),          // 58: kvraft.v1.ClearConversationResponse
-	(*PushToken)(nil),                          // 59: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 60: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),               // 61: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),             // 62: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),            // 63: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                          // 64: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),            // 65: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),           // 66: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                         // 67: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),      // 68: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),     // 69: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                              // 70: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),                 // 71: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),                // 72: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),                // 73: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),               // 74: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),                // 75: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),               // 76: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),              // 77: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),             // 78: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),                 // 79: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),                // 80: kvraft.v1.ForgetMediaResponse
-	(*Subscription)(nil),                       // 81: kvraft.v1.Subscription
-	(*ChangeEvent)(nil),                        // 82: kvraft.v1.ChangeEvent
-	(*ChangeBatch)(nil),                        // 83: kvraft.v1.ChangeBatch
-	(*AcknowledgeChangesRequest)(nil),          // 84: kvraft.v1.AcknowledgeChangesRequest
-	(*ChangeResult)(nil),                       // 85: kvraft.v1.ChangeResult
-	(*AcknowledgeChangesResponse)(nil),         // 86: kvraft.v1.AcknowledgeChangesResponse
-	(*UpdateSubscriptionCommand)(nil),          // 87: kvraft.v1.UpdateSubscriptionCommand
-	(*UpdateSubscriptionResult)(nil),           // 88: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionCommand)(nil),          // 89: kvraft.v1.DeleteSubscriptionCommand
-	(*DeleteSubscriptionResult)(nil),           // 90: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesCommand)(nil),                // 91: kvraft.v1.LeaseChangesCommand
-	(*LeaseChangesResult)(nil),                 // 92: kvraft.v1.LeaseChangesResult
-	(*MessageEvent_Reacted)(nil),               // 93: kvraft.v1.MessageEvent.Reacted
-	(*MessageEvent_LowPrekeys)(nil),            // 94: kvraft.v1.MessageEvent.LowPrekeys
-	(*MessageEvent_DirectoryChanged)(nil),      // 95: kvraft.v1.MessageEvent.DirectoryChanged
-	(*MessageEvent_Synchronize)(nil),           // 96: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),           // 97: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),               // 98: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),                // 99: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                  // 100: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Delivered)(nil),             // 101: kvraft.v1.MessageEvent.Delivered
-	(*MessageEvent_Membership)(nil),            // 102: kvraft.v1.MessageEvent.Membership
-	(*Reactions_Count)(nil),                    // 103: kvraft.v1.Reactions.Count
-	(*BatchSendMessagesResponse_Result)(nil),   // 104: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                        // 105: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),              // 106: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),         // 107: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),              // 108: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),              // 109: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),          // 110: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),            // 111: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),        // 112: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),                // 113: kvraft.v1.ReceiveEvent.Closed
-	(*PushEntry_Alert)(nil),                    // 114: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),              // 115: google.protobuf.Timestamp
-	(*RequestId)(nil),                          // 116: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 117: kvraft.v1.ResponseHeader
-	(*durationpb.Duration)(nil),                // 118: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),              // 119: google.protobuf.FieldMask
-	(Consistency)(0),                           // 120: kvraft.v1.Consistency
+	(*ImportHistoryRequest)(nil),               // 57: kvraft.v1.ImportHistoryRequest
+	(*ImportHistoryResponse)(nil),              // 58: kvraft.v1.ImportHistoryResponse
+	(*ClearConversationRequest)(nil),           // 59: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),          // 60: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                          // 61: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 62: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),               // 63: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),             // 64: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),            // 65: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                          // 66: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),            // 67: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),           // 68: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                         // 69: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),      // 70: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),     // 71: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                              // 72: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),                 // 73: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),                // 74: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),                // 75: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),               // 76: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),                // 77: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),               // 78: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),              // 79: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),             // 80: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),                 // 81: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),                // 82: kvraft.v1.ForgetMediaResponse
+	(*Subscription)(nil),                       // 83: kvraft.v1.Subscription
+	(*ChangeEvent)(nil),                        // 84: kvraft.v1.ChangeEvent
+	(*ChangeBatch)(nil),                        // 85: kvraft.v1.ChangeBatch
+	(*AcknowledgeChangesRequest)(nil),          // 86: kvraft.v1.AcknowledgeChangesRequest
+	(*ChangeResult)(nil),                       // 87: kvraft.v1.ChangeResult
+	(*AcknowledgeChangesResponse)(nil),         // 88: kvraft.v1.AcknowledgeChangesResponse
+	(*UpdateSubscriptionCommand)(nil),          // 89: kvraft.v1.UpdateSubscriptionCommand
+	(*UpdateSubscriptionResult)(nil),           // 90: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionCommand)(nil),          // 91: kvraft.v1.DeleteSubscriptionCommand
+	(*DeleteSubscriptionResult)(nil),           // 92: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesCommand)(nil),                // 93: kvraft.v1.LeaseChangesCommand
+	(*LeaseChangesResult)(nil),                 // 94: kvraft.v1.LeaseChangesResult
+	(*MessageEvent_Reacted)(nil),               // 95: kvraft.v1.MessageEvent.Reacted
+	(*MessageEvent_LowPrekeys)(nil),            // 96: kvraft.v1.MessageEvent.LowPrekeys
+	(*MessageEvent_DirectoryChanged)(nil),      // 97: kvraft.v1.MessageEvent.DirectoryChanged
+	(*MessageEvent_Synchronize)(nil),           // 98: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),           // 99: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),               // 100: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),                // 101: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                  // 102: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Delivered)(nil),             // 103: kvraft.v1.MessageEvent.Delivered
+	(*MessageEvent_Membership)(nil),            // 104: kvraft.v1.MessageEvent.Membership
+	(*Reactions_Count)(nil),                    // 105: kvraft.v1.Reactions.Count
+	(*BatchSendMessagesResponse_Result)(nil),   // 106: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 107: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 108: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 109: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 110: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 111: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 112: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 113: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 114: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 115: kvraft.v1.ReceiveEvent.Closed
+	(*ImportHistoryRequest_Item)(nil),          // 116: kvraft.v1.ImportHistoryRequest.Item
+	(*ImportHistoryRequest_Reaction)(nil),      // 117: kvraft.v1.ImportHistoryRequest.Reaction
+	(*ImportHistoryRequest_ReadTime)(nil),      // 118: kvraft.v1.ImportHistoryRequest.ReadTime
+	(*PushEntry_Alert)(nil),                    // 119: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 120: google.protobuf.Timestamp
+	(*RequestId)(nil),                          // 121: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 122: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                // 123: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 124: google.protobuf.FieldMask
+	(Consistency)(0),                           // 125: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
 	9,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	115, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	120, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
 	11,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	115, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	115, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	120, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	120, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
 	19,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
-	115, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
-	99,  // 8: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	99,  // 9: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	100, // 10: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	102, // 11: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	96,  // 12: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	97,  // 13: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
-	15,  // 14: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	98,  // 15: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	93,  // 16: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
-	94,  // 17: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
-	101, // 18: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
-	95,  // 19: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
-	103, // 20: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
-	116, // 21: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 22: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12,  // 23: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
-	115, // 24: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	118, // 25: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	15,  // 26: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
-	119, // 27: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	116, // 28: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 29: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15,  // 30: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
-	115, // 31: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	10,  // 32: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	115, // 33: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	118, // 34: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	115, // 35: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
-	2,   // 36: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	116, // 37: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	18,  // 38: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	117, // 39: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 40: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	3,   // 41: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	20,  // 42: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	21,  // 43: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	116, // 44: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 45: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	104, // 46: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	105, // 47: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	18,  // 48: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	116, // 49: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 50: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	115, // 51: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	116, // 52: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 53: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	31,  // 54: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	106, // 55: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	107, // 56: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	108, // 57: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	118, // 58: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	34,  // 59: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	109, // 60: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	35,  // 61: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	110, // 62: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	111, // 63: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	113, // 64: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	112, // 65: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	10,  // 66: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	115, // 67: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	115, // 68: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	36,  // 69: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	118, // 70: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	117, // 71: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	35,  // 72: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	32,  // 73: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	116, // 74: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 75: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	120, // 76: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	117, // 77: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 78: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	120, // 79: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	117, // 80: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 81: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	116, // 82: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 83: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	10,  // 84: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	115, // 85: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	120, // 86: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	117, // 87: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	48,  // 88: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	116, // 89: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 90: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	116, // 91: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 92: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	116, // 93: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 94: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	116, // 95: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 96: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	59,  // 97: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	116, // 98: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 99: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	117, // 100: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	116, // 101: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 102: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	117, // 103: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	59,  // 104: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	115, // 105: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	114, // 106: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	59,  // 107: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
-	118, // 108: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	118, // 109: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	116, // 110: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 111: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	64,  // 112: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	5,   // 113: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	118, // 114: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	4,   // 115: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
-	67,  // 116: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	116, // 117: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 118: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,   // 119: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	115, // 120: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	115, // 121: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	116, // 122: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	117, // 123: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	70,  // 124: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	8,   // 125: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	70,  // 126: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	6,   // 127: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
-	118, // 128: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
-	6,   // 129: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
-	115, // 130: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
-	10,  // 131: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
-	82,  // 132: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
-	85,  // 133: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
-	116, // 134: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
-	118, // 135: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
-	117, // 136: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	81,  // 137: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
-	81,  // 138: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
-	83,  // 139: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	12,  // 140: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
-	1,   // 141: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 142: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	22,  // 143: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	25,  // 144: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	32,  // 145: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	0,   // 146: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	21,  // 147: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	23,  // 148: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	26,  // 149: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	28,  // 150: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	30,  // 151: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	37,  // 152: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	39,  // 153: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	42,  // 154: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	44,  // 155: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	46,  // 156: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	49,  // 157: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	51,  // 158: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	53,  // 159: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	22,  // 160: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	24,  // 161: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	27,  // 162: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	29,  // 163: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	33,  // 164: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	38,  // 165: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	40,  // 166: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	43,  // 167: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	45,  // 168: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	47,  // 169: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	50,  // 170: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	52,  // 171: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	54,  // 172: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	160, // [160:173] is the sub-list for method output_type
-	147, // [147:160] is the sub-list for method input_type
-	147, // [147:147] is the sub-list for extension type_name
-	147, // [147:147] is the sub-list for extension extendee
-	0,   // [0:147] is the sub-list for field type_name
+	120, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
+	120, // 8: kvraft.v1.Message.original_time:type_name -> google.protobuf.Timestamp
+	101, // 9: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	101, // 10: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	102, // 11: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	104, // 12: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	98,  // 13: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	99,  // 14: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	15,  // 15: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	100, // 16: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	95,  // 17: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
+	96,  // 18: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
+	103, // 19: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
+	97,  // 20: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
+	105, // 21: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
+	121, // 22: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 23: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12,  // 24: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
+	120, // 25: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	123, // 26: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	15,  // 27: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
+	124, // 28: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	121, // 29: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 30: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	15,  // 31: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
+	120, // 32: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	10,  // 33: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	120, // 34: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	123, // 35: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	120, // 36: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	2,   // 37: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
+	121, // 38: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	18,  // 39: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	122, // 40: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	120, // 41: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	3,   // 42: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
+	20,  // 43: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	21,  // 44: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	121, // 45: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 46: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	106, // 47: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	107, // 48: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	18,  // 49: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	121, // 50: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 51: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	120, // 52: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	121, // 53: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 54: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	31,  // 55: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	108, // 56: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	109, // 57: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	110, // 58: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	123, // 59: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	34,  // 60: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	111, // 61: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	35,  // 62: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	112, // 63: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	113, // 64: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	115, // 65: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	114, // 66: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	10,  // 67: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	120, // 68: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	120, // 69: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	36,  // 70: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	123, // 71: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	122, // 72: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35,  // 73: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	32,  // 74: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	121, // 75: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 76: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	125, // 77: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	122, // 78: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41,  // 79: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	125, // 80: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	122, // 81: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41,  // 82: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	121, // 83: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 84: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	10,  // 85: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	120, // 86: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	125, // 87: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	122, // 88: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	48,  // 89: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	121, // 90: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 91: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	121, // 92: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 93: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	121, // 94: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 95: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	116, // 96: kvraft.v1.ImportHistoryRequest.messages:type_name -> kvraft.v1.ImportHistoryRequest.Item
+	118, // 97: kvraft.v1.ImportHistoryRequest.read_times:type_name -> kvraft.v1.ImportHistoryRequest.ReadTime
+	121, // 98: kvraft.v1.ImportHistoryRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 99: kvraft.v1.ImportHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	121, // 100: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 101: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	61,  // 102: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	121, // 103: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 104: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	122, // 105: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	121, // 106: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 107: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	122, // 108: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	61,  // 109: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	120, // 110: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	119, // 111: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	61,  // 112: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	123, // 113: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	123, // 114: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	121, // 115: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 116: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	66,  // 117: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	5,   // 118: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	123, // 119: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	4,   // 120: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
+	69,  // 121: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	121, // 122: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 123: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,   // 124: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	120, // 125: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	120, // 126: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	121, // 127: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	122, // 128: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	72,  // 129: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	8,   // 130: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	72,  // 131: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	6,   // 132: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
+	123, // 133: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
+	6,   // 134: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
+	120, // 135: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
+	10,  // 136: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
+	84,  // 137: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
+	87,  // 138: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	121, // 139: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	123, // 140: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	122, // 141: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	83,  // 142: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
+	83,  // 143: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	85,  // 144: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	12,  // 145: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
+	1,   // 146: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 147: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	22,  // 148: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	25,  // 149: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	32,  // 150: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	10,  // 151: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
+	117, // 152: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
+	120, // 153: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
+	0,   // 154: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	21,  // 155: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	23,  // 156: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	26,  // 157: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	28,  // 158: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	30,  // 159: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	37,  // 160: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	39,  // 161: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	42,  // 162: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	44,  // 163: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	46,  // 164: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	49,  // 165: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	51,  // 166: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	53,  // 167: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	22,  // 168: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	24,  // 169: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	27,  // 170: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	29,  // 171: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	33,  // 172: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	38,  // 173: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	40,  // 174: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	43,  // 175: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	45,  // 176: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	47,  // 177: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	50,  // 178: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	52,  // 179: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	54,  // 180: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	168, // [168:181] is the sub-list for method output_type
+	155, // [155:168] is the sub-list for method input_type
+	155, // [155:155] is the sub-list for extension type_name
+	155, // [155:155] is the sub-list for extension extendee
+	0,   // [0:155] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -10293,20 +10693,20 @@ func file_kvraft_v1_message_proto_init() {
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[48].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[50].OneofWrappers = []any{
 		(*ClearConversationRequest_PeerId)(nil),
 		(*ClearConversationRequest_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[73].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[75].OneofWrappers = []any{
 		(*ChangeEvent_Message)(nil),
 		(*ChangeEvent_ErasedUserId)(nil),
 		(*ChangeEvent_LostEvents)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[87].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[89].OneofWrappers = []any{
 		(*MessageEvent_Synchronize_PeerId)(nil),
 		(*MessageEvent_Synchronize_GroupId)(nil),
 	}
-	file_kvraft_v1_message_proto_msgTypes[95].OneofWrappers = []any{
+	file_kvraft_v1_message_proto_msgTypes[97].OneofWrappers = []any{
 		(*BatchSendMessagesResponse_Result_Response)(nil),
 		(*BatchSendMessagesResponse_Result_Error)(nil),
 	}
@@ -10316,7 +10716,7 @@ func file_kvraft_v1_message_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
 			NumEnums:      9,
-			NumMessages:   106,
+			NumMessages:   111,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

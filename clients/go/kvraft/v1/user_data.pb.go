@@ -92,6 +92,8 @@ type UserDataCommand struct {
 	//	*UserDataCommand_UpdateConversationSettings
 	//	*UserDataCommand_ClearConversation
 	//	*UserDataCommand_SetReaction
+	//	*UserDataCommand_ImportHistory
+	//	*UserDataCommand_ImportGroup
 	//	*UserDataCommand_DeleteMedia
 	//	*UserDataCommand_ReserveMedia
 	//	*UserDataCommand_UpdateUpload
@@ -638,6 +640,24 @@ func (x *UserDataCommand) GetSetReaction() *SetReactionRequest {
 	return nil
 }
 
+func (x *UserDataCommand) GetImportHistory() *ImportHistoryRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ImportHistory); ok {
+			return x.ImportHistory
+		}
+	}
+	return nil
+}
+
+func (x *UserDataCommand) GetImportGroup() *ImportGroupRequest {
+	if x != nil {
+		if x, ok := x.Command.(*UserDataCommand_ImportGroup); ok {
+			return x.ImportGroup
+		}
+	}
+	return nil
+}
+
 func (x *UserDataCommand) GetDeleteMedia() *DeleteMediaRequest {
 	if x != nil {
 		if x, ok := x.Command.(*UserDataCommand_DeleteMedia); ok {
@@ -998,6 +1018,16 @@ type UserDataCommand_SetReaction struct {
 	SetReaction *SetReactionRequest `protobuf:"bytes,130,opt,name=set_reaction,json=setReaction,proto3,oneof"`
 }
 
+type UserDataCommand_ImportHistory struct {
+	// Runs HistoryService.ImportHistory.
+	ImportHistory *ImportHistoryRequest `protobuf:"bytes,140,opt,name=import_history,json=importHistory,proto3,oneof"`
+}
+
+type UserDataCommand_ImportGroup struct {
+	// Runs GroupService.ImportGroup.
+	ImportGroup *ImportGroupRequest `protobuf:"bytes,141,opt,name=import_group,json=importGroup,proto3,oneof"`
+}
+
 type UserDataCommand_DeleteMedia struct {
 	// Runs MediaService.DeleteMedia.
 	DeleteMedia *DeleteMediaRequest `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
@@ -1152,6 +1182,10 @@ func (*UserDataCommand_UpdateConversationSettings) isUserDataCommand_Command() {
 func (*UserDataCommand_ClearConversation) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_SetReaction) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ImportHistory) isUserDataCommand_Command() {}
+
+func (*UserDataCommand_ImportGroup) isUserDataCommand_Command() {}
 
 func (*UserDataCommand_DeleteMedia) isUserDataCommand_Command() {}
 
@@ -1775,6 +1809,8 @@ type UserDataResponse struct {
 	//	*UserDataResponse_UpdateConversationSettings
 	//	*UserDataResponse_ClearConversation
 	//	*UserDataResponse_SetReaction
+	//	*UserDataResponse_ImportHistory
+	//	*UserDataResponse_ImportGroup
 	//	*UserDataResponse_DeleteMedia
 	//	*UserDataResponse_ReserveMedia
 	//	*UserDataResponse_UpdateUpload
@@ -2321,6 +2357,24 @@ func (x *UserDataResponse) GetSetReaction() *SetReactionResponse {
 	return nil
 }
 
+func (x *UserDataResponse) GetImportHistory() *ImportHistoryResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ImportHistory); ok {
+			return x.ImportHistory
+		}
+	}
+	return nil
+}
+
+func (x *UserDataResponse) GetImportGroup() *ImportGroupResponse {
+	if x != nil {
+		if x, ok := x.Response.(*UserDataResponse_ImportGroup); ok {
+			return x.ImportGroup
+		}
+	}
+	return nil
+}
+
 func (x *UserDataResponse) GetDeleteMedia() *DeleteMediaResponse {
 	if x != nil {
 		if x, ok := x.Response.(*UserDataResponse_DeleteMedia); ok {
@@ -2682,6 +2736,16 @@ type UserDataResponse_SetReaction struct {
 	SetReaction *SetReactionResponse `protobuf:"bytes,130,opt,name=set_reaction,json=setReaction,proto3,oneof"`
 }
 
+type UserDataResponse_ImportHistory struct {
+	// Result of HistoryService.ImportHistory.
+	ImportHistory *ImportHistoryResponse `protobuf:"bytes,140,opt,name=import_history,json=importHistory,proto3,oneof"`
+}
+
+type UserDataResponse_ImportGroup struct {
+	// Result of GroupService.ImportGroup.
+	ImportGroup *ImportGroupResponse `protobuf:"bytes,141,opt,name=import_group,json=importGroup,proto3,oneof"`
+}
+
 type UserDataResponse_DeleteMedia struct {
 	// Result of MediaService.DeleteMedia.
 	DeleteMedia *DeleteMediaResponse `protobuf:"bytes,70,opt,name=delete_media,json=deleteMedia,proto3,oneof"`
@@ -2836,6 +2900,10 @@ func (*UserDataResponse_UpdateConversationSettings) isUserDataResponse_Response(
 func (*UserDataResponse_ClearConversation) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_SetReaction) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_ImportHistory) isUserDataResponse_Response() {}
+
+func (*UserDataResponse_ImportGroup) isUserDataResponse_Response() {}
 
 func (*UserDataResponse_DeleteMedia) isUserDataResponse_Response() {}
 
@@ -3108,7 +3176,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x8a(\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x9a)\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -3176,7 +3244,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x18acknowledge_push_entries\x18C \x01(\v2(.kvraft.v1.AcknowledgePushEntriesRequestH\x00R\x16acknowledgePushEntries\x12p\n" +
 	"\x1cupdate_conversation_settings\x18D \x01(\v2,.kvraft.v1.UpdateConversationSettingsRequestH\x00R\x1aupdateConversationSettings\x12T\n" +
 	"\x12clear_conversation\x18E \x01(\v2#.kvraft.v1.ClearConversationRequestH\x00R\x11clearConversation\x12C\n" +
-	"\fset_reaction\x18\x82\x01 \x01(\v2\x1d.kvraft.v1.SetReactionRequestH\x00R\vsetReaction\x12B\n" +
+	"\fset_reaction\x18\x82\x01 \x01(\v2\x1d.kvraft.v1.SetReactionRequestH\x00R\vsetReaction\x12I\n" +
+	"\x0eimport_history\x18\x8c\x01 \x01(\v2\x1f.kvraft.v1.ImportHistoryRequestH\x00R\rimportHistory\x12C\n" +
+	"\fimport_group\x18\x8d\x01 \x01(\v2\x1d.kvraft.v1.ImportGroupRequestH\x00R\vimportGroup\x12B\n" +
 	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12Z\n" +
 	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x13\xaa\xbb\x18\x0f\n" +
 	"\auser_id\x18\x04 \x01(\x02H\x00R\freserveMedia\x12Z\n" +
@@ -3229,7 +3299,7 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\tis_lookup\x18\x03 \x01(\bR\bisLookup\"9\n" +
 	"\x16RecordOperationCommand\x12\x1f\n" +
 	"\asubject\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\asubject\"\x15\n" +
-	"\x13ForceRewriteCommand\"\xdc&\n" +
+	"\x13ForceRewriteCommand\"\xee'\n" +
 	"\x10UserDataResponse\x12L\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2!.kvraft.v1.RegisterDeviceResponseH\x00R\x0eregisterDevice\x12F\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1f.kvraft.v1.RemoveDeviceResponseH\x00R\fremoveDevice\x12C\n" +
@@ -3292,7 +3362,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\x18acknowledge_push_entries\x18C \x01(\v2).kvraft.v1.AcknowledgePushEntriesResponseH\x00R\x16acknowledgePushEntries\x12q\n" +
 	"\x1cupdate_conversation_settings\x18D \x01(\v2-.kvraft.v1.UpdateConversationSettingsResponseH\x00R\x1aupdateConversationSettings\x12U\n" +
 	"\x12clear_conversation\x18E \x01(\v2$.kvraft.v1.ClearConversationResponseH\x00R\x11clearConversation\x12D\n" +
-	"\fset_reaction\x18\x82\x01 \x01(\v2\x1e.kvraft.v1.SetReactionResponseH\x00R\vsetReaction\x12C\n" +
+	"\fset_reaction\x18\x82\x01 \x01(\v2\x1e.kvraft.v1.SetReactionResponseH\x00R\vsetReaction\x12J\n" +
+	"\x0eimport_history\x18\x8c\x01 \x01(\v2 .kvraft.v1.ImportHistoryResponseH\x00R\rimportHistory\x12D\n" +
+	"\fimport_group\x18\x8d\x01 \x01(\v2\x1e.kvraft.v1.ImportGroupResponseH\x00R\vimportGroup\x12C\n" +
 	"\fdelete_media\x18F \x01(\v2\x1e.kvraft.v1.DeleteMediaResponseH\x00R\vdeleteMedia\x12F\n" +
 	"\rreserve_media\x18G \x01(\v2\x1f.kvraft.v1.ReserveMediaResponseH\x00R\freserveMedia\x12F\n" +
 	"\rupdate_upload\x18H \x01(\v2\x1f.kvraft.v1.UpdateUploadResponseH\x00R\fupdateUpload\x12M\n" +
@@ -3392,74 +3464,78 @@ var file_kvraft_v1_user_data_proto_goTypes = []any{
 	(*UpdateConversationSettingsRequest)(nil),  // 60: kvraft.v1.UpdateConversationSettingsRequest
 	(*ClearConversationRequest)(nil),           // 61: kvraft.v1.ClearConversationRequest
 	(*SetReactionRequest)(nil),                 // 62: kvraft.v1.SetReactionRequest
-	(*DeleteMediaRequest)(nil),                 // 63: kvraft.v1.DeleteMediaRequest
-	(*ReserveMediaCommand)(nil),                // 64: kvraft.v1.ReserveMediaCommand
-	(*UpdateUploadCommand)(nil),                // 65: kvraft.v1.UpdateUploadCommand
-	(*BindMediaStoreCommand)(nil),              // 66: kvraft.v1.BindMediaStoreCommand
-	(*ForgetMediaCommand)(nil),                 // 67: kvraft.v1.ForgetMediaCommand
-	(*UpdateSubscriptionCommand)(nil),          // 68: kvraft.v1.UpdateSubscriptionCommand
-	(*DeleteSubscriptionCommand)(nil),          // 69: kvraft.v1.DeleteSubscriptionCommand
-	(*LeaseChangesCommand)(nil),                // 70: kvraft.v1.LeaseChangesCommand
-	(*AcknowledgeChangesRequest)(nil),          // 71: kvraft.v1.AcknowledgeChangesRequest
-	(*RegisterDeviceResponse)(nil),             // 72: kvraft.v1.RegisterDeviceResponse
-	(*RemoveDeviceResponse)(nil),               // 73: kvraft.v1.RemoveDeviceResponse
-	(*OpenSessionResponse)(nil),                // 74: kvraft.v1.OpenSessionResponse
-	(*CloseSessionResponse)(nil),               // 75: kvraft.v1.CloseSessionResponse
-	(*RevokeSessionsResponse)(nil),             // 76: kvraft.v1.RevokeSessionsResponse
-	(*UploadPrekeysResponse)(nil),              // 77: kvraft.v1.UploadPrekeysResponse
-	(*TakePrekeysResponse)(nil),                // 78: kvraft.v1.TakePrekeysResponse
-	(*UpdateContactResponse)(nil),              // 79: kvraft.v1.UpdateContactResponse
-	(*BatchUpdateContactsResponse)(nil),        // 80: kvraft.v1.BatchUpdateContactsResponse
-	(*DeleteContactResponse)(nil),              // 81: kvraft.v1.DeleteContactResponse
-	(*BlockUserResponse)(nil),                  // 82: kvraft.v1.BlockUserResponse
-	(*UnblockUserResponse)(nil),                // 83: kvraft.v1.UnblockUserResponse
-	(*CreateGroupResponse)(nil),                // 84: kvraft.v1.CreateGroupResponse
-	(*UpdateGroupResponse)(nil),                // 85: kvraft.v1.UpdateGroupResponse
-	(*DeleteGroupResponse)(nil),                // 86: kvraft.v1.DeleteGroupResponse
-	(*AddGroupMembersResponse)(nil),            // 87: kvraft.v1.AddGroupMembersResponse
-	(*RemoveGroupMembersResponse)(nil),         // 88: kvraft.v1.RemoveGroupMembersResponse
-	(*SetGroupMemberRoleResponse)(nil),         // 89: kvraft.v1.SetGroupMemberRoleResponse
-	(*SendMessageResponse)(nil),                // 90: kvraft.v1.SendMessageResponse
-	(*AcknowledgeMessagesResponse)(nil),        // 91: kvraft.v1.AcknowledgeMessagesResponse
-	(*PurgeQueueResponse)(nil),                 // 92: kvraft.v1.PurgeQueueResponse
-	(*RedriveDeadLettersResponse)(nil),         // 93: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersResponse)(nil),          // 94: kvraft.v1.DeleteDeadLettersResponse
-	(*EraseUserResponse)(nil),                  // 95: kvraft.v1.EraseUserResponse
-	(*SuspendUserResponse)(nil),                // 96: kvraft.v1.SuspendUserResponse
-	(*UpdateQuotasResponse)(nil),               // 97: kvraft.v1.UpdateQuotasResponse
-	(*UpdateLifetimePolicyResponse)(nil),       // 98: kvraft.v1.UpdateLifetimePolicyResponse
-	(*ForceRewriteResponse)(nil),               // 99: kvraft.v1.ForceRewriteResponse
-	(*UpdateRoleResponse)(nil),                 // 100: kvraft.v1.UpdateRoleResponse
-	(*DeleteRoleResponse)(nil),                 // 101: kvraft.v1.DeleteRoleResponse
-	(*UpdatePrincipalResponse)(nil),            // 102: kvraft.v1.UpdatePrincipalResponse
-	(*DeletePrincipalResponse)(nil),            // 103: kvraft.v1.DeletePrincipalResponse
-	(*CreateTokenResponse)(nil),                // 104: kvraft.v1.CreateTokenResponse
-	(*DeleteTokenResponse)(nil),                // 105: kvraft.v1.DeleteTokenResponse
-	(*EnableAuthResponse)(nil),                 // 106: kvraft.v1.EnableAuthResponse
-	(*DisableAuthResponse)(nil),                // 107: kvraft.v1.DisableAuthResponse
-	(*UpdateIssuerResponse)(nil),               // 108: kvraft.v1.UpdateIssuerResponse
-	(*DeleteIssuerResponse)(nil),               // 109: kvraft.v1.DeleteIssuerResponse
-	(*UpdateUserSettingsResponse)(nil),         // 110: kvraft.v1.UpdateUserSettingsResponse
-	(*EditMessageResponse)(nil),                // 111: kvraft.v1.EditMessageResponse
-	(*DeleteMessageResponse)(nil),              // 112: kvraft.v1.DeleteMessageResponse
-	(*MarkReadResponse)(nil),                   // 113: kvraft.v1.MarkReadResponse
-	(*SetPushTokenResponse)(nil),               // 114: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenResponse)(nil),            // 115: kvraft.v1.DeletePushTokenResponse
-	(*LeasePushEntriesResponse)(nil),           // 116: kvraft.v1.LeasePushEntriesResponse
-	(*AcknowledgePushEntriesResponse)(nil),     // 117: kvraft.v1.AcknowledgePushEntriesResponse
-	(*UpdateConversationSettingsResponse)(nil), // 118: kvraft.v1.UpdateConversationSettingsResponse
-	(*ClearConversationResponse)(nil),          // 119: kvraft.v1.ClearConversationResponse
-	(*SetReactionResponse)(nil),                // 120: kvraft.v1.SetReactionResponse
-	(*DeleteMediaResponse)(nil),                // 121: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaResponse)(nil),               // 122: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadResponse)(nil),               // 123: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreResponse)(nil),             // 124: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaResponse)(nil),                // 125: kvraft.v1.ForgetMediaResponse
-	(*UpdateSubscriptionResult)(nil),           // 126: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionResult)(nil),           // 127: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesResult)(nil),                 // 128: kvraft.v1.LeaseChangesResult
-	(*AcknowledgeChangesResponse)(nil),         // 129: kvraft.v1.AcknowledgeChangesResponse
-	(*Session)(nil),                            // 130: kvraft.v1.Session
+	(*ImportHistoryRequest)(nil),               // 63: kvraft.v1.ImportHistoryRequest
+	(*ImportGroupRequest)(nil),                 // 64: kvraft.v1.ImportGroupRequest
+	(*DeleteMediaRequest)(nil),                 // 65: kvraft.v1.DeleteMediaRequest
+	(*ReserveMediaCommand)(nil),                // 66: kvraft.v1.ReserveMediaCommand
+	(*UpdateUploadCommand)(nil),                // 67: kvraft.v1.UpdateUploadCommand
+	(*BindMediaStoreCommand)(nil),              // 68: kvraft.v1.BindMediaStoreCommand
+	(*ForgetMediaCommand)(nil),                 // 69: kvraft.v1.ForgetMediaCommand
+	(*UpdateSubscriptionCommand)(nil),          // 70: kvraft.v1.UpdateSubscriptionCommand
+	(*DeleteSubscriptionCommand)(nil),          // 71: kvraft.v1.DeleteSubscriptionCommand
+	(*LeaseChangesCommand)(nil),                // 72: kvraft.v1.LeaseChangesCommand
+	(*AcknowledgeChangesRequest)(nil),          // 73: kvraft.v1.AcknowledgeChangesRequest
+	(*RegisterDeviceResponse)(nil),             // 74: kvraft.v1.RegisterDeviceResponse
+	(*RemoveDeviceResponse)(nil),               // 75: kvraft.v1.RemoveDeviceResponse
+	(*OpenSessionResponse)(nil),                // 76: kvraft.v1.OpenSessionResponse
+	(*CloseSessionResponse)(nil),               // 77: kvraft.v1.CloseSessionResponse
+	(*RevokeSessionsResponse)(nil),             // 78: kvraft.v1.RevokeSessionsResponse
+	(*UploadPrekeysResponse)(nil),              // 79: kvraft.v1.UploadPrekeysResponse
+	(*TakePrekeysResponse)(nil),                // 80: kvraft.v1.TakePrekeysResponse
+	(*UpdateContactResponse)(nil),              // 81: kvraft.v1.UpdateContactResponse
+	(*BatchUpdateContactsResponse)(nil),        // 82: kvraft.v1.BatchUpdateContactsResponse
+	(*DeleteContactResponse)(nil),              // 83: kvraft.v1.DeleteContactResponse
+	(*BlockUserResponse)(nil),                  // 84: kvraft.v1.BlockUserResponse
+	(*UnblockUserResponse)(nil),                // 85: kvraft.v1.UnblockUserResponse
+	(*CreateGroupResponse)(nil),                // 86: kvraft.v1.CreateGroupResponse
+	(*UpdateGroupResponse)(nil),                // 87: kvraft.v1.UpdateGroupResponse
+	(*DeleteGroupResponse)(nil),                // 88: kvraft.v1.DeleteGroupResponse
+	(*AddGroupMembersResponse)(nil),            // 89: kvraft.v1.AddGroupMembersResponse
+	(*RemoveGroupMembersResponse)(nil),         // 90: kvraft.v1.RemoveGroupMembersResponse
+	(*SetGroupMemberRoleResponse)(nil),         // 91: kvraft.v1.SetGroupMemberRoleResponse
+	(*SendMessageResponse)(nil),                // 92: kvraft.v1.SendMessageResponse
+	(*AcknowledgeMessagesResponse)(nil),        // 93: kvraft.v1.AcknowledgeMessagesResponse
+	(*PurgeQueueResponse)(nil),                 // 94: kvraft.v1.PurgeQueueResponse
+	(*RedriveDeadLettersResponse)(nil),         // 95: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersResponse)(nil),          // 96: kvraft.v1.DeleteDeadLettersResponse
+	(*EraseUserResponse)(nil),                  // 97: kvraft.v1.EraseUserResponse
+	(*SuspendUserResponse)(nil),                // 98: kvraft.v1.SuspendUserResponse
+	(*UpdateQuotasResponse)(nil),               // 99: kvraft.v1.UpdateQuotasResponse
+	(*UpdateLifetimePolicyResponse)(nil),       // 100: kvraft.v1.UpdateLifetimePolicyResponse
+	(*ForceRewriteResponse)(nil),               // 101: kvraft.v1.ForceRewriteResponse
+	(*UpdateRoleResponse)(nil),                 // 102: kvraft.v1.UpdateRoleResponse
+	(*DeleteRoleResponse)(nil),                 // 103: kvraft.v1.DeleteRoleResponse
+	(*UpdatePrincipalResponse)(nil),            // 104: kvraft.v1.UpdatePrincipalResponse
+	(*DeletePrincipalResponse)(nil),            // 105: kvraft.v1.DeletePrincipalResponse
+	(*CreateTokenResponse)(nil),                // 106: kvraft.v1.CreateTokenResponse
+	(*DeleteTokenResponse)(nil),                // 107: kvraft.v1.DeleteTokenResponse
+	(*EnableAuthResponse)(nil),                 // 108: kvraft.v1.EnableAuthResponse
+	(*DisableAuthResponse)(nil),                // 109: kvraft.v1.DisableAuthResponse
+	(*UpdateIssuerResponse)(nil),               // 110: kvraft.v1.UpdateIssuerResponse
+	(*DeleteIssuerResponse)(nil),               // 111: kvraft.v1.DeleteIssuerResponse
+	(*UpdateUserSettingsResponse)(nil),         // 112: kvraft.v1.UpdateUserSettingsResponse
+	(*EditMessageResponse)(nil),                // 113: kvraft.v1.EditMessageResponse
+	(*DeleteMessageResponse)(nil),              // 114: kvraft.v1.DeleteMessageResponse
+	(*MarkReadResponse)(nil),                   // 115: kvraft.v1.MarkReadResponse
+	(*SetPushTokenResponse)(nil),               // 116: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenResponse)(nil),            // 117: kvraft.v1.DeletePushTokenResponse
+	(*LeasePushEntriesResponse)(nil),           // 118: kvraft.v1.LeasePushEntriesResponse
+	(*AcknowledgePushEntriesResponse)(nil),     // 119: kvraft.v1.AcknowledgePushEntriesResponse
+	(*UpdateConversationSettingsResponse)(nil), // 120: kvraft.v1.UpdateConversationSettingsResponse
+	(*ClearConversationResponse)(nil),          // 121: kvraft.v1.ClearConversationResponse
+	(*SetReactionResponse)(nil),                // 122: kvraft.v1.SetReactionResponse
+	(*ImportHistoryResponse)(nil),              // 123: kvraft.v1.ImportHistoryResponse
+	(*ImportGroupResponse)(nil),                // 124: kvraft.v1.ImportGroupResponse
+	(*DeleteMediaResponse)(nil),                // 125: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaResponse)(nil),               // 126: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadResponse)(nil),               // 127: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreResponse)(nil),             // 128: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaResponse)(nil),                // 129: kvraft.v1.ForgetMediaResponse
+	(*UpdateSubscriptionResult)(nil),           // 130: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionResult)(nil),           // 131: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesResult)(nil),                 // 132: kvraft.v1.LeaseChangesResult
+	(*AcknowledgeChangesResponse)(nil),         // 133: kvraft.v1.AcknowledgeChangesResponse
+	(*Session)(nil),                            // 134: kvraft.v1.Session
 }
 var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	15,  // 0: kvraft.v1.UserDataCommand.register_device:type_name -> kvraft.v1.RegisterDeviceRequest
@@ -3517,85 +3593,89 @@ var file_kvraft_v1_user_data_proto_depIdxs = []int32{
 	60,  // 52: kvraft.v1.UserDataCommand.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsRequest
 	61,  // 53: kvraft.v1.UserDataCommand.clear_conversation:type_name -> kvraft.v1.ClearConversationRequest
 	62,  // 54: kvraft.v1.UserDataCommand.set_reaction:type_name -> kvraft.v1.SetReactionRequest
-	63,  // 55: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
-	64,  // 56: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
-	65,  // 57: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
-	66,  // 58: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
-	67,  // 59: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
-	68,  // 60: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
-	69,  // 61: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
-	70,  // 62: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
-	71,  // 63: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
-	72,  // 64: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
-	73,  // 65: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
-	74,  // 66: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
-	75,  // 67: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
-	76,  // 68: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
-	77,  // 69: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
-	78,  // 70: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
-	9,   // 71: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
-	11,  // 72: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
-	10,  // 73: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
-	79,  // 74: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
-	80,  // 75: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
-	81,  // 76: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
-	82,  // 77: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
-	83,  // 78: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
-	84,  // 79: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
-	85,  // 80: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
-	86,  // 81: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
-	87,  // 82: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
-	88,  // 83: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
-	89,  // 84: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
-	90,  // 85: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
-	91,  // 86: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
-	92,  // 87: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
-	93,  // 88: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
-	94,  // 89: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
-	12,  // 90: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
-	95,  // 91: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
-	13,  // 92: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
-	14,  // 93: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
-	96,  // 94: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
-	97,  // 95: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
-	98,  // 96: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
-	99,  // 97: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
-	100, // 98: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
-	101, // 99: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
-	102, // 100: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
-	103, // 101: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
-	104, // 102: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
-	105, // 103: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
-	106, // 104: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
-	107, // 105: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
-	108, // 106: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
-	109, // 107: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
-	110, // 108: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
-	111, // 109: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
-	112, // 110: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
-	113, // 111: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
-	114, // 112: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
-	115, // 113: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
-	116, // 114: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
-	117, // 115: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
-	118, // 116: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
-	119, // 117: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
-	120, // 118: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
-	121, // 119: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
-	122, // 120: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
-	123, // 121: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
-	124, // 122: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
-	125, // 123: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
-	126, // 124: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
-	127, // 125: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
-	128, // 126: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
-	129, // 127: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
-	130, // 128: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
-	129, // [129:129] is the sub-list for method output_type
-	129, // [129:129] is the sub-list for method input_type
-	129, // [129:129] is the sub-list for extension type_name
-	129, // [129:129] is the sub-list for extension extendee
-	0,   // [0:129] is the sub-list for field type_name
+	63,  // 55: kvraft.v1.UserDataCommand.import_history:type_name -> kvraft.v1.ImportHistoryRequest
+	64,  // 56: kvraft.v1.UserDataCommand.import_group:type_name -> kvraft.v1.ImportGroupRequest
+	65,  // 57: kvraft.v1.UserDataCommand.delete_media:type_name -> kvraft.v1.DeleteMediaRequest
+	66,  // 58: kvraft.v1.UserDataCommand.reserve_media:type_name -> kvraft.v1.ReserveMediaCommand
+	67,  // 59: kvraft.v1.UserDataCommand.update_upload:type_name -> kvraft.v1.UpdateUploadCommand
+	68,  // 60: kvraft.v1.UserDataCommand.bind_media_store:type_name -> kvraft.v1.BindMediaStoreCommand
+	69,  // 61: kvraft.v1.UserDataCommand.forget_media:type_name -> kvraft.v1.ForgetMediaCommand
+	70,  // 62: kvraft.v1.UserDataCommand.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionCommand
+	71,  // 63: kvraft.v1.UserDataCommand.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionCommand
+	72,  // 64: kvraft.v1.UserDataCommand.lease_changes:type_name -> kvraft.v1.LeaseChangesCommand
+	73,  // 65: kvraft.v1.UserDataCommand.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesRequest
+	74,  // 66: kvraft.v1.UserDataResponse.register_device:type_name -> kvraft.v1.RegisterDeviceResponse
+	75,  // 67: kvraft.v1.UserDataResponse.remove_device:type_name -> kvraft.v1.RemoveDeviceResponse
+	76,  // 68: kvraft.v1.UserDataResponse.open_session:type_name -> kvraft.v1.OpenSessionResponse
+	77,  // 69: kvraft.v1.UserDataResponse.close_session:type_name -> kvraft.v1.CloseSessionResponse
+	78,  // 70: kvraft.v1.UserDataResponse.revoke_sessions:type_name -> kvraft.v1.RevokeSessionsResponse
+	79,  // 71: kvraft.v1.UserDataResponse.upload_prekeys:type_name -> kvraft.v1.UploadPrekeysResponse
+	80,  // 72: kvraft.v1.UserDataResponse.take_prekeys:type_name -> kvraft.v1.TakePrekeysResponse
+	9,   // 73: kvraft.v1.UserDataResponse.connect_device:type_name -> kvraft.v1.ConnectDeviceResult
+	11,  // 74: kvraft.v1.UserDataResponse.renew_gateway_lease:type_name -> kvraft.v1.RenewGatewayLeaseResponse
+	10,  // 75: kvraft.v1.UserDataResponse.set_reachability:type_name -> kvraft.v1.SetReachabilityResponse
+	81,  // 76: kvraft.v1.UserDataResponse.update_contact:type_name -> kvraft.v1.UpdateContactResponse
+	82,  // 77: kvraft.v1.UserDataResponse.batch_update_contacts:type_name -> kvraft.v1.BatchUpdateContactsResponse
+	83,  // 78: kvraft.v1.UserDataResponse.delete_contact:type_name -> kvraft.v1.DeleteContactResponse
+	84,  // 79: kvraft.v1.UserDataResponse.block_user:type_name -> kvraft.v1.BlockUserResponse
+	85,  // 80: kvraft.v1.UserDataResponse.unblock_user:type_name -> kvraft.v1.UnblockUserResponse
+	86,  // 81: kvraft.v1.UserDataResponse.create_group:type_name -> kvraft.v1.CreateGroupResponse
+	87,  // 82: kvraft.v1.UserDataResponse.update_group:type_name -> kvraft.v1.UpdateGroupResponse
+	88,  // 83: kvraft.v1.UserDataResponse.delete_group:type_name -> kvraft.v1.DeleteGroupResponse
+	89,  // 84: kvraft.v1.UserDataResponse.add_group_members:type_name -> kvraft.v1.AddGroupMembersResponse
+	90,  // 85: kvraft.v1.UserDataResponse.remove_group_members:type_name -> kvraft.v1.RemoveGroupMembersResponse
+	91,  // 86: kvraft.v1.UserDataResponse.set_group_member_role:type_name -> kvraft.v1.SetGroupMemberRoleResponse
+	92,  // 87: kvraft.v1.UserDataResponse.send_message:type_name -> kvraft.v1.SendMessageResponse
+	93,  // 88: kvraft.v1.UserDataResponse.acknowledge_messages:type_name -> kvraft.v1.AcknowledgeMessagesResponse
+	94,  // 89: kvraft.v1.UserDataResponse.purge_queue:type_name -> kvraft.v1.PurgeQueueResponse
+	95,  // 90: kvraft.v1.UserDataResponse.redrive_dead_letters:type_name -> kvraft.v1.RedriveDeadLettersResponse
+	96,  // 91: kvraft.v1.UserDataResponse.delete_dead_letters:type_name -> kvraft.v1.DeleteDeadLettersResponse
+	12,  // 92: kvraft.v1.UserDataResponse.fail_delivery:type_name -> kvraft.v1.FailDeliveryResponse
+	97,  // 93: kvraft.v1.UserDataResponse.erase_user:type_name -> kvraft.v1.EraseUserResponse
+	13,  // 94: kvraft.v1.UserDataResponse.record_export:type_name -> kvraft.v1.RecordExportResponse
+	14,  // 95: kvraft.v1.UserDataResponse.record_operation:type_name -> kvraft.v1.RecordOperationResponse
+	98,  // 96: kvraft.v1.UserDataResponse.suspend_user:type_name -> kvraft.v1.SuspendUserResponse
+	99,  // 97: kvraft.v1.UserDataResponse.update_quotas:type_name -> kvraft.v1.UpdateQuotasResponse
+	100, // 98: kvraft.v1.UserDataResponse.update_lifetime_policy:type_name -> kvraft.v1.UpdateLifetimePolicyResponse
+	101, // 99: kvraft.v1.UserDataResponse.force_rewrite:type_name -> kvraft.v1.ForceRewriteResponse
+	102, // 100: kvraft.v1.UserDataResponse.update_role:type_name -> kvraft.v1.UpdateRoleResponse
+	103, // 101: kvraft.v1.UserDataResponse.delete_role:type_name -> kvraft.v1.DeleteRoleResponse
+	104, // 102: kvraft.v1.UserDataResponse.update_principal:type_name -> kvraft.v1.UpdatePrincipalResponse
+	105, // 103: kvraft.v1.UserDataResponse.delete_principal:type_name -> kvraft.v1.DeletePrincipalResponse
+	106, // 104: kvraft.v1.UserDataResponse.create_token:type_name -> kvraft.v1.CreateTokenResponse
+	107, // 105: kvraft.v1.UserDataResponse.delete_token:type_name -> kvraft.v1.DeleteTokenResponse
+	108, // 106: kvraft.v1.UserDataResponse.enable_auth:type_name -> kvraft.v1.EnableAuthResponse
+	109, // 107: kvraft.v1.UserDataResponse.disable_auth:type_name -> kvraft.v1.DisableAuthResponse
+	110, // 108: kvraft.v1.UserDataResponse.update_issuer:type_name -> kvraft.v1.UpdateIssuerResponse
+	111, // 109: kvraft.v1.UserDataResponse.delete_issuer:type_name -> kvraft.v1.DeleteIssuerResponse
+	112, // 110: kvraft.v1.UserDataResponse.update_user_settings:type_name -> kvraft.v1.UpdateUserSettingsResponse
+	113, // 111: kvraft.v1.UserDataResponse.edit_message:type_name -> kvraft.v1.EditMessageResponse
+	114, // 112: kvraft.v1.UserDataResponse.delete_message:type_name -> kvraft.v1.DeleteMessageResponse
+	115, // 113: kvraft.v1.UserDataResponse.mark_read:type_name -> kvraft.v1.MarkReadResponse
+	116, // 114: kvraft.v1.UserDataResponse.set_push_token:type_name -> kvraft.v1.SetPushTokenResponse
+	117, // 115: kvraft.v1.UserDataResponse.delete_push_token:type_name -> kvraft.v1.DeletePushTokenResponse
+	118, // 116: kvraft.v1.UserDataResponse.lease_push_entries:type_name -> kvraft.v1.LeasePushEntriesResponse
+	119, // 117: kvraft.v1.UserDataResponse.acknowledge_push_entries:type_name -> kvraft.v1.AcknowledgePushEntriesResponse
+	120, // 118: kvraft.v1.UserDataResponse.update_conversation_settings:type_name -> kvraft.v1.UpdateConversationSettingsResponse
+	121, // 119: kvraft.v1.UserDataResponse.clear_conversation:type_name -> kvraft.v1.ClearConversationResponse
+	122, // 120: kvraft.v1.UserDataResponse.set_reaction:type_name -> kvraft.v1.SetReactionResponse
+	123, // 121: kvraft.v1.UserDataResponse.import_history:type_name -> kvraft.v1.ImportHistoryResponse
+	124, // 122: kvraft.v1.UserDataResponse.import_group:type_name -> kvraft.v1.ImportGroupResponse
+	125, // 123: kvraft.v1.UserDataResponse.delete_media:type_name -> kvraft.v1.DeleteMediaResponse
+	126, // 124: kvraft.v1.UserDataResponse.reserve_media:type_name -> kvraft.v1.ReserveMediaResponse
+	127, // 125: kvraft.v1.UserDataResponse.update_upload:type_name -> kvraft.v1.UpdateUploadResponse
+	128, // 126: kvraft.v1.UserDataResponse.bind_media_store:type_name -> kvraft.v1.BindMediaStoreResponse
+	129, // 127: kvraft.v1.UserDataResponse.forget_media:type_name -> kvraft.v1.ForgetMediaResponse
+	130, // 128: kvraft.v1.UserDataResponse.update_subscription:type_name -> kvraft.v1.UpdateSubscriptionResult
+	131, // 129: kvraft.v1.UserDataResponse.delete_subscription:type_name -> kvraft.v1.DeleteSubscriptionResult
+	132, // 130: kvraft.v1.UserDataResponse.lease_changes:type_name -> kvraft.v1.LeaseChangesResult
+	133, // 131: kvraft.v1.UserDataResponse.acknowledge_changes:type_name -> kvraft.v1.AcknowledgeChangesResponse
+	134, // 132: kvraft.v1.ConnectDeviceResult.session:type_name -> kvraft.v1.Session
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_user_data_proto_init() }
@@ -3668,6 +3748,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataCommand_UpdateConversationSettings)(nil),
 		(*UserDataCommand_ClearConversation)(nil),
 		(*UserDataCommand_SetReaction)(nil),
+		(*UserDataCommand_ImportHistory)(nil),
+		(*UserDataCommand_ImportGroup)(nil),
 		(*UserDataCommand_DeleteMedia)(nil),
 		(*UserDataCommand_ReserveMedia)(nil),
 		(*UserDataCommand_UpdateUpload)(nil),
@@ -3735,6 +3817,8 @@ func file_kvraft_v1_user_data_proto_init() {
 		(*UserDataResponse_UpdateConversationSettings)(nil),
 		(*UserDataResponse_ClearConversation)(nil),
 		(*UserDataResponse_SetReaction)(nil),
+		(*UserDataResponse_ImportHistory)(nil),
+		(*UserDataResponse_ImportGroup)(nil),
 		(*UserDataResponse_DeleteMedia)(nil),
 		(*UserDataResponse_ReserveMedia)(nil),
 		(*UserDataResponse_UpdateUpload)(nil),

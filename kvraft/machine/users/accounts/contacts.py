@@ -20,7 +20,7 @@ from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import exports, keys
 from kvraft.machine.users.core.registry import command
 from kvraft.machine.users.core.row_kinds import USER, Kind
-from kvraft.machine.users.core.rows import find_user, put_user
+from kvraft.machine.users.core.rows import find_user, first_revision, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, journal
 from kvraft.machine.users.queues import push_feed
@@ -92,7 +92,7 @@ def changes_after(
 def floor_revision(user: row_pb2.UserRow) -> int:
     """Returns the oldest revision from which a copy can be synchronized. An older copy may hold contacts
     whose tombstones are discarded, or those of an erased user with the same ID."""
-    return max(user.contacts_floor_revision, min(device.create_revision for device in user.devices))
+    return max(user.contacts_floor_revision, first_revision(user))
 
 
 # --- changes --------------------------------------------------------------------------------------

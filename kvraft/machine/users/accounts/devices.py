@@ -1,8 +1,8 @@
-"""Devices. The first one creates the user, and the last one stays until the user is erased."""
+"""Devices. The first one or an import creates the user, and the last one stays until the user is erased."""
 
 from __future__ import annotations
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterator, Sequence
 
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
@@ -11,7 +11,7 @@ from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import directory, gateway_leases, idle_devices, prekeys, sessions
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import exports, fingerprints, keys, user_incarnations
+from kvraft.machine.users.core import effects, exports, fingerprints, keys, user_incarnations
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
 from kvraft.machine.users.core.row_kinds import USER, Kind
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
@@ -28,11 +28,7 @@ def register(
 ) -> session_pb2.RegisterDeviceResponse | Failed:
     """Registers a device, or changes the label of an existing one."""
     found = find_user(space.state, request.user_id)
-    user, previous = (row_pb2.UserRow(), None) if found is None else found
-    if found is None:
-        user.create_ms = space.clock_ms if fingerprints.is_enabled(space) else 0
-        user_incarnations.begin(space, request.user_id)
-        revocations.record_registration(space, request.user_id)
+    user, previous = (_new_user(space, request.user_id), None) if found is None else found
     device = find_device(user, request.device_id)
     created = device is None
     if device is None:
@@ -47,6 +43,31 @@ def register(
     return session_pb2.RegisterDeviceResponse(
         device=device, created=created, device_set_revision=user.device_set_revision
     )
+
+
+def _new_user(space: UserSpace, user_id: str) -> row_pb2.UserRow:
+    """Returns the row of a new user, which the caller writes."""
+    user_incarnations.begin(space, user_id)
+    revocations.record_registration(space, user_id)
+    create_ms = space.clock_ms if fingerprints.is_enabled(space) else 0
+    return row_pb2.UserRow(create_ms=create_ms, device_set_revision=space.revision)
+
+
+def import_user(space: UserSpace, user_id: str) -> bool:
+    """Creates a user without devices, if necessary. Returns False for an ID that was erased, because imported
+    data may be that of its earlier owner."""
+    if revocations.was_erased(space.state, user_id):
+        return False
+    if space.get(keys.user_key(user_id)) is None:
+        put_user(space, user_id, _new_user(space, user_id), None)
+    return True
+
+
+@effects.handler("imported_user")
+def _import_users(space: UserSpace, user_ids: Sequence[str], _: effects.Effect) -> Iterator[int]:
+    for user_id in user_ids:
+        import_user(space, user_id)
+        yield 1
 
 
 def _needs_room(state: StateReader, request: user_data_pb2.ConnectDeviceCommand) -> bool:

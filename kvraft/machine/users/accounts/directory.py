@@ -19,7 +19,7 @@ from kvraft.machine.users.accounts import blocks, fanout
 from kvraft.machine.users.core import effects, group_rows, keys, pending_effects, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.row_kinds import Kind
-from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
+from kvraft.machine.users.core.rows import find_user, first_revision, put_user, unqueued_receipt_devices
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, conversations
 from kvraft.storage.interfaces import StateReader
@@ -51,7 +51,7 @@ def _keys_revision(state: StateReader, user_id: str) -> int:
     """Returns when a user's keys last changed. Before the first change, the oldest device distinguishes the
     user from earlier owners of the ID."""
     found = find_user(state, user_id)
-    return 0 if found is None else found[0].keys_revision or found[0].devices[0].create_revision
+    return 0 if found is None else found[0].keys_revision or first_revision(found[0])
 
 
 def _key(group_id: str) -> bytes:

@@ -173,6 +173,11 @@ def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: 
     return row is not None and (accept_ms, revision) < _erasure(row_pb2.RevocationRow.FromString(row))
 
 
+def was_erased(state: StateReader, user_id: str) -> bool:
+    """Returns whether an ID has been erased, even if it has a new owner."""
+    return is_erased_since(state, user_id, 0, 0)
+
+
 def _erasure(stored: row_pb2.RevocationRow) -> tuple[int, int]:
     return stored.erase_time_ms, stored.erase_revision
 

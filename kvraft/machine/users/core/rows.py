@@ -35,6 +35,12 @@ def find_device(user: row_pb2.UserRow, device_id: str) -> session_pb2.Device | N
     return None
 
 
+def first_revision(user: row_pb2.UserRow) -> int:
+    """Returns when a user's oldest device was registered or, for an imported user without one, the user."""
+    revisions = [device.create_revision for device in user.devices]
+    return min(revisions) if revisions else user.device_set_revision
+
+
 def has_device(state: StateReader, user_id: str, device_id: str) -> bool:
     """Returns whether the user exists and has this device."""
     found = find_user(state, user_id)
@@ -75,7 +81,6 @@ def devices_and_blocks(user_row: bytes) -> tuple[tuple[str, ...], int]:
     if (known := _DECODED.get(user_row)) is not None:
         return known
     user = row_pb2.UserRow.FromString(user_row)
-    assert user.devices, "the last device of a user stays until the user is erased"
     return binary.cached(_DECODED, user_row, (tuple([each.device_id for each in user.devices]), user.blocked))
 
 

@@ -5,6 +5,7 @@ entries                    all reads and writes of entries
 entry_blocks, packing      the format of packed entries; packing them in the background
 conversations, retention   reading as one user; deletion by age, count and disappear time
 conversation_rows          a user's settings for each conversation
+import_rows                which messages have been imported
 journal                    which of a user's conversations have changed
 delivery_markers           how far a user's messages were delivered
 unread                     the stored unread counts of direct conversations

@@ -12,6 +12,8 @@ from kvraft.machine.users.history.history_rows cimport (
 
 @cython.locals(thread=Thread)
 cpdef add_direct(UserSpace space, str user_id, str peer_id, Effect effect, bint is_own)
+@cython.locals(thread=Thread)
+cpdef add_imported(UserSpace space, Place place, Effect effect, messages, bint is_read)
 cpdef _keep_for_sender(UserSpace space, user_ids, Effect effect)
 @cython.locals(log=Thread, order=Order)
 cpdef add_to_group(UserSpace space, Effect effect)

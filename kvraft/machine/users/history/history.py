@@ -7,6 +7,7 @@ they left, or from a sender they block fall between the spans of their view and 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, pending_effects, placement, timers
@@ -84,6 +85,39 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
         # A device may have read a pending effect, and with it the only sign that the log has changed.
         was_pending = effect.arrival_revision < space.revision and space.level >= features.LATE_EVICTION
         eviction.enforce(space, place, has_grown=True, is_delivered=not was_pending)
+
+
+def add_imported(
+    space: UserSpace, place: Place, effect: Effect, messages: Sequence[Any], is_read: bool
+) -> None:
+    """Like `add_direct` for each `import_rows.Imported`, with one write of the thread. Changes `effect`."""
+    unread.catch_up(space, place.owner)
+    row_key, user_id = place.thread(), keys.owner_of_row(place.owner)
+    previous, limits = space.get(row_key), retention.of_user(space.get(place.owner) or b"")
+    thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
+    if thread.floor_number and messages[0].revision <= thread.floor_revision():
+        for each in messages:  # a live message has overtaken them, and was cleared or trimmed
+            removals.report(space, place, each.revision, each.encoded)
+        return
+    _move_to_front(space, place, thread, messages[-1].revision, effect.arrival_revision)
+    for each in messages:
+        effect.revision, effect.message.encoded, is_own = (
+            each.revision,
+            each.encoded,
+            each.sender_id == user_id,
+        )
+        if is_own and not thread.is_contact:
+            sizes.mark_as_contact(space, place, thread)
+        number = _append(space, place, thread, limits, MESSAGE, effect)
+        if is_own or is_read:
+            thread.seen_number = max(number, thread.seen_number)
+    if is_read:
+        thread.read_revision = max(effect.revision, thread.read_revision)
+    after = thread.unread_after()
+    count = unread.count(space.state, place, after, thread.last_number) if after < thread.last_number else 0
+    unread.add(space, place, thread, count - thread.unread)
+    space.put(row_key, thread.encode(), previous)
+    eviction.enforce(space, place, has_grown=True, is_delivered=True)
 
 
 def _keep_for_sender(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:

@@ -21,9 +21,10 @@ from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
-_KEPT_WHEN_DELETED = ("message_id", "sender_id", "user_id", "group_id", "disappear_time", "system")
-"""The fields of a placeholder: no content, but what identifies it, and the time by which its index row is
-found and it disappears."""
+_IDENTITY = ("message_id", "sender_id", "user_id", "group_id", "system")
+_KEPT_WHEN_DELETED = (*_IDENTITY, "original_time", "disappear_time")
+"""The fields of a placeholder: no content, but what identifies it, when it was sent, and the time by which
+its index row is found and it disappears."""
 
 
 def sent_entry(

@@ -5,6 +5,7 @@ deduplication, device_payloads   records of accepted messages; a payload for eac
 scheduled                        the checks of a scheduled message when it is due
 edits, copies                    editing and deleting for everyone; its effect on each user
 reactions                        setting a reaction; removing those of an erased user
+imports, imported_views          importing history; its effects on the participants
 acknowledgements, read_markers   delivery and reading, and their receipts
 clearing, cleared_rows           clearing a conversation for one user; what they have cleared
 disappearing                     disappear times

@@ -88,7 +88,7 @@ def _set_in_group(space: UserSpace, request: SetReactionRequest) -> SetReactionR
         return _remove_as_former_member(space, request)
     log, is_delivered = history_rows.group_log(group_id), _is_delivered(space.foreign, request)
     is_visible = joined < revision if is_delivered is None else is_delivered
-    entry = _message(space.state, log, revision)
+    entry = message_at(space.state, log, revision)
     if value and (entry is None or not is_visible):
         return _NOT_FOUND
     if not reaction_writes.fits(space.state, log, revision, user_id, value):
@@ -106,7 +106,7 @@ def _remove_as_former_member(space: UserSpace, request: SetReactionRequest) -> S
     """The response has no reactions, which only members see. With a view, a repeated removal succeeds too."""
     user_id, log = request.user_id, history_rows.group_log(request.group_id)
     if space.level >= features.FORMER_MEMBER_REACTIONS and not request.value:
-        entry = _message(space.state, log, request.revision)
+        entry = message_at(space.state, log, request.revision)
         if entry is not None and reaction_rows.value_of(space.state, log, entry.revision, user_id):
             _change(space, request, entry)
             return SetReactionResponse()
@@ -131,7 +131,7 @@ def _set_direct(space: UserSpace, request: SetReactionRequest) -> SetReactionRes
     """Sends the effect even if the user's side has not changed: the peer's can differ after a block or a
     restore, or outlast it."""
     user_id, peer_id, revision = request.user_id, request.peer_id, request.revision
-    if (entry := _message(space.state, history_rows.direct(user_id, peer_id), revision)) is None:
+    if (entry := message_at(space.state, history_rows.direct(user_id, peer_id), revision)) is None:
         pending = (effect for _, effect in pending_effects.of_channel(space, user_id, peer_id))
         if any(each.keep_for_sender and each.revision == revision for each in pending):
             return Failed(Reason.OUTBOX_FULL)  # the caller retries after the backup
@@ -174,7 +174,7 @@ def _response(space: UserSpace, request: SetReactionRequest) -> SetReactionRespo
     return SetReactionResponse(reactions=reactions)
 
 
-def _message(state: StateReader, log: Place, revision: int) -> Entry | None:
+def message_at(state: StateReader, log: Place, revision: int) -> Entry | None:
     """Returns the entry at a revision, if it is a message that has not been deleted or cleared."""
     floor = history_rows.decode_thread(state.get(log.thread()) or b"").floor_revision()
     entry = entries.find(state, log, revision) if revision > floor else None
@@ -203,7 +203,7 @@ def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
     """A later owner of the ID has no entry at the revision. A block turns a replacement into a removal."""
     event = Message.FromString(effect.message.encoded)
     log, reacted = history_rows.direct(user_ids[0], event.sender_id), event.event.reacted
-    entry = _message(space.state, log, reacted.revision)
+    entry = message_at(space.state, log, reacted.revision)
     if entry is None or reacted.value == reaction_rows.value_of(
         space.state, log, entry.revision, event.sender_id
     ):
@@ -229,13 +229,13 @@ def _announce(space: UserSpace, owner_id: str, event: Message, reactions: Reacti
 def erase(space: UserSpace, user_id: str) -> Iterator[int]:
     """Removes a user's reactions from the logs of others, in steps. Their memberships must have ended."""
     for group_id in _groups_of(space.state, user_id) if space.level >= features.REACTIONS else ():
-        yield from _send_erasure(space, user_id, group_id, Erasure(user_id=user_id))
+        yield from send_erasure(space, user_id, group_id, Erasure(user_id=user_id))
         yield 1
     start, end = keys.of_user_range(user_id, reaction_rows.TAG + reaction_rows.SLOT)
     for row_key, _ in list(space.state.scan(start, end)):
         slot = row_key[len(start) :]
         shard = placement.of_row(keys.OWNED[0] + slot) or 0
-        yield from _send_erasure(space, user_id, shard, Erasure(user_id=user_id, slot=slot))
+        yield from send_erasure(space, user_id, shard, Erasure(user_id=user_id, slot=slot))
         yield 1
 
 
@@ -248,7 +248,7 @@ def _groups_of(state: StateReader, user_id: str) -> list[str]:
     return sorted({*viewed, *group_rows.of_user(state, user_id), *joining})
 
 
-def _send_erasure(space: UserSpace, source_id: str, owner: effects.Owner, erasure: Erasure) -> Iterable[int]:
+def send_erasure(space: UserSpace, source_id: str, owner: effects.Owner, erasure: Erasure) -> Iterable[int]:
     """Sends an erasure to a group, or to the shard of its slot. Returns steps."""
     return Route(space, source_id, [owner]).send(Effect(space, "reaction_erasure", erasure))
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvraft.api.limits import AHEAD_MS_MAX, MEMBERS_MAX
+from kvraft.api.limits import AHEAD_MS_MAX, MEMBERS_MAX, TITLE_BYTES_MAX
 from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
 from kvraft.rpc.core.rules import check_count, invalid
@@ -15,18 +15,17 @@ from kvraft.rpc.validation.edit_checks import check_different, check_duration, c
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import group_pb2
 
-TITLE_BYTES_MAX = 256
 DATA_BYTES_MAX = 4_096
 
 
 @validator(group_pb2.CreateGroupRequest)
 def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     """Checks a CreateGroup."""
-    _check_group(request.group)
+    check_group(request.group)
     check_new_id("group.group_id", request.group.group_id)
     check_user_id("owner_id", request.owner_id)
     # The owner is a member too.
-    _check_user_ids("member_ids", request.member_ids, 0, MEMBERS_MAX - 1)
+    check_user_ids("member_ids", request.member_ids, 0, MEMBERS_MAX - 1)
     if request.owner_id in request.member_ids:
         raise invalid("member_ids", "must not contain the owner, who is added automatically")
 
@@ -34,7 +33,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 @validator(group_pb2.UpdateGroupRequest)
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
-    _check_group(request.group)
+    check_group(request.group)
     check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
     if any(path in group_rows.CONTROLS for path in request.update_mask.paths):
         feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
@@ -50,10 +49,10 @@ def check_change_members(
 ) -> None:
     """Checks an AddGroupMembers or a RemoveGroupMembers."""
     check_fields(request)
-    _check_user_ids("user_ids", request.user_ids, 1, MEMBERS_MAX)
+    check_user_ids("user_ids", request.user_ids, 1, MEMBERS_MAX)
 
 
-def _check_group(group: group_pb2.Group) -> None:
+def check_group(group: group_pb2.Group) -> None:
     """Checks a group's fields. An option needs the level from which every node applies it."""
     check_group_id("group.group_id", group.group_id)
     check_bytes("group.title", group.title, TITLE_BYTES_MAX)
@@ -67,7 +66,7 @@ def _check_group(group: group_pb2.Group) -> None:
         check_retention("group.history_retention", group.history_retention)
 
 
-def _check_user_ids(field: str, user_ids: Sequence[str], at_least: int, at_most: int) -> None:
+def check_user_ids(field: str, user_ids: Sequence[str], at_least: int, at_most: int) -> None:
     check_count(field, user_ids, at_most, least=at_least)
     for position, user_id in enumerate(user_ids):
         check_user_id(f"{field}[{position}]", user_id)

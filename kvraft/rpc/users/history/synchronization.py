@@ -21,6 +21,7 @@ from kvraft.api.limits import CURSOR_AGE_MS_MAX, DAY_MS, SYNCHRONIZED_ENTRIES_MA
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.machine.users.core import group_rows, keys, pending_effects, placement
+from kvraft.machine.users.core.rows import first_revision
 from kvraft.machine.users.history import (
     conversation_rows,
     conversations,
@@ -186,9 +187,9 @@ def _floor(state: StateReader, user_id: str, now: Position) -> Position:
     """Returns the oldest usable position: after the first registration of the user's devices, and within the
     journal. A restore registers every device again. A cluster that is created again repeats its ID and
     revisions, so only the time distinguishes the two."""
-    devices = user_of(state, user_id).devices[:]
-    created = min(device.create_revision for device in devices)
-    created_ms = min(device.create_time.ToMilliseconds() for device in devices)
+    user = user_of(state, user_id)
+    created = first_revision(user)
+    created_ms = min([device.create_time.ToMilliseconds() for device in user.devices], default=0)
     return Position(
         max(created, journal.floor_revision(state, user_id)), created_ms if created_ms <= now.clock_ms else 0
     )

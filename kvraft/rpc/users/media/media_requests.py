@@ -12,12 +12,13 @@ from kvraft.api.limits import (
     MEDIA_BYTES_MAX,
     MEDIA_CHUNK_BYTES_MAX,
     MEDIA_METADATA_BYTES_MAX,
+    MIME_TYPE_BYTES_MAX,
 )
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users.media import media, media_rows
 from kvraft.rpc.core.rules import check_count, check_most, invalid
-from kvraft.rpc.users.messages.message_requests import MIME_TYPE_BYTES_MAX, SHA256_BYTES, check_file_name
+from kvraft.rpc.users.messages.message_requests import SHA256_BYTES, check_file_name
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_user_id
 from kvraft.rpc.validation.field_rules import check_fields, validator

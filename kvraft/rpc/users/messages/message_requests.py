@@ -6,14 +6,22 @@ Timestamp.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import DEVICES_MAX, NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, PAYLOAD_BYTES_MAX
+from kvraft.api.limits import (
+    DEVICES_MAX,
+    FILE_NAME_BYTES_MAX,
+    MIME_TYPE_BYTES_MAX,
+    NACK_DELAY_S_MAX,
+    NACK_REASON_BYTES_MAX,
+    PAYLOAD_BYTES_MAX,
+    URI_BYTES_MAX,
+)
+from kvraft.api.media_uris import NOT_IN_FILE_NAME
 from kvraft.machine import features, fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.protowire import Writer, field_size
@@ -35,11 +43,6 @@ from kvraft.v1 import message_pb2
 CONVERSATION_ID_BYTES_MAX = 64
 COLLAPSE_KEY_BYTES_MAX = 64
 DIRECTORY_VERSION_BYTES_MAX = 64
-URI_BYTES_MAX = 2_048
-MIME_TYPE_BYTES_MAX = 128
-FILE_NAME_BYTES_MAX = 255
-_NOT_IN_FILE_NAME = re.compile(r"[/\\\x00-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069]")
-"""Includes the directional overrides, which can disguise an extension."""
 SHA256_BYTES = 32
 TTL_S_MIN = 1
 TTL_S_MAX = 366 * 24 * 60 * 60
@@ -64,7 +67,9 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
     """Checks a SendMessage."""
     if not request.HasField("message"):
         raise invalid("message", "is not set")
-    _check_message(request.message)
+    check_message(request.message)
+    if request.message.HasField("original_time"):
+        raise invalid("message.original_time", "must not be set; use ImportHistory")
     match request.WhichOneof("expiration"):
         case "ttl":
             _check_ttl(request.ttl)
@@ -223,7 +228,7 @@ def _request_size(message: Outgoing) -> int:
     return field_size(fields.SendMessageRequest_message, len(message.encoded)) + 2 * options
 
 
-def _check_message(message: message_pb2.Message) -> None:
+def check_message(message: message_pb2.Message) -> None:
     """Checks a message, and refuses the fields that only the server may set, so that none can be forged."""
     _check_origin(message.message_id, message.sender_id, message.sender_device_id)
     match message.WhichOneof("destination"):
@@ -296,7 +301,7 @@ def _check_media(media: message_pb2.MediaRef) -> None:
 def check_file_name(field: str, name: str) -> None:
     """Checks a name under which a reader may save a file."""
     check_bytes(field, name, FILE_NAME_BYTES_MAX)
-    if _NOT_IN_FILE_NAME.search(name) or not name.strip(". "):
+    if NOT_IN_FILE_NAME.search(name) or not name.strip(". "):
         raise invalid(field, "must be a name without a directory or control characters")
 
 

@@ -59,7 +59,8 @@ class SessionServicer(UserService):
             device_ms, _ = revocations.cutoff(state, request.user_id, device.device_id)
             if device_ms > max(user_ms, device.create_time.ToMilliseconds()):
                 device.revoke_time.FromMilliseconds(device_ms)
-        if user.revoke_time_ms or user_ms > user.devices[0].create_time.ToMilliseconds():
+        create_ms = user.devices[0].create_time.ToMilliseconds() if user.devices else 0
+        if user.revoke_time_ms or user_ms > create_ms:
             response.revoke_time.FromMilliseconds(user_ms)
         return response
 

@@ -129,6 +129,7 @@ def test_storage_counts_a_new_tag_under_its_size_class(size_class: str, first: i
 
 
 NOT_EXPORTED = {
+    b"\x91": "digests of the IDs of imported messages, which are exported with the history",
     b"a": "an index of threads",
     b"u": "sums over threads",
     b"x": "holds no ID or content",

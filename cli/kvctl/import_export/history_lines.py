@@ -1,0 +1,208 @@
+"""The lines that `msg import --history` reads: messages, groups and read state (docs/guides/importing.md)."""
+
+from __future__ import annotations
+
+import hashlib
+import mimetypes
+import os
+import time
+import unicodedata
+from datetime import UTC, datetime, timedelta, tzinfo
+from enum import IntEnum
+from functools import lru_cache
+from pathlib import Path
+from typing import NamedTuple
+
+from kvctl.import_export.json_lines import BadLineError, Fields
+from kvctl.import_export.message_lines import content_type_of, media_of, payload_of
+from kvraft.api import limits, media_uris
+from kvraft.client.messaging.message import CONTENT_TYPES, ContentType
+from kvraft.v1 import group_pb2
+from kvraft.v1.message_pb2 import ImportHistoryRequest, MediaRef, Message
+
+_MESSAGE = ("id", "from", "to", "time", "type", "text", "payload", "media", "reply_to", "reactions", "system")
+FIELDS = frozenset({"kind", "group", *_MESSAGE, "title", "members", "admins", "owners", "user", "peer"})
+_ROLES = {
+    "owners": group_pb2.GROUP_ROLE_OWNER,
+    "admins": group_pb2.GROUP_ROLE_ADMIN,
+    "members": group_pb2.GROUP_ROLE_MEMBER,
+}
+_FILE_TYPES = {"image": ContentType.IMAGE, "audio": ContentType.VOICE, "video": ContentType.VIDEO}
+_EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+
+
+class Kind(IntEnum):
+    """The kinds of line, in the order in which a conversation needs them."""
+
+    GROUP = 0
+    READ = 1
+    MESSAGE = 2
+
+
+class Line(NamedTuple):
+    """A valid line."""
+
+    conversation: str
+    """A group's ID, or two user IDs in order with a tab between them."""
+    kind: Kind
+    key: str
+    """What no other line of this kind and conversation has: a message's ID, or the reader."""
+    time_us: int
+    encoded: bytes
+    """A request with only this line. Concatenated ones decode as a request with all their lines."""
+    reply_to: str = ""
+    users: int = 0
+    """The number of its reactions or members."""
+    has_stored_file: bool = False
+    path: str = ""
+    """The file to upload."""
+
+
+def parse(fields: Fields, zone: tzinfo | None, directory: Path) -> Line:
+    """Converts a line. `directory` is the base of relative paths. Raises BadLineError."""
+    match fields.text("kind", "message").strip().lower():
+        case "message":
+            return _message(fields, zone, directory)
+        case "group":
+            return _group(fields)
+        case "read":
+            request = ImportHistoryRequest()
+            read = request.read_times.add(user_id=_user_id("user", fields.identifier("user")))
+            read.time.FromMicroseconds(time_us := _time_us(fields, zone))
+            conversation = _conversation(fields, read.user_id, "peer")[0]
+            return Line(conversation, Kind.READ, read.user_id, time_us, request.SerializeToString())
+        case other:
+            raise BadLineError(f"`kind` is {other!r}, not message, group or read")
+
+
+def _message(fields: Fields, zone: tzinfo | None, directory: Path) -> Line:
+    request, path, has_stored_file = ImportHistoryRequest(), "", False
+    message = (item := request.messages.add()).message
+    message.message_id = key = _own_id("id", fields.identifier("id"), limits.MESSAGE_ID_BYTES_MAX)
+    message.sender_id = sender_id = _user_id("from", fields.identifier("from"))
+    conversation, peer_id = _conversation(fields, sender_id, "to")
+    setattr(message, "user_id" if peer_id else "group_id", peer_id or conversation)
+    message.original_time.seconds, rest_us = divmod(time_us := _time_us(fields, zone), 1_000_000)
+    message.original_time.nanos = 1_000 * rest_us
+    message.payload = _limited("the text", payload_of(fields), limits.PAYLOAD_BYTES_MAX)
+    default = ContentType.TEXT
+    if "media" in fields:
+        path = _add_media(fields, message, conversation, directory)
+        has_stored_file = media_uris.is_ours(message.media.uri)
+        default = _FILE_TYPES.get(message.media.mime_type.partition("/")[0], ContentType.OPAQUE)
+    if (kind := content_type_of(fields, default)) in (ContentType.EVENT, ContentType.RECEIPT):
+        raise BadLineError(f"`type` is {kind.name}, which only kvraft generates")
+    message.content_type = CONTENT_TYPES[kind]
+    if "system" in fields and fields.flag("system"):
+        if peer_id:
+            raise BadLineError("`system` needs `group`")
+        message.system = True
+    if reply_to := fields.identifier("reply_to") if "reply_to" in fields else "":
+        item.reply_to_message_id = reply_to = _own_id("reply_to", reply_to, limits.MESSAGE_ID_BYTES_MAX)
+    reactions = sorted(fields.texts_by_name("reactions").items()) if "reactions" in fields else ()
+    for user_id, value in reactions:
+        if peer_id and user_id not in (sender_id, peer_id):
+            raise BadLineError(f"`reactions` names {user_id!r}, who is not in the conversation")
+        if len(reactions) > limits.MEMBERS_MAX or not value:
+            raise BadLineError(f"`reactions` has an empty value, or more than {limits.MEMBERS_MAX:,} users")
+        encoded = _limited("a reaction", value.encode(), limits.REACTION_BYTES_MAX)
+        item.reactions.add(user_id=_user_id("reactions", user_id), value=encoded)
+    encoded = request.SerializeToString()
+    return Line(
+        conversation, Kind.MESSAGE, key, time_us, encoded, reply_to, len(reactions), has_stored_file, path
+    )
+
+
+def _add_media(fields: Fields, message: Message, conversation: str, directory: Path) -> str:
+    """Sets a message's file. Returns its path if it must be uploaded."""
+    media, path = (
+        fields.nested("media", ("uri", "path", "size_bytes", "mime_type", "sha256", "file_name")),
+        "",
+    )
+    if "path" in media:
+        path = str(directory / media.text("path"))
+        if not (os.path.isfile(path) and os.access(path, os.R_OK)):
+            raise BadLineError(f"`media`: cannot read the file {path!r}")
+        uri = media_uris.uri_of(message.sender_id, _digest(f"{conversation}\n{message.message_id}"))
+        mime_type = media.text("mime_type", "") or mimetypes.guess_type(path)[0] or "application/octet-stream"
+        ref = MediaRef(uri=uri, size_bytes=Path(path).stat().st_size, mime_type=mime_type)
+    else:
+        ref = media_of(media).to_message()
+    name = media_uris.NOT_IN_FILE_NAME.sub("_", media.text("file_name", Path(path).name)).encode()
+    ref.file_name = name[-limits.FILE_NAME_BYTES_MAX :].decode(errors="ignore") if name.strip(b". ") else ""
+    _limited("`media.mime_type`", ref.mime_type.encode(), limits.MIME_TYPE_BYTES_MAX)
+    if not _limited("`media.uri`", ref.uri.encode(), limits.URI_BYTES_MAX) or len(ref.sha256) not in (0, 32):
+        raise BadLineError("`media`: `uri` is empty, or `sha256` does not have 64 digits")
+    message.media.CopyFrom(ref)
+    return path
+
+
+def _group(fields: Fields) -> Line:
+    group_id = _own_id("group", fields.identifier("group"), limits.GROUP_ID_BYTES_MAX)
+    title = _limited("`title`", fields.text("title", "").encode(), limits.TITLE_BYTES_MAX).decode()
+    # As in a group that the chat SDK creates, later changes of members appear in the history.
+    request = group_pb2.ImportGroupRequest(
+        group={"group_id": group_id, "title": title, "membership_events": True}
+    )
+    roles: dict[str, group_pb2.GroupRole] = {}
+    for name, role in _ROLES.items():
+        for user_id in fields.identifiers(name):
+            roles.setdefault(_user_id(name, user_id), role)
+    if not 1 <= len(roles) <= limits.MEMBERS_MAX:
+        raise BadLineError(f"the group has {len(roles):,} members; 1 to {limits.MEMBERS_MAX:,} are allowed")
+    request.members.extend(group_pb2.GroupMember(user_id=each, role=role) for each, role in roles.items())
+    return Line(group_id, Kind.GROUP, "", 0, request.SerializeToString(), users=len(roles))
+
+
+def _conversation(fields: Fields, user_id: str, peer_field: str) -> tuple[str, str]:
+    """Returns `Line.conversation`, and the peer's ID unless it is a group."""
+    peer_id, group_id = fields.identifier(peer_field, ""), fields.identifier("group", "")
+    if bool(peer_id) == bool(group_id):
+        raise BadLineError(f"exactly one of `{peer_field}` and `group` is required")
+    if group_id:
+        return _own_id("group", group_id, limits.GROUP_ID_BYTES_MAX), ""
+    return "\t".join(sorted((user_id, _user_id(peer_field, peer_id)))), peer_id
+
+
+def _time_us(fields: Fields, zone: tzinfo | None) -> int:
+    if (moment := fields.zoned_time("time", zone)) is None:
+        raise fields.missing("`time`")
+    time_us = (moment - _EPOCH) // _MICROSECOND
+    if not 0 <= time_us < time.time() * 1e6 + limits.DAY_MS * 1e3:
+        raise BadLineError(f"`time` is {moment.isoformat()}, which is before 1970 or in the future")
+    return time_us
+
+
+@lru_cache(maxsize=10_000)
+def _user_id(name: str, value: str) -> str:
+    """Returns a user ID unchanged, because it must be the subject of the user's tokens."""
+    for character in value:
+        if (
+            unicodedata.category(character) in ("Cc", "Cf", "Cs", "Zl", "Zp")
+            and character not in "\u200c\u200d"
+        ):
+            raise BadLineError(f"`{name}` contains the invisible character U+{ord(character):04X}")
+    if not _limited(f"a user ID in `{name}`", value.encode(), limits.USER_ID_BYTES_MAX):
+        raise BadLineError(f"`{name}` has an empty user ID")
+    return value
+
+
+def _own_id(name: str, foreign_id: str, bytes_max: int) -> str:
+    """Returns the ID of a message or group, or its digest if kvraft does not allow it."""
+    if not foreign_id:
+        raise BadLineError(f"`{name}` is empty")
+    return (
+        foreign_id
+        if foreign_id.isprintable() and len(foreign_id.encode()) <= bytes_max
+        else _digest(foreign_id)
+    )
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+
+def _limited(what: str, value: bytes, bytes_max: int) -> bytes:
+    if len(value) > bytes_max:
+        raise BadLineError(f"{what} has {len(value):,} bytes; at most {bytes_max:,} are allowed")
+    return value

@@ -1,0 +1,69 @@
+"""Checks a file of history and sorts it by conversation and time, in a temporary SQLite database.
+
+An entry cannot be inserted before later ones, so nothing is sent until every line has been read. SQLite's
+cache bounds the memory, and its file has no name, so that not even a kill leaves the messages behind.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+
+from kvctl.import_export.history_lines import Kind, Line
+from kvctl.import_export.json_lines import BadLineError
+
+_SCHEMA = f"""
+    PRAGMA journal_mode = OFF;
+    CREATE TABLE lines (number INTEGER PRIMARY KEY, {", ".join(Line._fields)});
+    CREATE UNIQUE INDEX by_key ON lines (conversation, kind, key);
+"""
+_UNDEFINED = f"""
+    SELECT number, 'reply_to names no earlier message of its conversation' FROM lines AS reply
+    WHERE reply_to != '' AND NOT EXISTS (
+        SELECT 1 FROM lines WHERE (conversation, kind, key) = (reply.conversation, reply.kind, reply.reply_to)
+        AND (time_us, number) < (reply.time_us, reply.number))
+    UNION SELECT min(number), 'its group has no group line' FROM lines WHERE instr(conversation, char(9)) = 0
+    GROUP BY conversation HAVING min(kind) != {Kind.GROUP:d}
+"""  # noqa: S608 - a constant
+
+
+class Spool:
+    """The valid lines of a file. Every method raises sqlite3.Error if the temporary directory is full."""
+
+    def __init__(self) -> None:
+        self._database = sqlite3.connect("")
+        self._database.executescript(_SCHEMA)
+        self.messages = 0
+
+    def add(self, number: int, line: Line) -> None:
+        """Stores a line, unless it repeats an earlier one. Raises BadLineError if it contradicts one."""
+        run = self._database.execute
+        if run("INSERT OR IGNORE INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", (number, *line)).rowcount:
+            self.messages += line.kind is Kind.MESSAGE
+            return
+        query = "SELECT number, encoded FROM lines WHERE (conversation, kind, key) = (?, ?, ?)"
+        first, encoded = run(query, line[:3]).fetchone()
+        if encoded != line.encoded:
+            subject = {Kind.GROUP: "group", Kind.READ: "reader and conversation", Kind.MESSAGE: "`id`"}[
+                line.kind
+            ]
+            raise BadLineError(f"line {first:,} has the same {subject}, with other content")
+
+    def undefined(self) -> Iterator[tuple[int, str]]:
+        """Yields the lines that depend on an earlier import, each with the cause."""
+        return self._database.execute(_UNDEFINED)
+
+    def conversations(self) -> Iterator[tuple[str, int]]:
+        """Yields the conversations by their last message, which becomes their order in the users' lists. Each
+        comes with its number of lines, reactions and members."""
+        self._database.execute("CREATE INDEX by_time ON lines (conversation, kind, time_us, number, users)")
+        query = "SELECT conversation, sum(1 + users) FROM lines GROUP BY 1 ORDER BY max(time_us * (kind = ?))"
+        return self._database.execute(query, (Kind.MESSAGE,))
+
+    def lines(self, conversation: str) -> Iterator[tuple[int, Line]]:
+        """Yields the lines of a conversation with their numbers, by kind and time."""
+        query = "SELECT * FROM lines WHERE conversation = ? ORDER BY kind, time_us, number"
+        return ((row[0], Line._make(row[1:])) for row in self._database.execute(query, (conversation,)))
+
+    def close(self) -> None:
+        self._database.close()

@@ -1,0 +1,227 @@
+"""The effects of an import (`imports`) on each participant: their entries, reactions and read state."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence, Set
+from itertools import groupby, islice
+
+from kvraft.api.limits import READ_RECEIPT_MESSAGES_MAX
+from kvraft.internal.v1 import cell_pb2
+from kvraft.machine.plain import outgoing
+from kvraft.machine.users.accounts import blocks, devices
+from kvraft.machine.users.auth import revocations
+from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core.effects import Effect, Route
+from kvraft.machine.users.core.rows import devices_and_blocks
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import (
+    entries,
+    history,
+    history_rows,
+    import_rows,
+    journal,
+    reaction_rows,
+    reaction_writes,
+    removals,
+    threads,
+    unread,
+)
+from kvraft.machine.users.history.history_rows import Place, Thread, decode_thread
+from kvraft.machine.users.history.import_rows import Imported
+from kvraft.machine.users.messages import reactions
+from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
+from kvraft.v1.message_pb2 import ImportHistoryRequest, Message
+
+Entry = cell_pb2.Effect.ImportedEntry
+Item = ImportHistoryRequest.Item
+Position = tuple[int, int]
+"""The number and revision of an entry."""
+_NO_MESSAGE = Message()
+
+
+def reactions_of(
+    space: UserSpace, log: Place, record: import_rows.Record, items: Sequence[Item]
+) -> Iterator[tuple[int, str, bytes]]:
+    """Yields the revision, user and value of each reaction whose message is in a log."""
+    for item in items:
+        revision = record.revision_of(item.message.message_id) if item.reactions else 0
+        if revision and reactions.message_at(space.state, log, revision) is not None:
+            for each in item.reactions:
+                if not revocations.was_erased(space.state, each.user_id):
+                    yield revision, each.user_id, each.value
+
+
+def _read_positions(
+    space: UserSpace, log: Place, read_times: Sequence[ImportHistoryRequest.ReadTime]
+) -> dict[str, Position]:
+    """Returns how far each listed user has read. An entry that is too far back to be found was among the
+    newest in an earlier request."""
+    thread = decode_thread(space.get(log.thread()) or b"")
+    positions = {each.user_id: (0, 0) for each in read_times}
+    waiting = sorted((each.time.ToMicroseconds(), each.user_id) for each in read_times)
+    newest = entries.scan(space.state, log, thread.floor_revision(), thread.last_revision, reverse=True)
+    for entry in islice(newest, READ_RECEIPT_MESSAGES_MAX if waiting else 0):
+        space.looked_at += 1
+        if (message := Message.FromString(entry.message)).HasField("original_time"):
+            while waiting and waiting[-1][0] >= message.original_time.ToMicroseconds():
+                positions[waiting.pop()[1]] = entry.number, entry.revision
+        if not waiting:
+            break
+    return positions
+
+
+def _share_marker(space: UserSpace, log: Place, user_id: str, revision: int) -> bool:
+    """Advances the read marker that the other participants see. Returns whether it has moved."""
+    is_later = revision > int.from_bytes(space.get(log.marker(user_id)) or b"")
+    if is_later:
+        space.write(log.marker(user_id), revision.to_bytes(8))
+    return is_later
+
+
+def _mark_read(space: UserSpace, place: Place, number: int, revision: int) -> None:
+    """Advances a user's own read marker, if they have a view."""
+    previous = space.get(place.thread())
+    view = decode_thread(previous or b"")
+    number, revision = min(number, view.last_number), min(revision, view.last_revision)
+    if revision > view.read_revision or number > view.seen_number:
+        unread.add(space, place, view, -unread.through(space.state, place, view, number))
+        view.read_revision, view.seen_number = (
+            max(revision, view.read_revision),
+            max(number, view.seen_number),
+        )
+        space.put(place.thread(), view.encode(), previous)
+
+
+def send_direct(
+    space: UserSpace,
+    request: ImportHistoryRequest,
+    added: Sequence[Imported],
+    reacted: Sequence[Item],
+    last_us: int,
+) -> Iterator[int]:
+    """Changes the side of the command's user and, if that has changed, the peer's."""
+    user_id, peer_id, body = request.user_id, request.peer_id, cell_pb2.Effect.DirectImport()
+    body.user_id, body.last_time_us = user_id, last_us
+    body.read_times.extend(request.read_times)
+    for item in reacted:
+        body.reacted.add(message={"message_id": item.message.message_id}, reactions=item.reactions)
+    effect = Effect(space, "direct_import", body)
+    effect.prepared = added
+    _add_to_side(space, user_id, peer_id, effect)
+    if space.changed and peer_id != user_id:
+        route = Route(space, user_id, [peer_id])
+        for each in () if route.local else added:
+            body.entries.add(**each._asdict())
+        yield from route.send(effect)
+
+
+@effects.handler("direct_import")
+def _receive_direct(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    _add_to_side(space, user_ids[0], effect.body.user_id, effect)
+
+
+def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -> None:
+    """Adds imported messages to one side of a direct conversation. Each side has a record of all of them,
+    because either can own the next command."""
+    log, body = history_rows.direct(user_id, peer_id), effect.body
+    added = body.entries[:] if effect.prepared is None else effect.prepared
+    if not devices.import_user(space, user_id):
+        for entry in added:  # releases their files
+            removals.report(space, log, entry.revision, entry.encoded)
+        return
+    record, written = import_rows.Record(space, log), space.work - space.looked_at
+    is_new, is_blocking = not record.row, space.get(keys.blocked_key(user_id, peer_id)) is not None
+    read_times = body.read_times[:]
+    if added:
+        record.add(added, body.last_time_us)
+    if shown := [each for each in added if each.sender_id == user_id] if is_blocking else added:
+        sent = Effect(space, "keep_for_sender", True, outgoing(_NO_MESSAGE))
+        sent.clock_ms = effect.clock_ms
+        history.add_imported(space, log, sent, shown, all(each.user_id != user_id for each in read_times))
+    for revision, reactor_id, value in reactions_of(space, log, record, body.reacted):
+        if reactor_id == user_id or not is_blocking:
+            reaction_writes.change(space, log, revision, reactor_id, value, effect.clock_ms)
+        if reactor_id == user_id != peer_id:  # by this row, an erasure finds the peer's side
+            slot_key = reaction_rows.slot_key(user_id, peer_id)
+            if space.get(slot_key) is None:
+                space.put(slot_key, keys.NO_ROW, None)
+    for reader_id, position in _read_positions(space, log, read_times).items() if read_times else ():
+        if reader_id == user_id:
+            _mark_read(space, log, *position)
+        elif reader_id == peer_id and not is_blocking:
+            _share_marker(space, log, peer_id, position[1])
+    if is_new and not journal.is_late(space, effect):
+        journal.notify(space, user_id)  # devices find it in the list of conversations
+    elif space.work - space.looked_at > written:
+        journal.add(space, log.owner, log.name, journal.RESET)
+
+
+def send_to_group(
+    space: UserSpace, request: ImportHistoryRequest, added: Sequence[Entry], reacting: Set[str]
+) -> Iterator[int]:
+    """Stores the read markers in a group's log, and sends each participant their part of the import."""
+    group_id, log = request.group_id, history_rows.group_log(request.group_id)
+    positions = _read_positions(space, log, request.read_times)
+    default = (added[-1].number, added[-1].revision) if added else (0, 0)
+    member_ids, readers = group_rows.member_ids(space.state, group_id), defaultdict[Position, list[str]](list)
+    for user_id in member_ids:
+        if user_id in positions:
+            _share_marker(space, log, user_id, positions[user_id][1])
+        readers[positions.get(user_id, default)].append(user_id)
+    for (number, revision), user_ids in readers.items() if space.changed else ():
+        read = {"number": number, "revision": revision}
+        body = cell_pb2.Effect.GroupImport(group_id=group_id, entries=added, read=read)
+        yield from Route(space, group_id, user_ids).send(Effect(space, "group_import", body))
+    if others := sorted(reacting - set(member_ids)):
+        thread = threads.load(space, log)[0]
+        last = Entry(number=thread.last_number, revision=thread.last_revision)
+        body = cell_pb2.Effect.GroupImport(group_id=group_id, entries=[last])
+        yield from Route(space, group_id, others).send(Effect(space, "group_import", body))
+
+
+@effects.handler("group_import")
+def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """Extends the views of members. Any other user gets an empty one, by which an erasure finds their
+    reactions."""
+    body, group_id = effect.body, effect.body.group_id
+    for user_id in user_ids:
+        if not devices.import_user(space, user_id):
+            if space.get(keys.user_key(user_id)) is None:  # the erasure has not found these reactions
+                yield from reactions.send_erasure(
+                    space, user_id, group_id, reactions.Erasure(user_id=user_id)
+                )
+            continue
+        place, shown = (
+            history_rows.group_view(user_id, group_id),
+            [each for each in body.entries if each.number],
+        )
+        if devices_and_blocks(space.get(place.owner) or b"")[1]:
+            shown = [each for each in shown if not _blocks_in_groups(space, user_id, each.sender_id)]
+        for _, run in groupby(enumerate(shown), lambda each: each[1].number - each[0]):
+            _extend(space, user_id, group_id, [entry for _, entry in run])
+        if space.get(keys.user_group_key(user_id, group_id)) is None:
+            history.clear(space, place, space.revision)
+        own = [each.number for each in shown if each.sender_id == user_id]
+        _mark_read(space, place, max(body.read.number, own[-1] if own else 0), body.read.revision)
+        journal.add(space, place.owner, place.name, journal.RESET)
+        yield len(shown) // 4
+
+
+def _blocks_in_groups(space: UserSpace, user_id: str, sender_id: str) -> bool:
+    return blocks.scope(space.state, user_id, 1, sender_id) == BLOCK_SCOPE_DIRECT_AND_GROUPS
+
+
+def _extend(space: UserSpace, user_id: str, group_id: str, run: Sequence[Entry]) -> None:
+    """Extends a view by consecutive entries. The cost does not depend on their number."""
+    place, first, last = history_rows.group_view(user_id, group_id), run[0], run[-1]
+    log = Thread(first.number, first.revision, trimmed_revision=first.floor_revision)
+    log.active_revision = space.revision
+    if decode_thread(space.get(place.thread()) or b"").last_revision < first.revision:
+        history.extend_view(space, user_id, group_id, log, False)
+    if last.number > first.number:
+        view, previous = threads.load(space, place)
+        view.last_number = last.number - 1
+        space.put(place.thread(), view.encode(), previous)
+        log.last_number, log.last_revision = last.number, last.revision
+        history.extend_view(space, user_id, group_id, log, False)
