@@ -12,6 +12,7 @@ import termios
 from pathlib import Path
 
 from rich.cells import cell_len
+from rich.text import Text
 
 from tests.fakes.kv_server import FakeNode, FakeServer
 
@@ -49,6 +50,16 @@ def test_a_line_of_wide_characters_fits_the_terminal(server: FakeServer, node: F
     node.put(b"plain", b"x" * 40)
     _, told = run_on_terminal(server, "ls", columns=21, is_piped=False)
     assert [cell_len(line) for line in told.splitlines()] == [21, 21]
+
+
+def test_status_fits_the_terminal_and_a_pipe_gets_all_columns(server: FakeServer) -> None:
+    _, told = run_on_terminal(server, "status", columns=80, is_piped=False)
+    lines = [Text.from_ansi(line).plain for line in told.splitlines()]
+    assert max(map(cell_len, lines)) <= 80
+    assert {"ENDPOINT", "ROLE", "APPLIED", "VERSION", "ALARMS"} <= set(lines[0].split())
+    assert server.endpoint in lines[1]
+    piped, _ = run_on_terminal(server, "status", columns=80, is_piped=True)
+    assert {b"COMMIT", b"DIGEST", b"LOG"} <= set(piped.split())
 
 
 def test_progress_stays_on_the_terminal(server: FakeServer, node: FakeNode, tmp_path: Path) -> None:

@@ -44,6 +44,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "LEVEL": answered(lambda each: each.feature_level),
     "ALARMS": answered(lambda each: len(each.alarms) or "none"),
 }
+OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEADER", "LEVEL")
 
 
 @click.command(cls=Command)
@@ -70,7 +71,8 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     Healthy nodes with the same APPLIED index have the same DIGEST. FILE is the size of the state file, and
     STATE is the part in use. A line for each cell shows its data by kind; the rest of STATE is page overhead.
 
-    On a sharded cluster, IDs, indexes, revisions and digests are per cell.
+    On a sharded cluster, IDs, indexes, revisions and digests are per cell. A narrow terminal shows fewer
+    columns; pipe the output to get all.
 
     \b
     kvctl --endpoints 10.0.0.1:7001,10.0.0.2:7001,10.0.0.3:7001 status
@@ -120,7 +122,7 @@ def _show(
         objects = [{**each, "cell_id": cells[each["endpoint"]]} for each in objects]
         columns = {"ENDPOINT": COLUMNS["ENDPOINT"], "CELL": lambda row: cells[row[0]], **COLUMNS}
     lines = [*_data(answers, cells), *_notes(answering(answers))]
-    show(settings, objects, Table(columns, answers.items()), *lines)
+    show(settings, objects, Table(columns, answers.items(), OPTIONAL_COLUMNS), *lines)
     if missing := [cell.cell_id for cell in wanted if cell.cell_id not in cells.values()]:
         warn(f"cells not shown: {ids_text(missing)}; see --all-cells and 'kvctl cell list'")
 

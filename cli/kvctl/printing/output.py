@@ -4,8 +4,9 @@ large listings are fast."""
 from __future__ import annotations
 
 import json
+import shutil
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -27,6 +28,8 @@ class Table(Generic[RowT]):
 
     columns: Columns[RowT]
     rows: Iterable[RowT]
+    optional: Sequence[str] = ()
+    """Columns to omit, in this order, until the table fits the terminal. A pipe gets all."""
 
 
 def show(
@@ -102,16 +105,20 @@ def _print_object(settings: Settings, answer: object, without: Collection[str]) 
 
 
 def _print_table(settings: Settings, table: Table[Any]) -> None:
-    """Never cut, however narrow the terminal."""
+    """Never cuts a value, however narrow the terminal."""
     from rich.console import Console
     from rich.table import Table as RichTable
     from rich.text import Text
 
+    console = Console(file=sys.stdout, width=10_000)
     shown = RichTable(*table.columns, box=None, pad_edge=False, header_style="bold")
     for row in table.rows:
         cells = (_cell(settings, value_of(row)) for value_of in table.columns.values())
         shown.add_row(*(Text(printable(cell)) for cell in cells))
-    Console(file=sys.stdout, width=10_000).print(shown)
+    for heading in table.optional if sys.stdout.isatty() else ():
+        if console.measure(shown).maximum > shutil.get_terminal_size().columns:
+            shown.columns[:] = [each for each in shown.columns if each.header != heading]
+    console.print(shown)
 
 
 def _cell(settings: Settings, value: object) -> str:
