@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.client import STALE, AlarmKind, Client, KvraftError, Unavailable
+from kvraft.client import STALE, AlarmKind, Client, KeyRange, KvraftError, Unavailable
 from kvraft.process import exit_codes
 from tests.cluster.support.harness import Cluster, eventually
 from tests.cluster.support.offline import put_offline
@@ -331,8 +331,13 @@ def test_sigterm_transfers_leadership_and_loses_no_data(tmp_path: Path) -> None:
             leader = await cluster.leader()
             cluster.signal(leader, signal.SIGTERM)
             assert await cluster.ended(leader) == exit_codes.OK
-            assert "stopped" in cluster.log(leader)
+            # A node that merely exits is still the leader when it does.
+            draining = cluster.log(leader).partition("stopping")[2]
+            assert "stopped" in draining
+            assert "follower" in draining.partition("stopped")[0]
             cluster.start(leader)
             await cluster.assert_equal_states()
+            async with cluster.client() as client:
+                assert (await client.kv.count(KeyRange.prefix(b"key/"))).count == 50
 
     asyncio.run(story())
