@@ -433,6 +433,8 @@ class Archiver:
                 return await self._stream_base(key)
 
     async def _stream_base(self, key: bytes) -> File:
+        """Encrypts a read snapshot into the store, without a local copy. The file's name needs the index and
+        time of the snapshot, so its first part, the manifest, is read before the upload begins."""
         time_ms = self._node.time_ms()
         async with contextlib.aclosing(encoded_parts(self._node, self._identity, new_id())) as parts:
             first = await anext(parts)

@@ -23,7 +23,7 @@ applying."""
 
 class Thrift:
     """Selects the followers to defer, for one increasing sequence: log indexes or heartbeat rounds. Each has
-    its position instance, because the follower with the fastest disk need not be the nearest.
+    its own instance, because the follower with the fastest disk need not be the nearest.
 
     Invariant: followers are deferred only while `due_ms` is set, which is at most one interval ahead.
     """

@@ -28,12 +28,9 @@ from kvraft.storage.errors import StorageError
 from kvraft.storage.state import open_received
 
 
-def _replay_archive(location: str, cluster_name: str, endpoint: str, region: str, *rest: str) -> None:
-    cell_id, key_file, scratch = int(rest[0]), Path(rest[1]), Path(rest[2])
-    store = open_store(location, cluster_name, endpoint or None, region or None)
-    key = key_file.read_bytes()
-    source = Source(store, [key], f"cell{cell_id}")
-    found = [each for each in source.histories if not rest[3:] or each.origin.history_id == int(rest[3])]
+def _replay_archive(source: Source, key: bytes, scratch: Path, history_id: int | None) -> None:
+    """Restores a history of the archive, by default the latest, to its end, and checks the result."""
+    found = [each for each in source.histories if history_id in (None, each.origin.history_id)]
     if not found:
         raise BackupError("the files of this history are gone")
     scratch.mkdir(mode=0o700)
@@ -60,8 +57,13 @@ def _main(*arguments: str) -> int:
         match arguments:
             case "--backup", file, key_file, scratch:
                 rehearse(Path(file), Path(key_file).read_bytes() if key_file else None, Path(scratch))
+            case location, cluster_name, endpoint, region, cell_id, key_file, scratch, *history:
+                store = open_store(location, cluster_name, endpoint or None, region or None)
+                key = Path(key_file).read_bytes()
+                source = Source(store, [key], f"cell{cell_id}")
+                _replay_archive(source, key, Path(scratch), int(history[0]) if history else None)
             case _:
-                _replay_archive(*arguments)
+                raise BackupError(f"unexpected arguments: {' '.join(arguments)}")
     except (BackupError, StorageError, OSError) as error:
         sys.stdout.write(str(error))
         return 1

@@ -59,7 +59,7 @@ class ForeignRows:
         self._on_attached([part for part, read in reads if read is None and part not in replies])
         wanted = [(part, read if is_repeated else _with_backlog(part, read)) for part, read in reads if read]
         # Large rows take more rounds, because a response is limited.
-        reading = self._round(wanted, remote_rows.ROUNDS_MAX + len(parts))
+        reading = self._attach_or_fetch(wanted, remote_rows.ROUNDS_MAX + len(parts))
         await (asyncio.gather(reading, self._follow_events(list(replies))) if replies else reading)
 
     async def _follow_events(self, parts: list[Part]) -> None:
@@ -81,7 +81,7 @@ class ForeignRows:
             if backlog:
                 self._branch(part, follow(part, backlog))
 
-    async def _round(self, wanted: list[_Wanted], rounds_left: int) -> None:
+    async def _attach_or_fetch(self, wanted: list[_Wanted], rounds_left: int) -> None:
         """Runs each command's read against the rows fetched so far. A command that lacks none is attached,
         unless it must first wait for earlier commands or effects. The missing rows of the others are fetched
         together."""
@@ -105,7 +105,9 @@ class ForeignRows:
                     attached.append(part)
         self._on_attached(attached)
         if later:  # `gather` starts its tasks in the next turn
-            await asyncio.gather(self._read(lacking, requests, rounds_left), self._round(later, rounds_left))
+            await asyncio.gather(
+                self._read(lacking, requests, rounds_left), self._attach_or_fetch(later, rounds_left)
+            )
         else:
             await self._read(lacking, requests, rounds_left)
 
@@ -188,7 +190,7 @@ class ForeignRows:
             for cell_id, each in failed.items()
         ]
         if served:
-            branches.append(partial(self._round, served, rounds_left - 1))
+            branches.append(partial(self._attach_or_fetch, served, rounds_left - 1))
         if waiting:
             branches.append(partial(self._after, calls, waiting, rounds_left))
         await asyncio.gather(*(branch() for branch in branches))
@@ -202,7 +204,7 @@ class ForeignRows:
         except RequestError as final:
             self._on_failed([part for part, _ in wanted], final, cell_id)
         else:
-            await self._round(wanted, rounds_left)
+            await self._attach_or_fetch(wanted, rounds_left)
 
 
 def skips_reads(host: RoutingHost, part: Part) -> bool:
