@@ -4,6 +4,12 @@ Runs without faults tell which calls there are. Then each of them meets each fau
 than was seen, since threads do not always do the same. After each fault the node is started again and must
 hold everything, by itself. The same cluster and the same directories go through all of it, so that what one
 crash leaves behind is there in the next.
+
+EIO      The node exits with code 5 without acknowledging the write, or retries background work.
+ENOSPC   The node retries. It may exit only after a failed sync or LMDB write, or at startup if a call that
+         allocates no space failed.
+Restart  Acknowledged writes are present, refused writes are absent, digests match, and no unfinished files
+         remain.
 """
 
 from __future__ import annotations

@@ -57,7 +57,6 @@ NOT_RUN = {
     "benchmarks.md: a benchmark",
     "recommended-settings.md: tests/unit/config/test_defaults.py does",
     "rest.md: needs a browser",
-    "sessions.md: tests/clients/chat/test_removal.py does",
     "chat.md: tests/clients/chat/test_package.py does",
     "console.md: tests/cluster/operations/test_console.py does",
     "data.md: needs etcd and Redis",

@@ -1,5 +1,9 @@
-"""The long form: every scenario, many disks at each moment, every careless node. Prints what was tried and
-what came of it."""
+"""Runs every scenario and every mutant, and prints the results.
+
+Above 64 disk images for a cut, it tries a sample that includes both extremes. The complete recording must
+reproduce the real directory byte for byte. Mutants omit a write, a sync or the wait for it, and each must be
+detected.
+"""
 
 from __future__ import annotations
 

@@ -12,6 +12,9 @@ Nothing is sent twice. A write without a result has an unknown outcome, as after
 `courier` takes over every channel whose entry fails or is late. While there is no stream, or its window is
 full, the node makes calls instead. After an election a stream is *retired*: it takes nothing new, but still
 carries the results that the former leader learns.
+
+An applied entry stays in its outbox for up to a second. A quick reply therefore names its sender's last
+entry, and the destination checks that it has that.
 """
 
 from __future__ import annotations

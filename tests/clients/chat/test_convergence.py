@@ -1,4 +1,10 @@
-"""Every device of the chat SDK converges to the server's state, and no typed message is lost or repeated."""
+"""Every device of the chat SDK converges to the server's state, and no typed message is lost or repeated.
+
+The story runs 5 devices against 2 secured cells, through faults of the network, apps, storage and cluster.
+After each fault, every device must show the server's state. Every typed message must be in the history once
+and in its device's order, or be shown as failed. The seed decides the actions and faults, but not their
+timing. A differential test compares the SDK with and without delivery markers and advancing cursors.
+"""
 
 from __future__ import annotations
 

@@ -11,4 +11,11 @@ directories identity keys, and the check of device directories
 player      runs a script on one cluster
 simulation  runs a seed on both clusters, and compares them
 mutants     known bugs that it must find
+
+The model allows a sharded cluster only these differences:
+
+- An effect on another user may arrive later, in order for each source. Blocks, devices and queue space are
+  evaluated then.
+- Access to a message's file may begin and end later.
+- A group may list an erased member for a while.
 """
