@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from kvraft.client.errors import ResourceExhausted
+from kvraft.client.errors import KvraftError, ResourceExhausted
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.operations import check_put
+from kvraft.etcd.past_revisions import check_readable
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value, to_unsigned
@@ -50,10 +51,17 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
 
 
 async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
-    """Serves Compact as a no-op: each node compacts automatically. Raises KvraftError, EtcdError."""
+    """Serves Compact, which has no effect below its feature level. Raises KvraftError, EtcdError."""
     result = await call.invoke(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
     if request.revision > result.header.revision:
         raise EtcdError.of(ErrorKind.FUTURE_REVISION)
+    query = kv_pb2.CompactRevisionsRequest(range=kv_pb2.KeyRange(), revision=max(0, request.revision))
+    await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
+    try:
+        await call.invoke(query, kv_pb2.CompactRevisionsResponse)
+    except KvraftError as error:
+        if error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED"):
+            raise
     return rpc_pb2.CompactionResponse(header=header(result.header))
 
 

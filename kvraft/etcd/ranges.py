@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
+from kvraft.client.kv.watch import EventKind
 from kvraft.etcd.call import EtcdCall, Pages
 from kvraft.etcd.errors import ErrorKind, EtcdError
-from kvraft.etcd.past_revisions import PastValues, changed_since
+from kvraft.etcd.past_revisions import PastValues, changed_since, check_readable, events_since
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
@@ -34,10 +35,12 @@ async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRe
     """Serves Range. Raises KvraftError, EtcdError."""
     check(request)
     keys = key_range(request.key, request.range_end)
+    if is_past := request.revision > 0:
+        one_key = kv_pb2.KeyRange(start=request.key, end=request.key + b"\0")
+        await check_readable(call, keys or one_key, request.revision)
     if keys is None or not request.range_end:
         return await _read_one(call, request, can_match=keys is not None)
-    is_past = request.revision > 0
-    if request.count_only and not is_past:
+    if request.count_only:
         return await _count(call, request, keys)
     limit = request.limit if can_push_down_limit(request) and not (is_past and is_reverse(request)) else 0
     query = kv_pb2.StreamRangeRequest(
@@ -67,7 +70,7 @@ async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeRe
 
     response = await call.read(query, consume)
     if response.more and limit:
-        # The count is a second read, so it may include later writes.
+        # The count is a second read, so without a revision it may include later writes.
         response.count = max(response.count, (await _count(call, request, keys)).count)
     return response
 
@@ -155,7 +158,11 @@ async def _count(
 ) -> rpc_pb2.RangeResponse:
     query = kv_pb2.RangeRequest(range=keys, count_only=True, consistency=_consistency(request))
     result = await call.invoke(query, kv_pb2.RangeResponse)
-    return rpc_pb2.RangeResponse(header=header(result.header), count=result.count)
+    response = rpc_pb2.RangeResponse(header=header(result.header), count=result.count)
+    if request.revision > 0:
+        async for event in events_since(call, keys, request.revision, result.header.revision):
+            response.count += (event.kind is EventKind.DELETE) - (event.previous is None)
+    return response
 
 
 async def _read_one(

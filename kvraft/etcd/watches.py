@@ -13,6 +13,7 @@ from kvraft.client.errors import Compacted, DeadlineExceeded, KvraftError, Unava
 from kvraft.client.kv.watch import Event, EventKind
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError, etcd_error_of
+from kvraft.etcd.past_revisions import check_readable
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
@@ -142,6 +143,8 @@ class _Watch:
         )
         self._stream = stream
         self._request = request
+        self._keys = keys
+        self._compact_revision = 0
 
     @property
     def header(self) -> rpc_pb2.ResponseHeader:
@@ -152,6 +155,8 @@ class _Watch:
         try:
             while True:
                 try:
+                    if (start := self._request.start_revision) and not self.has_begun.is_set():
+                        self._compact_revision = await check_readable(self._stream.call, self._keys, start)
                     async with aclosing(self.changes.follow()) as updates:
                         async for revision, events in updates:
                             await self._on_update(revision, events)
@@ -175,6 +180,9 @@ class _Watch:
                 await self._send(rpc_pb2.WatchResponse(header=self.header))
             await self._stream.on_progress(self, revision)
         for part, is_fragment in _fragments(events, is_whole=not self._request.fragment):
+            for event in part:
+                if event.kv.mod_revision <= self._compact_revision:
+                    event.ClearField("prev_kv")  # it is from a compacted revision
             await self._send(rpc_pb2.WatchResponse(header=self.header, events=part, fragment=is_fragment))
 
     async def _end(self, error: KvraftError) -> None:

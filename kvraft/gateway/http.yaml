@@ -11,6 +11,7 @@ http:
     - {selector: kvraft.v1.KvService.Range, get: "/v1/keys"}
     - {selector: kvraft.v1.KvService.StreamRange, get: "/v1/keys:stream"}
     - {selector: kvraft.v1.KvService.DeleteRange, delete: "/v1/keys"}
+    - {selector: kvraft.v1.KvService.CompactRevisions, post: "/v1/keys:compactRevisions", body: "*"}
     - {selector: kvraft.v1.KvService.CompareAndSet, post: "/v1/keys:compareAndSet", body: "*"}
     - {selector: kvraft.v1.KvService.BatchWrite, post: "/v1/keys:batchWrite", body: "*"}
     - {selector: kvraft.v1.KvService.Txn, post: "/v1/keys:txn", body: "*"}

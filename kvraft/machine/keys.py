@@ -30,6 +30,8 @@ LAST_SEQUENCES = (b"\x00last sequence ", b"\x00last sequence!")
 """The rows of the last sequence numbers of deleted queues."""
 MIGRATED = b"\x00migrated"
 """The replicated time at which the state was migrated from data format 2; absent if it was not."""
+COMPACT_REVISION = b"\x00compact revision"
+"""The oldest revision that etcd clients may read; absent before their first compaction."""
 _SWEEP = b"\x00sweep "
 
 KV = b"\x01"

@@ -15,6 +15,7 @@ from kvraft.machine.results import (
     CompareAndSetResult,
     DeleteRangeResult,
     DeleteResult,
+    DoneResult,
     Failed,
     PutResult,
 )
@@ -97,6 +98,20 @@ def batch_write(space: KvSpace, command: command_pb2.BatchWriteCommand) -> Batch
         if previous is not None:
             space.delete(key, previous)
     return BatchWriteResult(tuple(existed))
+
+
+def compact(space: KvSpace, revision: int) -> DoneResult | Failed:
+    """Records the oldest revision that etcd clients may read. The watch history keeps the earlier ones."""
+    if revision >= space.revision:
+        return Failed(Reason.INVALID_ARGUMENT, metadata=(("cause", "`revision` is in the future"),))
+    if revision > compact_revision(space.state):
+        space.state.put(keys.COMPACT_REVISION, revision.to_bytes(8), space.state.get(keys.COMPACT_REVISION))
+    return DoneResult()
+
+
+def compact_revision(reader: StateReader) -> int:
+    """Returns the revision of the last `compact`, or 0."""
+    return int.from_bytes(reader.get(keys.COMPACT_REVISION) or b"")
 
 
 def get(reader: StateReader, key: bytes) -> KvRecord | None:

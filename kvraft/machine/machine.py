@@ -475,6 +475,8 @@ class Machine:
                 result = kv.delete(space, command.delete)
             case "delete_range":
                 result = kv.delete_range(space, command.delete_range)
+            case "compact_revision":
+                result = kv.compact(space, command.compact_revision)
             case "compare_and_set":
                 result = kv.compare_and_set(space, command.compare_and_set)
             case "batch_write":

@@ -124,6 +124,22 @@ class DeleteRangeResponse(_message.Message):
     more: bool
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[int] = ..., more: _Optional[bool] = ...) -> None: ...
 
+class CompactRevisionsRequest(_message.Message):
+    __slots__ = ("range", "revision", "request_id")
+    RANGE_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    range: KeyRange
+    revision: int
+    request_id: _common_pb2.RequestId
+    def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., revision: _Optional[int] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+
+class CompactRevisionsResponse(_message.Message):
+    __slots__ = ("header",)
+    HEADER_FIELD_NUMBER: _ClassVar[int]
+    header: _common_pb2.ResponseHeader
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
+
 class RangeRequest(_message.Message):
     __slots__ = ("range", "page_size", "page_token", "reverse", "keys_only", "count_only", "consistency", "min_revision")
     RANGE_FIELD_NUMBER: _ClassVar[int]
@@ -173,12 +189,14 @@ class StreamRangeRequest(_message.Message):
     def __init__(self, range: _Optional[_Union[KeyRange, _Mapping]] = ..., limit: _Optional[int] = ..., reverse: _Optional[bool] = ..., keys_only: _Optional[bool] = ..., consistency: _Optional[_Union[_common_pb2.Consistency, str]] = ..., min_revision: _Optional[int] = ...) -> None: ...
 
 class StreamRangeResponse(_message.Message):
-    __slots__ = ("header", "kvs")
+    __slots__ = ("header", "kvs", "compact_revision")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     KVS_FIELD_NUMBER: _ClassVar[int]
+    COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     kvs: _containers.RepeatedCompositeFieldContainer[KeyValue]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[KeyValue, _Mapping]]] = ...) -> None: ...
+    compact_revision: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., kvs: _Optional[_Iterable[_Union[KeyValue, _Mapping]]] = ..., compact_revision: _Optional[int] = ...) -> None: ...
 
 class CompareAndSetRequest(_message.Message):
     __slots__ = ("key", "expected_revision", "value", "delete", "lease_id", "request_id")

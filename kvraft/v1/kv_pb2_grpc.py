@@ -61,6 +61,11 @@ class KvServiceStub:
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.TxnRequest.SerializeToString,
                 response_deserializer=kvraft_dot_v1_dot_kv__pb2.TxnResponse.FromString,
                 _registered_method=True)
+        self.CompactRevisions = channel.unary_unary(
+                '/kvraft.v1.KvService/CompactRevisions',
+                request_serializer=kvraft_dot_v1_dot_kv__pb2.CompactRevisionsRequest.SerializeToString,
+                response_deserializer=kvraft_dot_v1_dot_kv__pb2.CompactRevisionsResponse.FromString,
+                _registered_method=True)
         self.Watch = channel.stream_stream(
                 '/kvraft.v1.KvService/Watch',
                 request_serializer=kvraft_dot_v1_dot_kv__pb2.WatchRequest.SerializeToString,
@@ -137,6 +142,15 @@ class KvServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CompactRevisions(self, request, context):
+        """Makes the revisions before one unreadable through `kvraft etcd`. The watch history, and so Watch,
+        is not affected. It needs write access to all keys, and takes no revision. A revision that is not
+        above the last compacted one changes nothing.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def Watch(self, request_iterator, context):
         """Streams changes to keys. One stream can carry many watches. A duplicate watch ID or an empty
         request ends the stream with INVALID_ARGUMENT. Other errors cancel only the affected watch.
@@ -196,6 +210,11 @@ def add_KvServiceServicer_to_server(servicer, server):
                     servicer.Txn,
                     request_deserializer=kvraft_dot_v1_dot_kv__pb2.TxnRequest.FromString,
                     response_serializer=kvraft_dot_v1_dot_kv__pb2.TxnResponse.SerializeToString,
+            ),
+            'CompactRevisions': grpc.unary_unary_rpc_method_handler(
+                    servicer.CompactRevisions,
+                    request_deserializer=kvraft_dot_v1_dot_kv__pb2.CompactRevisionsRequest.FromString,
+                    response_serializer=kvraft_dot_v1_dot_kv__pb2.CompactRevisionsResponse.SerializeToString,
             ),
             'Watch': grpc.stream_stream_rpc_method_handler(
                     servicer.Watch,
@@ -447,6 +466,33 @@ class KvService:
             '/kvraft.v1.KvService/Txn',
             kvraft_dot_v1_dot_kv__pb2.TxnRequest.SerializeToString,
             kvraft_dot_v1_dot_kv__pb2.TxnResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CompactRevisions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/kvraft.v1.KvService/CompactRevisions',
+            kvraft_dot_v1_dot_kv__pb2.CompactRevisionsRequest.SerializeToString,
+            kvraft_dot_v1_dot_kv__pb2.CompactRevisionsResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -39,7 +39,7 @@ class CommandGroup(_message.Message):
     def __init__(self, origin_id: _Optional[int] = ..., group_id: _Optional[int] = ..., commands: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Command(_message.Message):
-    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
+    __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "list", "register_client", "unregister_client", "grant_lease", "renew_leases", "revoke_lease", "expire", "user_data", "cell", "compact_revision", "client_id", "sequence", "first_unacknowledged", "principal", "is_operator", "rights_revision", "idempotency_key", "shard_key", "foreign_rows", "foreign_revision", "lacks_foreign_rows")
     PUT_FIELD_NUMBER: _ClassVar[int]
     DELETE_FIELD_NUMBER: _ClassVar[int]
     DELETE_RANGE_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +55,7 @@ class Command(_message.Message):
     EXPIRE_FIELD_NUMBER: _ClassVar[int]
     USER_DATA_FIELD_NUMBER: _ClassVar[int]
     CELL_FIELD_NUMBER: _ClassVar[int]
+    COMPACT_REVISION_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     FIRST_UNACKNOWLEDGED_FIELD_NUMBER: _ClassVar[int]
@@ -81,6 +82,7 @@ class Command(_message.Message):
     expire: ExpireCommand
     user_data: _user_data_pb2.UserDataCommand
     cell: _cell_pb2.CellCommand
+    compact_revision: int
     client_id: int
     sequence: int
     first_unacknowledged: int
@@ -92,7 +94,7 @@ class Command(_message.Message):
     foreign_rows: _containers.RepeatedCompositeFieldContainer[_cell_pb2.StateRow]
     foreign_revision: int
     lacks_foreign_rows: bool
-    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
+    def __init__(self, put: _Optional[_Union[PutCommand, _Mapping]] = ..., delete: _Optional[_Union[DeleteCommand, _Mapping]] = ..., delete_range: _Optional[_Union[DeleteRangeCommand, _Mapping]] = ..., compare_and_set: _Optional[_Union[CompareAndSetCommand, _Mapping]] = ..., batch_write: _Optional[_Union[BatchWriteCommand, _Mapping]] = ..., txn: _Optional[_Union[TxnCommand, _Mapping]] = ..., list: _Optional[_Union[CommandList, _Mapping]] = ..., register_client: _Optional[_Union[RegisterClientCommand, _Mapping]] = ..., unregister_client: _Optional[_Union[UnregisterClientCommand, _Mapping]] = ..., grant_lease: _Optional[_Union[GrantLeaseCommand, _Mapping]] = ..., renew_leases: _Optional[_Union[RenewLeasesCommand, _Mapping]] = ..., revoke_lease: _Optional[_Union[RevokeLeaseCommand, _Mapping]] = ..., expire: _Optional[_Union[ExpireCommand, _Mapping]] = ..., user_data: _Optional[_Union[_user_data_pb2.UserDataCommand, _Mapping]] = ..., cell: _Optional[_Union[_cell_pb2.CellCommand, _Mapping]] = ..., compact_revision: _Optional[int] = ..., client_id: _Optional[int] = ..., sequence: _Optional[int] = ..., first_unacknowledged: _Optional[int] = ..., principal: _Optional[str] = ..., is_operator: _Optional[bool] = ..., rights_revision: _Optional[int] = ..., idempotency_key: _Optional[bytes] = ..., shard_key: _Optional[bytes] = ..., foreign_rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., foreign_revision: _Optional[int] = ..., lacks_foreign_rows: _Optional[bool] = ...) -> None: ...
 
 class CommandList(_message.Message):
     __slots__ = ("commands",)

@@ -110,7 +110,7 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
             _check_cell(command.cell)
         case "expire" if not is_inner:
             _check_expire(command.expire, term)
-        case "register_client" | "unregister_client" if not is_inner:
+        case "register_client" | "unregister_client" | "compact_revision" if not is_inner:
             pass
         case _:
             raise invalid("command", f"has type {kind}, which cannot be forwarded to this leader")

@@ -43,6 +43,9 @@ TRANSLATIONS: dict[type[Message], Translation] = {
     kv_pb2.PutRequest: Translation(kv_requests.put_command, kv_responses.put),
     kv_pb2.DeleteRequest: Translation(kv_requests.delete_command, kv_responses.delete),
     kv_pb2.DeleteRangeRequest: Translation(kv_requests.delete_range_command, kv_responses.delete_range),
+    kv_pb2.CompactRevisionsRequest: Translation(
+        kv_requests.compact_command, lambda *_: kv_pb2.CompactRevisionsResponse()
+    ),
     kv_pb2.CompareAndSetRequest: Translation(
         kv_requests.compare_and_set_command, kv_responses.compare_and_set
     ),

@@ -77,6 +77,15 @@ def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
     return to_write(command, request, request.request_id)
 
 
+def compact_command(request: kv_pb2.CompactRevisionsRequest) -> Write:
+    """Returns the command of CompactRevisions."""
+    if request.range.start or request.range.end:
+        raise invalid("range", "must cover all keys")
+    return to_write(
+        command_pb2.Command(compact_revision=request.revision), request, request.request_id, work=1
+    )
+
+
 def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
     """Returns the command of CompareAndSet."""
     check_key("key", request.key)

@@ -89,7 +89,7 @@ class KvServicer:
     async def StreamRange(self, request: kv_pb2.StreamRangeRequest, context: Context) -> None:
         bounds = kv_requests.check_range(request.range)
         await until_fresh(self._node, request.consistency, request.min_revision)
-        header = self._headers.at(self._node.revision)
+        header, compacted = self._headers.at(self._node.revision), kv.compact_revision(self._node.state)
         limit = min(request.limit, sys.maxsize) if request.limit else None
         with self._node.views.open() as view:
             view.verifies_pages = not request.limit  # as for an export
@@ -97,7 +97,7 @@ class KvServicer:
             is_first = True
             while (page := _next_slice(rows, keys_only=request.keys_only)) or is_first:
                 is_first = False  # sent even if it is empty, for the revision in its header
-                response = kv_pb2.StreamRangeResponse(header=header, kvs=page)
+                response = kv_pb2.StreamRangeResponse(header=header, kvs=page, compact_revision=compacted)
                 await send(context, response, self._reader_timeout_s)
 
     async def Watch(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from queue import Queue
 from typing import Any
 
+import grpc
 import pytest
 
 from bench.peers.etcd import ETCD
@@ -108,3 +109,17 @@ def test_a_watch_and_a_lease_outlive_the_leader() -> None:
         watch.cancel()
         leases.LeaseRevoke(rpc_pb2.LeaseRevokeRequest(ID=lease))
         assert not kv.Range(rpc_pb2.RangeRequest(key=b"n")).kvs
+
+
+def test_a_compaction_holds_at_another_proxy_and_after_a_failover() -> None:
+    with LocalCluster(3) as cluster:
+        with serving(cluster) as address, channel_to(address, cluster) as channel:
+            kv = rpc_pb2_grpc.KVStub(channel)
+            old, new = (kv.Put(rpc_pb2.PutRequest(key=b"k")).header.revision for _ in range(2))
+            kv.Compact(rpc_pb2.CompactionRequest(revision=new))
+        cluster.kill(cluster.leader())
+        with serving(cluster) as address, channel_to(address, cluster) as channel:
+            kv = rpc_pb2_grpc.KVStub(channel)
+            assert kv.Range(rpc_pb2.RangeRequest(key=b"k", revision=new), timeout=PATIENCE_S).kvs
+            with pytest.raises(grpc.RpcError, match="required revision has been compacted"):
+                kv.Range(rpc_pb2.RangeRequest(key=b"k", revision=old), timeout=PATIENCE_S)

@@ -154,3 +154,18 @@ def test_a_request_that_etcd_refuses_is_refused(tell: Tell) -> None:
         assert await refusal(etcd.kv.Range(Range(key=b"a", sort_order=7))) == order
 
     tell(story)
+
+
+@pytest.mark.parametrize(
+    "options", [{"limit": 2}, {"limit": 2, "sort_order": Range.DESCEND}, {"count_only": True}]
+)
+def test_the_count_at_a_past_revision_omits_later_changes(tell: Tell, options: dict[str, Any]) -> None:
+    async def story(etcd: Etcd) -> None:
+        revision = await put(etcd, **{f"k{number:03}": b"" for number in range(107)})  # more than a page
+        await put(etcd, k000=b"changed", w=b"", x=b"", y=b"", z=b"")
+        for key in (b"k001", b"k106", b"z"):
+            await etcd.kv.DeleteRange(Delete(key=key))
+        await put(etcd, k106=b"again")
+        assert (await etcd.kv.Range(Range(revision=revision, **EVERY, **options))).count == 107
+
+    tell(story)

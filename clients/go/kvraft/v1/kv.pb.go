@@ -141,7 +141,7 @@ func (x Compare_Relation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Compare_Relation.Descriptor instead.
 func (Compare_Relation) EnumDescriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22, 0}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24, 0}
 }
 
 // A key with its value and metadata.
@@ -813,6 +813,116 @@ func (x *DeleteRangeResponse) GetMore() bool {
 	return false
 }
 
+// Request for CompactRevisions.
+type CompactRevisionsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Must be unset or cover all keys.
+	Range *KeyRange `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"`
+	// The oldest revision that stays readable. At most the current revision.
+	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Optional. Deduplicates retries of this write.
+	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactRevisionsRequest) Reset() {
+	*x = CompactRevisionsRequest{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactRevisionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactRevisionsRequest) ProtoMessage() {}
+
+func (x *CompactRevisionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactRevisionsRequest.ProtoReflect.Descriptor instead.
+func (*CompactRevisionsRequest) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *CompactRevisionsRequest) GetRange() *KeyRange {
+	if x != nil {
+		return x.Range
+	}
+	return nil
+}
+
+func (x *CompactRevisionsRequest) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *CompactRevisionsRequest) GetRequestId() *RequestId {
+	if x != nil {
+		return x.RequestId
+	}
+	return nil
+}
+
+// Response from CompactRevisions.
+type CompactRevisionsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Response header with the current revision.
+	Header        *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CompactRevisionsResponse) Reset() {
+	*x = CompactRevisionsResponse{}
+	mi := &file_kvraft_v1_kv_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CompactRevisionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CompactRevisionsResponse) ProtoMessage() {}
+
+func (x *CompactRevisionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_kv_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CompactRevisionsResponse.ProtoReflect.Descriptor instead.
+func (*CompactRevisionsResponse) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *CompactRevisionsResponse) GetHeader() *ResponseHeader {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
 // Request for Range.
 type RangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -840,7 +950,7 @@ type RangeRequest struct {
 
 func (x *RangeRequest) Reset() {
 	*x = RangeRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[10]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +962,7 @@ func (x *RangeRequest) String() string {
 func (*RangeRequest) ProtoMessage() {}
 
 func (x *RangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[10]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +975,7 @@ func (x *RangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeRequest.ProtoReflect.Descriptor instead.
 func (*RangeRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{10}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *RangeRequest) GetRange() *KeyRange {
@@ -941,7 +1051,7 @@ type RangeResponse struct {
 
 func (x *RangeResponse) Reset() {
 	*x = RangeResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[11]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1063,7 @@ func (x *RangeResponse) String() string {
 func (*RangeResponse) ProtoMessage() {}
 
 func (x *RangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[11]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1076,7 @@ func (x *RangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RangeResponse.ProtoReflect.Descriptor instead.
 func (*RangeResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{11}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *RangeResponse) GetHeader() *ResponseHeader {
@@ -1018,7 +1128,7 @@ type StreamRangeRequest struct {
 
 func (x *StreamRangeRequest) Reset() {
 	*x = StreamRangeRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[12]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1140,7 @@ func (x *StreamRangeRequest) String() string {
 func (*StreamRangeRequest) ProtoMessage() {}
 
 func (x *StreamRangeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[12]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1153,7 @@ func (x *StreamRangeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRangeRequest.ProtoReflect.Descriptor instead.
 func (*StreamRangeRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{12}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StreamRangeRequest) GetRange() *KeyRange {
@@ -1094,14 +1204,16 @@ type StreamRangeResponse struct {
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Key-value pairs on this page, in the requested order.
-	Kvs           []*KeyValue `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Kvs []*KeyValue `protobuf:"bytes,2,rep,name=kvs,proto3" json:"kvs,omitempty"`
+	// The revision of the last CompactRevisions, or 0.
+	CompactRevision uint64 `protobuf:"varint,3,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StreamRangeResponse) Reset() {
 	*x = StreamRangeResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[13]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1113,7 +1225,7 @@ func (x *StreamRangeResponse) String() string {
 func (*StreamRangeResponse) ProtoMessage() {}
 
 func (x *StreamRangeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[13]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1126,7 +1238,7 @@ func (x *StreamRangeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamRangeResponse.ProtoReflect.Descriptor instead.
 func (*StreamRangeResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{13}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *StreamRangeResponse) GetHeader() *ResponseHeader {
@@ -1141,6 +1253,13 @@ func (x *StreamRangeResponse) GetKvs() []*KeyValue {
 		return x.Kvs
 	}
 	return nil
+}
+
+func (x *StreamRangeResponse) GetCompactRevision() uint64 {
+	if x != nil {
+		return x.CompactRevision
+	}
+	return 0
 }
 
 // Request for CompareAndSet.
@@ -1167,7 +1286,7 @@ type CompareAndSetRequest struct {
 
 func (x *CompareAndSetRequest) Reset() {
 	*x = CompareAndSetRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[14]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1179,7 +1298,7 @@ func (x *CompareAndSetRequest) String() string {
 func (*CompareAndSetRequest) ProtoMessage() {}
 
 func (x *CompareAndSetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[14]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1192,7 +1311,7 @@ func (x *CompareAndSetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareAndSetRequest.ProtoReflect.Descriptor instead.
 func (*CompareAndSetRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{14}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CompareAndSetRequest) GetKey() []byte {
@@ -1281,7 +1400,7 @@ type CompareAndSetResponse struct {
 
 func (x *CompareAndSetResponse) Reset() {
 	*x = CompareAndSetResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[15]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1293,7 +1412,7 @@ func (x *CompareAndSetResponse) String() string {
 func (*CompareAndSetResponse) ProtoMessage() {}
 
 func (x *CompareAndSetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[15]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1306,7 +1425,7 @@ func (x *CompareAndSetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompareAndSetResponse.ProtoReflect.Descriptor instead.
 func (*CompareAndSetResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{15}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *CompareAndSetResponse) GetHeader() *ResponseHeader {
@@ -1346,7 +1465,7 @@ type WriteOperation struct {
 
 func (x *WriteOperation) Reset() {
 	*x = WriteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1358,7 +1477,7 @@ func (x *WriteOperation) String() string {
 func (*WriteOperation) ProtoMessage() {}
 
 func (x *WriteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[16]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1371,7 +1490,7 @@ func (x *WriteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteOperation.ProtoReflect.Descriptor instead.
 func (*WriteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{16}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WriteOperation) GetOperation() isWriteOperation_Operation {
@@ -1432,7 +1551,7 @@ type PutOperation struct {
 
 func (x *PutOperation) Reset() {
 	*x = PutOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1444,7 +1563,7 @@ func (x *PutOperation) String() string {
 func (*PutOperation) ProtoMessage() {}
 
 func (x *PutOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[17]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1457,7 +1576,7 @@ func (x *PutOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutOperation.ProtoReflect.Descriptor instead.
 func (*PutOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{17}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PutOperation) GetKey() []byte {
@@ -1492,7 +1611,7 @@ type DeleteOperation struct {
 
 func (x *DeleteOperation) Reset() {
 	*x = DeleteOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1504,7 +1623,7 @@ func (x *DeleteOperation) String() string {
 func (*DeleteOperation) ProtoMessage() {}
 
 func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[18]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1517,7 +1636,7 @@ func (x *DeleteOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteOperation.ProtoReflect.Descriptor instead.
 func (*DeleteOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{18}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteOperation) GetKey() []byte {
@@ -1540,7 +1659,7 @@ type BatchWriteRequest struct {
 
 func (x *BatchWriteRequest) Reset() {
 	*x = BatchWriteRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1552,7 +1671,7 @@ func (x *BatchWriteRequest) String() string {
 func (*BatchWriteRequest) ProtoMessage() {}
 
 func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[19]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1565,7 +1684,7 @@ func (x *BatchWriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteRequest.ProtoReflect.Descriptor instead.
 func (*BatchWriteRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{19}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BatchWriteRequest) GetOperations() []*WriteOperation {
@@ -1595,7 +1714,7 @@ type BatchWriteResponse struct {
 
 func (x *BatchWriteResponse) Reset() {
 	*x = BatchWriteResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1607,7 +1726,7 @@ func (x *BatchWriteResponse) String() string {
 func (*BatchWriteResponse) ProtoMessage() {}
 
 func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[20]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1620,7 +1739,7 @@ func (x *BatchWriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BatchWriteResponse.ProtoReflect.Descriptor instead.
 func (*BatchWriteResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{20}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BatchWriteResponse) GetHeader() *ResponseHeader {
@@ -1665,7 +1784,7 @@ type TxnRequest struct {
 
 func (x *TxnRequest) Reset() {
 	*x = TxnRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1796,7 @@ func (x *TxnRequest) String() string {
 func (*TxnRequest) ProtoMessage() {}
 
 func (x *TxnRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[21]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1809,7 @@ func (x *TxnRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnRequest.ProtoReflect.Descriptor instead.
 func (*TxnRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{21}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TxnRequest) GetCompares() []*Compare {
@@ -1751,7 +1870,7 @@ type Compare struct {
 
 func (x *Compare) Reset() {
 	*x = Compare{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1763,7 +1882,7 @@ func (x *Compare) String() string {
 func (*Compare) ProtoMessage() {}
 
 func (x *Compare) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[22]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1776,7 +1895,7 @@ func (x *Compare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Compare.ProtoReflect.Descriptor instead.
 func (*Compare) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{22}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Compare) GetTarget() isCompare_Target {
@@ -1958,7 +2077,7 @@ type TxnOperation struct {
 
 func (x *TxnOperation) Reset() {
 	*x = TxnOperation{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1970,7 +2089,7 @@ func (x *TxnOperation) String() string {
 func (*TxnOperation) ProtoMessage() {}
 
 func (x *TxnOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[23]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1983,7 +2102,7 @@ func (x *TxnOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnOperation.ProtoReflect.Descriptor instead.
 func (*TxnOperation) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{23}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TxnOperation) GetOperation() isTxnOperation_Operation {
@@ -2109,7 +2228,7 @@ type TxnResponse struct {
 
 func (x *TxnResponse) Reset() {
 	*x = TxnResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2121,7 +2240,7 @@ func (x *TxnResponse) String() string {
 func (*TxnResponse) ProtoMessage() {}
 
 func (x *TxnResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[24]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2134,7 +2253,7 @@ func (x *TxnResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResponse.ProtoReflect.Descriptor instead.
 func (*TxnResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{24}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TxnResponse) GetHeader() *ResponseHeader {
@@ -2178,7 +2297,7 @@ type TxnResult struct {
 
 func (x *TxnResult) Reset() {
 	*x = TxnResult{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2190,7 +2309,7 @@ func (x *TxnResult) String() string {
 func (*TxnResult) ProtoMessage() {}
 
 func (x *TxnResult) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[25]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2203,7 +2322,7 @@ func (x *TxnResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TxnResult.ProtoReflect.Descriptor instead.
 func (*TxnResult) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{25}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TxnResult) GetResult() isTxnResult_Result {
@@ -2331,7 +2450,7 @@ type WatchRequest struct {
 
 func (x *WatchRequest) Reset() {
 	*x = WatchRequest{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2462,7 @@ func (x *WatchRequest) String() string {
 func (*WatchRequest) ProtoMessage() {}
 
 func (x *WatchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[26]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2475,7 @@ func (x *WatchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchRequest.ProtoReflect.Descriptor instead.
 func (*WatchRequest) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{26}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WatchRequest) GetRequest() isWatchRequest_Request {
@@ -2441,7 +2560,7 @@ type WatchCreate struct {
 
 func (x *WatchCreate) Reset() {
 	*x = WatchCreate{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2572,7 @@ func (x *WatchCreate) String() string {
 func (*WatchCreate) ProtoMessage() {}
 
 func (x *WatchCreate) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[27]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2466,7 +2585,7 @@ func (x *WatchCreate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCreate.ProtoReflect.Descriptor instead.
 func (*WatchCreate) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{27}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WatchCreate) GetWatchId() uint64 {
@@ -2523,7 +2642,7 @@ type WatchCancel struct {
 
 func (x *WatchCancel) Reset() {
 	*x = WatchCancel{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2535,7 +2654,7 @@ func (x *WatchCancel) String() string {
 func (*WatchCancel) ProtoMessage() {}
 
 func (x *WatchCancel) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[28]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2548,7 +2667,7 @@ func (x *WatchCancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCancel.ProtoReflect.Descriptor instead.
 func (*WatchCancel) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{28}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WatchCancel) GetWatchId() uint64 {
@@ -2567,7 +2686,7 @@ type WatchProgress struct {
 
 func (x *WatchProgress) Reset() {
 	*x = WatchProgress{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +2698,7 @@ func (x *WatchProgress) String() string {
 func (*WatchProgress) ProtoMessage() {}
 
 func (x *WatchProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[29]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +2711,7 @@ func (x *WatchProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchProgress.ProtoReflect.Descriptor instead.
 func (*WatchProgress) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{29}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
 }
 
 // One change of one key.
@@ -2611,7 +2730,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2623,7 +2742,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[30]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2636,7 +2755,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{30}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Event) GetKind() EventKind {
@@ -2684,7 +2803,7 @@ type WatchResponse struct {
 
 func (x *WatchResponse) Reset() {
 	*x = WatchResponse{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2696,7 +2815,7 @@ func (x *WatchResponse) String() string {
 func (*WatchResponse) ProtoMessage() {}
 
 func (x *WatchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[31]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2709,7 +2828,7 @@ func (x *WatchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchResponse.ProtoReflect.Descriptor instead.
 func (*WatchResponse) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{31}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WatchResponse) GetHeader() *ResponseHeader {
@@ -2774,7 +2893,7 @@ type WatchCanceled struct {
 
 func (x *WatchCanceled) Reset() {
 	*x = WatchCanceled{}
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2786,7 +2905,7 @@ func (x *WatchCanceled) String() string {
 func (*WatchCanceled) ProtoMessage() {}
 
 func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_kv_proto_msgTypes[32]
+	mi := &file_kvraft_v1_kv_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2799,7 +2918,7 @@ func (x *WatchCanceled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchCanceled.ProtoReflect.Descriptor instead.
 func (*WatchCanceled) Descriptor() ([]byte, []int) {
-	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{32}
+	return file_kvraft_v1_kv_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WatchCanceled) GetReason() string {
@@ -2882,7 +3001,14 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x13DeleteRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\rR\adeleted\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xa8\x02\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x95\x01\n" +
+	"\x17CompactRevisionsRequest\x12)\n" +
+	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x123\n" +
+	"\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"M\n" +
+	"\x18CompactRevisionsResponse\x121\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xa8\x02\n" +
 	"\fRangeRequest\x12)\n" +
 	"\x05range\x18\x01 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
@@ -2905,10 +3031,11 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\areverse\x18\x03 \x01(\bR\areverse\x12\x1b\n" +
 	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"o\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"\xa0\x01\n" +
 	"\x13StreamRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n" +
-	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\"\xe1\x01\n" +
+	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12/\n" +
+	"\x10compact_revision\x18\x03 \x01(\x04B\x04ػ\x18\aR\x0fcompactRevision\"\xe1\x01\n" +
 	"\x14CompareAndSetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x16\n" +
@@ -3025,7 +3152,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\tEventKind\x12\x1a\n" +
 	"\x16EVENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_KIND_PUT\x10\x01\x12\x15\n" +
-	"\x11EVENT_KIND_DELETE\x10\x022\xac\x06\n" +
+	"\x11EVENT_KIND_DELETE\x10\x022\x9f\a\n" +
 	"\tKvService\x12C\n" +
 	"\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01\x12D\n" +
@@ -3043,7 +3170,9 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01\x12O\n" +
 	"\n" +
 	"BatchWrite\x12\x1c.kvraft.v1.BatchWriteRequest\x1a\x1d.kvraft.v1.BatchWriteResponse\"\x04\xaa\xbb\x18\x00\x12:\n" +
-	"\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12G\n" +
+	"\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12q\n" +
+	"\x10CompactRevisions\x12\".kvraft.v1.CompactRevisionsRequest\x1a#.kvraft.v1.CompactRevisionsResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\x05range\x18\x02 \x02(\a\x90\x02\x02\x12G\n" +
 	"\x05Watch\x12\x17.kvraft.v1.WatchRequest\x1a\x18.kvraft.v1.WatchResponse\"\a\xaa\xbb\x18\x00\x90\x02\x01(\x010\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
@@ -3060,132 +3189,139 @@ func file_kvraft_v1_kv_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_kv_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_kvraft_v1_kv_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_kvraft_v1_kv_proto_goTypes = []any{
-	(EventKind)(0),                // 0: kvraft.v1.EventKind
-	(Compare_Relation)(0),         // 1: kvraft.v1.Compare.Relation
-	(*KeyValue)(nil),              // 2: kvraft.v1.KeyValue
-	(*PutRequest)(nil),            // 3: kvraft.v1.PutRequest
-	(*PutResponse)(nil),           // 4: kvraft.v1.PutResponse
-	(*GetRequest)(nil),            // 5: kvraft.v1.GetRequest
-	(*GetResponse)(nil),           // 6: kvraft.v1.GetResponse
-	(*DeleteRequest)(nil),         // 7: kvraft.v1.DeleteRequest
-	(*DeleteResponse)(nil),        // 8: kvraft.v1.DeleteResponse
-	(*KeyRange)(nil),              // 9: kvraft.v1.KeyRange
-	(*DeleteRangeRequest)(nil),    // 10: kvraft.v1.DeleteRangeRequest
-	(*DeleteRangeResponse)(nil),   // 11: kvraft.v1.DeleteRangeResponse
-	(*RangeRequest)(nil),          // 12: kvraft.v1.RangeRequest
-	(*RangeResponse)(nil),         // 13: kvraft.v1.RangeResponse
-	(*StreamRangeRequest)(nil),    // 14: kvraft.v1.StreamRangeRequest
-	(*StreamRangeResponse)(nil),   // 15: kvraft.v1.StreamRangeResponse
-	(*CompareAndSetRequest)(nil),  // 16: kvraft.v1.CompareAndSetRequest
-	(*CompareAndSetResponse)(nil), // 17: kvraft.v1.CompareAndSetResponse
-	(*WriteOperation)(nil),        // 18: kvraft.v1.WriteOperation
-	(*PutOperation)(nil),          // 19: kvraft.v1.PutOperation
-	(*DeleteOperation)(nil),       // 20: kvraft.v1.DeleteOperation
-	(*BatchWriteRequest)(nil),     // 21: kvraft.v1.BatchWriteRequest
-	(*BatchWriteResponse)(nil),    // 22: kvraft.v1.BatchWriteResponse
-	(*TxnRequest)(nil),            // 23: kvraft.v1.TxnRequest
-	(*Compare)(nil),               // 24: kvraft.v1.Compare
-	(*TxnOperation)(nil),          // 25: kvraft.v1.TxnOperation
-	(*TxnResponse)(nil),           // 26: kvraft.v1.TxnResponse
-	(*TxnResult)(nil),             // 27: kvraft.v1.TxnResult
-	(*WatchRequest)(nil),          // 28: kvraft.v1.WatchRequest
-	(*WatchCreate)(nil),           // 29: kvraft.v1.WatchCreate
-	(*WatchCancel)(nil),           // 30: kvraft.v1.WatchCancel
-	(*WatchProgress)(nil),         // 31: kvraft.v1.WatchProgress
-	(*Event)(nil),                 // 32: kvraft.v1.Event
-	(*WatchResponse)(nil),         // 33: kvraft.v1.WatchResponse
-	(*WatchCanceled)(nil),         // 34: kvraft.v1.WatchCanceled
-	(*RequestId)(nil),             // 35: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),        // 36: kvraft.v1.ResponseHeader
-	(Consistency)(0),              // 37: kvraft.v1.Consistency
+	(EventKind)(0),                   // 0: kvraft.v1.EventKind
+	(Compare_Relation)(0),            // 1: kvraft.v1.Compare.Relation
+	(*KeyValue)(nil),                 // 2: kvraft.v1.KeyValue
+	(*PutRequest)(nil),               // 3: kvraft.v1.PutRequest
+	(*PutResponse)(nil),              // 4: kvraft.v1.PutResponse
+	(*GetRequest)(nil),               // 5: kvraft.v1.GetRequest
+	(*GetResponse)(nil),              // 6: kvraft.v1.GetResponse
+	(*DeleteRequest)(nil),            // 7: kvraft.v1.DeleteRequest
+	(*DeleteResponse)(nil),           // 8: kvraft.v1.DeleteResponse
+	(*KeyRange)(nil),                 // 9: kvraft.v1.KeyRange
+	(*DeleteRangeRequest)(nil),       // 10: kvraft.v1.DeleteRangeRequest
+	(*DeleteRangeResponse)(nil),      // 11: kvraft.v1.DeleteRangeResponse
+	(*CompactRevisionsRequest)(nil),  // 12: kvraft.v1.CompactRevisionsRequest
+	(*CompactRevisionsResponse)(nil), // 13: kvraft.v1.CompactRevisionsResponse
+	(*RangeRequest)(nil),             // 14: kvraft.v1.RangeRequest
+	(*RangeResponse)(nil),            // 15: kvraft.v1.RangeResponse
+	(*StreamRangeRequest)(nil),       // 16: kvraft.v1.StreamRangeRequest
+	(*StreamRangeResponse)(nil),      // 17: kvraft.v1.StreamRangeResponse
+	(*CompareAndSetRequest)(nil),     // 18: kvraft.v1.CompareAndSetRequest
+	(*CompareAndSetResponse)(nil),    // 19: kvraft.v1.CompareAndSetResponse
+	(*WriteOperation)(nil),           // 20: kvraft.v1.WriteOperation
+	(*PutOperation)(nil),             // 21: kvraft.v1.PutOperation
+	(*DeleteOperation)(nil),          // 22: kvraft.v1.DeleteOperation
+	(*BatchWriteRequest)(nil),        // 23: kvraft.v1.BatchWriteRequest
+	(*BatchWriteResponse)(nil),       // 24: kvraft.v1.BatchWriteResponse
+	(*TxnRequest)(nil),               // 25: kvraft.v1.TxnRequest
+	(*Compare)(nil),                  // 26: kvraft.v1.Compare
+	(*TxnOperation)(nil),             // 27: kvraft.v1.TxnOperation
+	(*TxnResponse)(nil),              // 28: kvraft.v1.TxnResponse
+	(*TxnResult)(nil),                // 29: kvraft.v1.TxnResult
+	(*WatchRequest)(nil),             // 30: kvraft.v1.WatchRequest
+	(*WatchCreate)(nil),              // 31: kvraft.v1.WatchCreate
+	(*WatchCancel)(nil),              // 32: kvraft.v1.WatchCancel
+	(*WatchProgress)(nil),            // 33: kvraft.v1.WatchProgress
+	(*Event)(nil),                    // 34: kvraft.v1.Event
+	(*WatchResponse)(nil),            // 35: kvraft.v1.WatchResponse
+	(*WatchCanceled)(nil),            // 36: kvraft.v1.WatchCanceled
+	(*RequestId)(nil),                // 37: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),           // 38: kvraft.v1.ResponseHeader
+	(Consistency)(0),                 // 39: kvraft.v1.Consistency
 }
 var file_kvraft_v1_kv_proto_depIdxs = []int32{
-	35, // 0: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
-	36, // 1: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37, // 0: kvraft.v1.PutRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 1: kvraft.v1.PutResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 2: kvraft.v1.PutResponse.previous:type_name -> kvraft.v1.KeyValue
-	37, // 3: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
-	36, // 4: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	39, // 3: kvraft.v1.GetRequest.consistency:type_name -> kvraft.v1.Consistency
+	38, // 4: kvraft.v1.GetResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 5: kvraft.v1.GetResponse.kv:type_name -> kvraft.v1.KeyValue
-	35, // 6: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
-	36, // 7: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37, // 6: kvraft.v1.DeleteRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 7: kvraft.v1.DeleteResponse.header:type_name -> kvraft.v1.ResponseHeader
 	2,  // 8: kvraft.v1.DeleteResponse.previous:type_name -> kvraft.v1.KeyValue
 	9,  // 9: kvraft.v1.DeleteRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	35, // 10: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
-	36, // 11: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,  // 12: kvraft.v1.RangeRequest.range:type_name -> kvraft.v1.KeyRange
-	37, // 13: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	36, // 14: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 15: kvraft.v1.RangeResponse.kvs:type_name -> kvraft.v1.KeyValue
-	9,  // 16: kvraft.v1.StreamRangeRequest.range:type_name -> kvraft.v1.KeyRange
-	37, // 17: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
-	36, // 18: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 19: kvraft.v1.StreamRangeResponse.kvs:type_name -> kvraft.v1.KeyValue
-	35, // 20: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
-	36, // 21: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 22: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
-	19, // 23: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
-	20, // 24: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
-	18, // 25: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
-	35, // 26: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
-	36, // 27: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	24, // 28: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
-	25, // 29: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
-	25, // 30: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
-	35, // 31: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
-	9,  // 32: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
-	1,  // 33: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
-	3,  // 34: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
-	7,  // 35: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
-	10, // 36: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
-	5,  // 37: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
-	12, // 38: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
-	23, // 39: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
-	36, // 40: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 41: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
-	4,  // 42: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
-	8,  // 43: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
-	11, // 44: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
-	6,  // 45: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
-	13, // 46: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
-	26, // 47: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
-	29, // 48: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
-	30, // 49: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
-	31, // 50: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
-	9,  // 51: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
-	0,  // 52: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
-	0,  // 53: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
-	2,  // 54: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
-	2,  // 55: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
-	36, // 56: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
-	34, // 57: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
-	32, // 58: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
-	3,  // 59: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
-	5,  // 60: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
-	7,  // 61: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
-	10, // 62: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
-	12, // 63: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
-	14, // 64: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
-	16, // 65: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
-	21, // 66: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
-	23, // 67: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
-	28, // 68: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
-	4,  // 69: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
-	6,  // 70: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
-	8,  // 71: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
-	11, // 72: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
-	13, // 73: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
-	15, // 74: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
-	17, // 75: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
-	22, // 76: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
-	26, // 77: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
-	33, // 78: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
-	69, // [69:79] is the sub-list for method output_type
-	59, // [59:69] is the sub-list for method input_type
-	59, // [59:59] is the sub-list for extension type_name
-	59, // [59:59] is the sub-list for extension extendee
-	0,  // [0:59] is the sub-list for field type_name
+	37, // 10: kvraft.v1.DeleteRangeRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 11: kvraft.v1.DeleteRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 12: kvraft.v1.CompactRevisionsRequest.range:type_name -> kvraft.v1.KeyRange
+	37, // 13: kvraft.v1.CompactRevisionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 14: kvraft.v1.CompactRevisionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	9,  // 15: kvraft.v1.RangeRequest.range:type_name -> kvraft.v1.KeyRange
+	39, // 16: kvraft.v1.RangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	38, // 17: kvraft.v1.RangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 18: kvraft.v1.RangeResponse.kvs:type_name -> kvraft.v1.KeyValue
+	9,  // 19: kvraft.v1.StreamRangeRequest.range:type_name -> kvraft.v1.KeyRange
+	39, // 20: kvraft.v1.StreamRangeRequest.consistency:type_name -> kvraft.v1.Consistency
+	38, // 21: kvraft.v1.StreamRangeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 22: kvraft.v1.StreamRangeResponse.kvs:type_name -> kvraft.v1.KeyValue
+	37, // 23: kvraft.v1.CompareAndSetRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 24: kvraft.v1.CompareAndSetResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 25: kvraft.v1.CompareAndSetResponse.current:type_name -> kvraft.v1.KeyValue
+	21, // 26: kvraft.v1.WriteOperation.put:type_name -> kvraft.v1.PutOperation
+	22, // 27: kvraft.v1.WriteOperation.delete:type_name -> kvraft.v1.DeleteOperation
+	20, // 28: kvraft.v1.BatchWriteRequest.operations:type_name -> kvraft.v1.WriteOperation
+	37, // 29: kvraft.v1.BatchWriteRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 30: kvraft.v1.BatchWriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	26, // 31: kvraft.v1.TxnRequest.compares:type_name -> kvraft.v1.Compare
+	27, // 32: kvraft.v1.TxnRequest.success:type_name -> kvraft.v1.TxnOperation
+	27, // 33: kvraft.v1.TxnRequest.failure:type_name -> kvraft.v1.TxnOperation
+	37, // 34: kvraft.v1.TxnRequest.request_id:type_name -> kvraft.v1.RequestId
+	9,  // 35: kvraft.v1.Compare.range:type_name -> kvraft.v1.KeyRange
+	1,  // 36: kvraft.v1.Compare.relation:type_name -> kvraft.v1.Compare.Relation
+	3,  // 37: kvraft.v1.TxnOperation.put:type_name -> kvraft.v1.PutRequest
+	7,  // 38: kvraft.v1.TxnOperation.delete:type_name -> kvraft.v1.DeleteRequest
+	10, // 39: kvraft.v1.TxnOperation.delete_range:type_name -> kvraft.v1.DeleteRangeRequest
+	5,  // 40: kvraft.v1.TxnOperation.get:type_name -> kvraft.v1.GetRequest
+	14, // 41: kvraft.v1.TxnOperation.range:type_name -> kvraft.v1.RangeRequest
+	25, // 42: kvraft.v1.TxnOperation.txn:type_name -> kvraft.v1.TxnRequest
+	38, // 43: kvraft.v1.TxnResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 44: kvraft.v1.TxnResponse.results:type_name -> kvraft.v1.TxnResult
+	4,  // 45: kvraft.v1.TxnResult.put:type_name -> kvraft.v1.PutResponse
+	8,  // 46: kvraft.v1.TxnResult.delete:type_name -> kvraft.v1.DeleteResponse
+	11, // 47: kvraft.v1.TxnResult.delete_range:type_name -> kvraft.v1.DeleteRangeResponse
+	6,  // 48: kvraft.v1.TxnResult.get:type_name -> kvraft.v1.GetResponse
+	15, // 49: kvraft.v1.TxnResult.range:type_name -> kvraft.v1.RangeResponse
+	28, // 50: kvraft.v1.TxnResult.txn:type_name -> kvraft.v1.TxnResponse
+	31, // 51: kvraft.v1.WatchRequest.create:type_name -> kvraft.v1.WatchCreate
+	32, // 52: kvraft.v1.WatchRequest.cancel:type_name -> kvraft.v1.WatchCancel
+	33, // 53: kvraft.v1.WatchRequest.progress:type_name -> kvraft.v1.WatchProgress
+	9,  // 54: kvraft.v1.WatchCreate.range:type_name -> kvraft.v1.KeyRange
+	0,  // 55: kvraft.v1.WatchCreate.exclude:type_name -> kvraft.v1.EventKind
+	0,  // 56: kvraft.v1.Event.kind:type_name -> kvraft.v1.EventKind
+	2,  // 57: kvraft.v1.Event.kv:type_name -> kvraft.v1.KeyValue
+	2,  // 58: kvraft.v1.Event.previous:type_name -> kvraft.v1.KeyValue
+	38, // 59: kvraft.v1.WatchResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 60: kvraft.v1.WatchResponse.canceled:type_name -> kvraft.v1.WatchCanceled
+	34, // 61: kvraft.v1.WatchResponse.events:type_name -> kvraft.v1.Event
+	3,  // 62: kvraft.v1.KvService.Put:input_type -> kvraft.v1.PutRequest
+	5,  // 63: kvraft.v1.KvService.Get:input_type -> kvraft.v1.GetRequest
+	7,  // 64: kvraft.v1.KvService.Delete:input_type -> kvraft.v1.DeleteRequest
+	10, // 65: kvraft.v1.KvService.DeleteRange:input_type -> kvraft.v1.DeleteRangeRequest
+	14, // 66: kvraft.v1.KvService.Range:input_type -> kvraft.v1.RangeRequest
+	16, // 67: kvraft.v1.KvService.StreamRange:input_type -> kvraft.v1.StreamRangeRequest
+	18, // 68: kvraft.v1.KvService.CompareAndSet:input_type -> kvraft.v1.CompareAndSetRequest
+	23, // 69: kvraft.v1.KvService.BatchWrite:input_type -> kvraft.v1.BatchWriteRequest
+	25, // 70: kvraft.v1.KvService.Txn:input_type -> kvraft.v1.TxnRequest
+	12, // 71: kvraft.v1.KvService.CompactRevisions:input_type -> kvraft.v1.CompactRevisionsRequest
+	30, // 72: kvraft.v1.KvService.Watch:input_type -> kvraft.v1.WatchRequest
+	4,  // 73: kvraft.v1.KvService.Put:output_type -> kvraft.v1.PutResponse
+	6,  // 74: kvraft.v1.KvService.Get:output_type -> kvraft.v1.GetResponse
+	8,  // 75: kvraft.v1.KvService.Delete:output_type -> kvraft.v1.DeleteResponse
+	11, // 76: kvraft.v1.KvService.DeleteRange:output_type -> kvraft.v1.DeleteRangeResponse
+	15, // 77: kvraft.v1.KvService.Range:output_type -> kvraft.v1.RangeResponse
+	17, // 78: kvraft.v1.KvService.StreamRange:output_type -> kvraft.v1.StreamRangeResponse
+	19, // 79: kvraft.v1.KvService.CompareAndSet:output_type -> kvraft.v1.CompareAndSetResponse
+	24, // 80: kvraft.v1.KvService.BatchWrite:output_type -> kvraft.v1.BatchWriteResponse
+	28, // 81: kvraft.v1.KvService.Txn:output_type -> kvraft.v1.TxnResponse
+	13, // 82: kvraft.v1.KvService.CompactRevisions:output_type -> kvraft.v1.CompactRevisionsResponse
+	35, // 83: kvraft.v1.KvService.Watch:output_type -> kvraft.v1.WatchResponse
+	73, // [73:84] is the sub-list for method output_type
+	62, // [62:73] is the sub-list for method input_type
+	62, // [62:62] is the sub-list for extension type_name
+	62, // [62:62] is the sub-list for extension extendee
+	0,  // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_kv_proto_init() }
@@ -3195,15 +3331,15 @@ func file_kvraft_v1_kv_proto_init() {
 	}
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
-	file_kvraft_v1_kv_proto_msgTypes[14].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
 		(*CompareAndSetRequest_Value)(nil),
 		(*CompareAndSetRequest_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[16].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[18].OneofWrappers = []any{
 		(*WriteOperation_Put)(nil),
 		(*WriteOperation_Delete)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[22].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[24].OneofWrappers = []any{
 		(*Compare_Key)(nil),
 		(*Compare_Range)(nil),
 		(*Compare_Value)(nil),
@@ -3213,7 +3349,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*Compare_LeaseId)(nil),
 		(*Compare_Exists)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[23].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
 		(*TxnOperation_Put)(nil),
 		(*TxnOperation_Delete)(nil),
 		(*TxnOperation_DeleteRange)(nil),
@@ -3221,7 +3357,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnOperation_Range)(nil),
 		(*TxnOperation_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[25].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[27].OneofWrappers = []any{
 		(*TxnResult_Put)(nil),
 		(*TxnResult_Delete)(nil),
 		(*TxnResult_DeleteRange)(nil),
@@ -3229,7 +3365,7 @@ func file_kvraft_v1_kv_proto_init() {
 		(*TxnResult_Range)(nil),
 		(*TxnResult_Txn)(nil),
 	}
-	file_kvraft_v1_kv_proto_msgTypes[26].OneofWrappers = []any{
+	file_kvraft_v1_kv_proto_msgTypes[28].OneofWrappers = []any{
 		(*WatchRequest_Create)(nil),
 		(*WatchRequest_Cancel)(nil),
 		(*WatchRequest_Progress)(nil),
@@ -3240,7 +3376,7 @@ func file_kvraft_v1_kv_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_kv_proto_rawDesc), len(file_kvraft_v1_kv_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -28,16 +28,17 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	KvService_Put_FullMethodName           = "/kvraft.v1.KvService/Put"
-	KvService_Get_FullMethodName           = "/kvraft.v1.KvService/Get"
-	KvService_Delete_FullMethodName        = "/kvraft.v1.KvService/Delete"
-	KvService_DeleteRange_FullMethodName   = "/kvraft.v1.KvService/DeleteRange"
-	KvService_Range_FullMethodName         = "/kvraft.v1.KvService/Range"
-	KvService_StreamRange_FullMethodName   = "/kvraft.v1.KvService/StreamRange"
-	KvService_CompareAndSet_FullMethodName = "/kvraft.v1.KvService/CompareAndSet"
-	KvService_BatchWrite_FullMethodName    = "/kvraft.v1.KvService/BatchWrite"
-	KvService_Txn_FullMethodName           = "/kvraft.v1.KvService/Txn"
-	KvService_Watch_FullMethodName         = "/kvraft.v1.KvService/Watch"
+	KvService_Put_FullMethodName              = "/kvraft.v1.KvService/Put"
+	KvService_Get_FullMethodName              = "/kvraft.v1.KvService/Get"
+	KvService_Delete_FullMethodName           = "/kvraft.v1.KvService/Delete"
+	KvService_DeleteRange_FullMethodName      = "/kvraft.v1.KvService/DeleteRange"
+	KvService_Range_FullMethodName            = "/kvraft.v1.KvService/Range"
+	KvService_StreamRange_FullMethodName      = "/kvraft.v1.KvService/StreamRange"
+	KvService_CompareAndSet_FullMethodName    = "/kvraft.v1.KvService/CompareAndSet"
+	KvService_BatchWrite_FullMethodName       = "/kvraft.v1.KvService/BatchWrite"
+	KvService_Txn_FullMethodName              = "/kvraft.v1.KvService/Txn"
+	KvService_CompactRevisions_FullMethodName = "/kvraft.v1.KvService/CompactRevisions"
+	KvService_Watch_FullMethodName            = "/kvraft.v1.KvService/Watch"
 )
 
 // KvServiceClient is the client API for KvService service.
@@ -66,6 +67,10 @@ type KvServiceClient interface {
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
 	// Evaluates comparisons and runs one of two lists of operations, atomically and in one revision.
 	Txn(ctx context.Context, in *TxnRequest, opts ...grpc.CallOption) (*TxnResponse, error)
+	// Makes the revisions before one unreadable through `kvraft etcd`. The watch history, and so Watch,
+	// is not affected. It needs write access to all keys, and takes no revision. A revision that is not
+	// above the last compacted one changes nothing.
+	CompactRevisions(ctx context.Context, in *CompactRevisionsRequest, opts ...grpc.CallOption) (*CompactRevisionsResponse, error)
 	// Streams changes to keys. One stream can carry many watches. A duplicate watch ID or an empty
 	// request ends the stream with INVALID_ARGUMENT. Other errors cancel only the affected watch.
 	//
@@ -182,6 +187,16 @@ func (c *kvServiceClient) Txn(ctx context.Context, in *TxnRequest, opts ...grpc.
 	return out, nil
 }
 
+func (c *kvServiceClient) CompactRevisions(ctx context.Context, in *CompactRevisionsRequest, opts ...grpc.CallOption) (*CompactRevisionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CompactRevisionsResponse)
+	err := c.cc.Invoke(ctx, KvService_CompactRevisions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *kvServiceClient) Watch(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[WatchRequest, WatchResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	stream, err := c.cc.NewStream(ctx, &KvService_ServiceDesc.Streams[1], KvService_Watch_FullMethodName, cOpts...)
@@ -221,6 +236,10 @@ type KvServiceServer interface {
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
 	// Evaluates comparisons and runs one of two lists of operations, atomically and in one revision.
 	Txn(context.Context, *TxnRequest) (*TxnResponse, error)
+	// Makes the revisions before one unreadable through `kvraft etcd`. The watch history, and so Watch,
+	// is not affected. It needs write access to all keys, and takes no revision. A revision that is not
+	// above the last compacted one changes nothing.
+	CompactRevisions(context.Context, *CompactRevisionsRequest) (*CompactRevisionsResponse, error)
 	// Streams changes to keys. One stream can carry many watches. A duplicate watch ID or an empty
 	// request ends the stream with INVALID_ARGUMENT. Other errors cancel only the affected watch.
 	//
@@ -264,6 +283,9 @@ func (UnimplementedKvServiceServer) BatchWrite(context.Context, *BatchWriteReque
 }
 func (UnimplementedKvServiceServer) Txn(context.Context, *TxnRequest) (*TxnResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Txn not implemented")
+}
+func (UnimplementedKvServiceServer) CompactRevisions(context.Context, *CompactRevisionsRequest) (*CompactRevisionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CompactRevisions not implemented")
 }
 func (UnimplementedKvServiceServer) Watch(grpc.BidiStreamingServer[WatchRequest, WatchResponse]) error {
 	return status.Error(codes.Unimplemented, "method Watch not implemented")
@@ -444,6 +466,24 @@ func _KvService_Txn_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KvService_CompactRevisions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CompactRevisionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KvServiceServer).CompactRevisions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KvService_CompactRevisions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KvServiceServer).CompactRevisions(ctx, req.(*CompactRevisionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _KvService_Watch_Handler(srv interface{}, stream grpc.ServerStream) error {
 	return srv.(KvServiceServer).Watch(&grpc.GenericServerStream[WatchRequest, WatchResponse]{ServerStream: stream})
 }
@@ -489,6 +529,10 @@ var KvService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Txn",
 			Handler:    _KvService_Txn_Handler,
+		},
+		{
+			MethodName: "CompactRevisions",
+			Handler:    _KvService_CompactRevisions_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.storage.errors import StorageError
 from kvraft.v1 import backup_pb2, cluster_pb2, kv_pb2
 from kvraft.wire.status import code_number, to_status
@@ -24,12 +25,14 @@ KEY = SECRET.encode()
 def every_call(service: Service):
     """Each RPC of both services with a good request."""
     kv, cluster = service.kv, service.cluster
+    service.node.told.feature_level = features.LATEST
     operation = kv_pb2.WriteOperation(put=kv_pb2.PutOperation(key=KEY))
     return {
         "Put": (kv.Put, kv_pb2.PutRequest(key=KEY)),
         "Get": (kv.Get, kv_pb2.GetRequest(key=KEY)),
         "Delete": (kv.Delete, kv_pb2.DeleteRequest(key=KEY)),
         "DeleteRange": (kv.DeleteRange, kv_pb2.DeleteRangeRequest()),
+        "CompactRevisions": (kv.CompactRevisions, kv_pb2.CompactRevisionsRequest()),
         "Range": (kv.Range, kv_pb2.RangeRequest()),
         "StreamRange": (kv.StreamRange, kv_pb2.StreamRangeRequest()),
         "CompareAndSet": (kv.CompareAndSet, kv_pb2.CompareAndSetRequest(key=KEY, value=b"")),
