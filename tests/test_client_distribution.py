@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import os
+import re
 import subprocess
 import sys
 import sysconfig
@@ -16,6 +17,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+import kvraft.client
 from kvraft.version import __version__
 from tests.test_lock import unlocked
 from tests.test_release import ROOT, built
@@ -104,6 +106,23 @@ kvctl.root.kvctl(["backup", "list", "s3://bucket", "--s3-endpoint=http://127.0.0
     status, output = python(installed, "-c", program)
     assert "requires the obstore package: pip install" in output
     assert status == 2
+
+
+def test_type_checkers_find_a_package_with_explicit_exports_instead_of_the_loader(installed: Path) -> None:
+    stubs = installed / "kvraft-stubs"
+    assert (stubs / "py.typed").read_text() == "partial\n"
+    assert (stubs / "__init__.pyi").exists()
+    assert (stubs / "client" / "client.py").exists()
+    assert not (stubs / "testing.py").exists()  # it resolves to the complete distribution
+    tree = ast.parse((stubs / "client" / "__init__.pyi").read_text())
+    exported = {each.asname for node in tree.body if isinstance(node, ast.ImportFrom) for each in node.names}
+    assert exported == set(kvraft.client.__all__)
+
+
+def test_kvctl_does_not_need_what_click_8_1_lacks(installed: Path) -> None:
+    assert "8.1.8" in next(Requirement(each) for each in PROJECT["dependencies"] if "click" in each).specifier
+    for file in (installed / "_kvraft_client").rglob("*.py"):
+        assert not re.search(r"click\.(ParamType\[|Choice\[|NoSuchCommand)", file.read_text()), file
 
 
 def test_the_generated_code_accepts_older_runtimes(installed: Path) -> None:

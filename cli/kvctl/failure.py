@@ -6,7 +6,7 @@ import contextlib
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
 from typing import Any, NoReturn
 
 import click
@@ -143,3 +143,9 @@ def report(error: Failure | click.ClickException, *, as_json: bool) -> None:
             if isinstance(error, click.UsageError) and error.ctx is not None:
                 print_note(f"Try '{error.ctx.command_path} --help'.")
         sys.stderr.flush()
+
+
+def confirm(question: str) -> bool:
+    """Asks on stderr. Raises click.Abort."""
+    with redirect_stdout(sys.stderr):  # click 8.1 writes the prompt's last space to stdout
+        return click.confirm(question, err=True)

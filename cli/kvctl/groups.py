@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+from difflib import get_close_matches
 from typing import Any
 
 import click
@@ -29,6 +30,12 @@ class CommandGroup(click.Group):
             return found
         return super().get_command(ctx, cmd_name)
 
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:  # click 8.1 would exit with 0
+            click.echo(ctx.get_help(), err=True)
+            ctx.exit(click.UsageError.exit_code)
+        return super().parse_args(ctx, args)
+
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
@@ -46,8 +53,10 @@ class CommandGroup(click.Group):
                 raise click.UsageError(f"There is no 'kvctl {typed}'. Use: {instead}", ctx)
         try:
             return super().resolve_command(ctx, args)
-        except click.NoSuchCommand:  # click suggests only the commands that are already imported
-            raise click.NoSuchCommand(word, possibilities=known, ctx=ctx) from None
+        except click.UsageError:  # click suggests only the commands that are already imported, and from 8.4
+            similar = " or ".join(map(repr, sorted(get_close_matches(word, known))))
+            advice = f" Did you mean {similar}?" if similar else ""
+            raise click.UsageError(f"No such command {word!r}.{advice}", ctx) from None
 
 
 def _path(ctx: click.Context) -> tuple[str, ...]:

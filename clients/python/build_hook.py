@@ -7,6 +7,7 @@ upgraded and removed beside this one, the two share no module path:
     _kvraft_finder.py     a copy of `finder.py`, the import hook that locates them
     kvraft_client.pth     installs the hook, and has their location for type checkers and editors
     kvraft.py, kvctl.py   copies of `loader.py`, which imports them without the .pth file
+    kvraft-stubs/         `kvraft` again, for the type checkers that would stop at kvraft.py (PEP 561)
 """
 
 from __future__ import annotations
@@ -47,6 +48,7 @@ class BuildHook(BuildHookInterface[Any]):
         for name, path in PACKAGES.items():
             self._copy_package(name, repository / path, target / PRIVATE / name)
             shutil.copyfile(Path(self.root, "loader.py"), target / f"{name}.py")
+        self._copy_stubs(target / PRIVATE / "kvraft", target / "kvraft-stubs")
         shutil.copyfile(Path(self.root, "finder.py"), target / f"{FINDER}.py")
         (target / "kvraft_client.pth").write_text(f"{PRIVATE}\nimport {FINDER}; {FINDER}.install()\n")
         shutil.copyfile(repository / "LICENSE", target / PRIVATE / "LICENSE")
@@ -66,6 +68,16 @@ class BuildHook(BuildHookInterface[Any]):
                 self._copy_package(name, path, target / path.name)
             else:
                 shutil.copyfile(path, target / path.name)
+
+    def _copy_stubs(self, package: Path, target: Path) -> None:
+        """The stubs are partial, so that the omitted modules resolve if `kvraft` is installed too."""
+        placeholder = Path(self.root, "server_only.py").read_bytes()
+        shutil.copytree(package, target)
+        for path in list(target.rglob("*.py")):
+            if path.read_bytes() == placeholder:
+                path.unlink()
+        (target / "__init__.py").rename(target / "__init__.pyi")  # for mypy
+        (target / "py.typed").write_text("partial\n")
 
     def _includes(self, name: str) -> bool:
         """Returns whether a module is listed, is in a listed package, or contains a listed module."""

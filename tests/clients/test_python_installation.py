@@ -44,6 +44,14 @@ with SyncClient(timeout_s=30) as client:
     except NotFound as error:
         print(error.reason)
 """
+TYPED = """
+from typing import assert_type
+from kvraft.client import Client, GetResult, SyncClient
+
+async def read(client: Client, blocking: SyncClient) -> None:
+    assert_type(await client.kv.get(b"key"), GetResult)
+    assert_type(blocking.kv.get(b"key"), GetResult)
+"""
 
 
 @pytest.fixture(scope="module")
@@ -92,6 +100,20 @@ def test_kvctl_and_type_checking_work_on_the_oldest_dependencies(tmp_path: Path)
         run(KVCTL, "--timeout=30", *command.split())
     program = "import kvraft; reveal_type(kvraft.__version__)"
     assert 'str"' in run(sys.executable, "-m", "mypy", "--python-executable", PYTHON, "-c", program)
+
+
+def test_type_checkers_and_editors_resolve_the_client(wheel: Path) -> None:
+    pip("install", wheel, "ty", "pyrefly", "pyright[nodejs]", "mypy", "jedi")
+    Path("app.py").write_text(TYPED)
+    for checker in (
+        f"ty check --python={PYTHON}",
+        f"pyrefly check --python-interpreter-path={PYTHON}",
+        f"pyright --pythonpath={PYTHON}",
+        "mypy",
+    ):
+        run(*f"venv/bin/{checker} app.py".split())
+    program = "import jedi; print(*(c.name for c in jedi.Script('from kvraft.client import S').complete()))"
+    assert "SyncClient" in run(PYTHON, "-c", program).split()
 
 
 def test_another_version_of_the_server_can_be_added_and_removed(wheel: Path, tmp_path: Path) -> None:

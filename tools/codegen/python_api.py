@@ -45,7 +45,7 @@ def stub() -> str:
         "# isort: skip_file",
         "",
     ]
-    lines += [f"from kvraft.client.{module} import {name}" for name, module in _MODULES.items()]
+    lines += [f"from kvraft.client.{module} import {name} as {name}" for name, module in _MODULES.items()]
     lines += ["", "__all__ = [", *(f'    "{name}",' for name in sorted(_MODULES)), "]"]
     return "\n".join(lines) + "\n"
 

@@ -6,11 +6,13 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kvctl.arguments.parameters import ParamType
+
 if TYPE_CHECKING:
     from kvraft.client import Grant
 
 
-class GrantType(click.ParamType["Grant"]):
+class GrantType(ParamType["Grant"]):
     """One grant."""
 
     name = "grant"

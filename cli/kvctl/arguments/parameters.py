@@ -5,7 +5,8 @@ from __future__ import annotations
 import math
 import os
 from pathlib import Path
-from typing import Any
+from types import GenericAlias
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -13,8 +14,17 @@ UINT64_MAX = 2**64 - 1
 SECONDS_MAX = 100 * 365 * 86_400
 """100 years, which every date and deadline can represent."""
 
+if TYPE_CHECKING:
+    ParamType = click.ParamType
+else:
 
-class _Text(click.ParamType[str]):
+    class ParamType(click.ParamType):
+        """click's is generic only from 8.4, and an application may need an earlier version."""
+
+        __class_getitem__ = classmethod(GenericAlias)
+
+
+class _Text(ParamType[str]):
     """The default type, for IDs, names and addresses: UTF-8 in every locale."""
 
     name = "text"
@@ -26,7 +36,7 @@ class _Text(click.ParamType[str]):
             self.fail(f"{value!r} is not UTF-8 text.", param, ctx)
 
 
-class _Bytes(click.ParamType[str]):
+class _Bytes(ParamType[str]):
     """Keys, values and payloads: any bytes. `encoding.from_typed` makes them of the text."""
 
     name = "text"
@@ -44,7 +54,7 @@ class _File(click.Path):
         return super().convert(value, param, ctx)
 
 
-class Seconds(click.ParamType[float]):
+class Seconds(ParamType[float]):
     """A finite number from `at_least` to `at_most`, or `above` a smallest one."""
 
     name = "seconds"

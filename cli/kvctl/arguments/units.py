@@ -9,13 +9,13 @@ from typing import Any
 
 import click
 
-from kvctl.arguments.parameters import SECONDS_MAX, UINT64_MAX
+from kvctl.arguments.parameters import SECONDS_MAX, UINT64_MAX, ParamType
 from kvraft.api.units import MILLISECONDS, parse_duration_ms, parse_size
 
 _SECONDS = {unit: MILLISECONDS[unit] // 1_000 for unit in "dhms"}
 
 
-class _Time(click.ParamType[datetime]):
+class _Time(ParamType[datetime]):
     """An ISO 8601 time with a time zone."""
 
     name = "time"
@@ -30,7 +30,7 @@ class _Time(click.ParamType[datetime]):
             self.fail(f"{value!r} is not a valid time; use the format 2030-01-31T12:00:00Z", param, ctx)
 
 
-class Duration(click.ParamType[float]):
+class Duration(ParamType[float]):
     """At least 1 second, as a number of seconds or with units, such as `90m` or `1d12h`."""
 
     name = "duration"
@@ -52,7 +52,7 @@ class Duration(click.ParamType[float]):
         return seconds
 
 
-class _Size(click.ParamType[int]):
+class _Size(ParamType[int]):
     """A number of bytes, with an optional decimal or binary unit, such as `500MB` or `64MiB`."""
 
     name = "size"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.parameters import POSITIVE
+from kvctl.arguments.parameters import POSITIVE, ParamType
 from kvctl.failure import refuse
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _NAME = re.compile(r"[\w\[:][\w.:\[\]%-]*")
 
 
-class _MemberName(click.ParamType[int | str]):
+class _MemberName(ParamType[int | str]):
     """Converts to an ID, or else leaves the text for `find_member`."""
 
     name = "member"

@@ -11,7 +11,7 @@ from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure, exit_false
+from kvctl.failure import Failure, confirm, exit_false
 from kvctl.printing.output import show
 from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
@@ -117,5 +117,5 @@ def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
 
 def _confirm(client: SyncClient, keys: KeyRange) -> None:
     count = client.kv.count(keys).count
-    if not click.confirm(f"Delete {count:,} keys?", err=True):
+    if not confirm(f"Delete {count:,} keys?"):
         raise Failure("nothing was deleted", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")

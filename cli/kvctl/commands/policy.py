@@ -9,7 +9,7 @@ import click
 
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
+from kvctl.failure import Failure, confirm
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
@@ -99,7 +99,7 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
 
 def _confirms() -> bool:
     try:
-        return click.confirm("Change to the standard policy?", err=True)
+        return confirm("Change to the standard policy?")
     except click.Abort as abort:
         if isinstance(abort.__context__, EOFError):
             return False

@@ -11,7 +11,7 @@ import click
 from kvctl.arguments.units import SIZE, Duration, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
+from kvctl.failure import Failure, confirm
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
@@ -142,11 +142,11 @@ def _confirm(current: Quotas, changes: dict[str, int]) -> None:
         for name, size in changes.items()
         if name.endswith("_history_bytes") and size and not 0 < getattr(current, name) <= size
     ]
-    if lowered and not click.confirm(f"Delete the history that exceeds {' or '.join(lowered)}?", err=True):
+    if lowered and not confirm(f"Delete the history that exceeds {' or '.join(lowered)}?"):
         raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
     if 0 < (after_s := changes.get("absent_after_s", 0)) < 86_400:  # a number without a unit means seconds
         question = f"Prune the queues of devices that are away for only {duration_text(after_s)}?"
-        if not click.confirm(question, err=True):
+        if not confirm(question):
             raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
 
 

@@ -16,7 +16,7 @@ from kvctl.arguments.units import end_options, time_text
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure, refuse
+from kvctl.failure import Failure, confirm, refuse
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
@@ -176,9 +176,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
     \b
     kvctl user erase alice --note "request 18"
     """
-    if not yes and not click.confirm(
-        f"Erase user {user_id!r} with all devices, contacts and messages?", err=True
-    ):
+    if not yes and not confirm(f"Erase user {user_id!r} with all devices, contacts and messages?"):
         raise Failure("nothing was erased", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
     with connect(settings) as client:
         if known_map(client).is_sharded:

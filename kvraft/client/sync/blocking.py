@@ -9,7 +9,7 @@ import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine
 from queue import Empty, SimpleQueue
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 from weakref import WeakSet
 
 from kvraft.client.errors import ClientClosed, KvraftError
@@ -18,6 +18,7 @@ from kvraft.client.wire.binding import Binding
 
 P = ParamSpec("P")
 ResultT = TypeVar("ResultT")
+ResultT_co = TypeVar("ResultT_co", covariant=True)
 ServiceT = TypeVar("ServiceT")
 
 _SIGNAL_CHECK_S = 0.1
@@ -225,9 +226,18 @@ class Blocking(Generic[ServiceT]):
         self._thread = thread
 
 
+class BlockingMethod(Protocol[P, ResultT_co]):
+    """A function in a class. Not every type checker would bind the `self` of a `Callable`."""
+
+    @overload
+    def __get__(self, instance: None, owner: Any, /) -> Callable[..., ResultT_co]: ...
+    @overload
+    def __get__(self, instance: Blocking[Any], owner: Any = None, /) -> Callable[P, ResultT_co]: ...
+
+
 def blocking(
     method: Callable[Concatenate[ServiceT, P], Coroutine[Any, Any, ResultT]],
-) -> Callable[Concatenate[Blocking[ServiceT], P], ResultT]:
+) -> BlockingMethod[P, ResultT]:
     @functools.wraps(method, updated=())  # without the mark of a coroutine function
     def call(self: Blocking[ServiceT], /, *args: P.args, **kwargs: P.kwargs) -> ResultT:
         return self._thread.run(lambda: method(self._service, *args, **kwargs))

@@ -14,7 +14,7 @@ from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from kvraft.client.errors import ClientClosed
-from kvraft.client.sync.blocking import Blocking, LoopThread
+from kvraft.client.sync.blocking import Blocking, BlockingMethod, LoopThread
 
 P = ParamSpec("P")
 ServiceT = TypeVar("ServiceT")
@@ -116,7 +116,7 @@ class _Paged(Protocol[ItemT_co]):
 
 def blocking_stream(
     method: Callable[Concatenate[ServiceT, P], _Paged[ItemT]],
-) -> Callable[Concatenate[Blocking[ServiceT], P], SyncIterator[ItemT]]:
+) -> BlockingMethod[P, SyncIterator[ItemT]]:
     """Returns the method, which returns a SyncIterator."""
 
     @functools.wraps(method)
@@ -128,7 +128,7 @@ def blocking_stream(
 
 def blocking_iteration(
     method: Callable[Concatenate[ServiceT, P], AsyncIterator[ItemT]],
-) -> Callable[Concatenate[Blocking[ServiceT], P], SyncIterator[ItemT]]:
+) -> BlockingMethod[P, SyncIterator[ItemT]]:
     """Returns the method, which is an asynchronous generator, as one that returns a SyncIterator."""
 
     @functools.wraps(method)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Concatenate, ParamSpec, TypeVar
 
 from kvraft.client.kv.keyspace import Kv
-from kvraft.client.sync.blocking import Blocking, blocking
+from kvraft.client.sync.blocking import Blocking, BlockingMethod, blocking
 from kvraft.client.sync.iterating import blocking_stream
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ ServiceT = TypeVar("ServiceT")
 
 def blocking_watch(
     method: Callable[Concatenate[ServiceT, P], Watch],
-) -> Callable[Concatenate[Blocking[ServiceT], P], SyncWatch]:
+) -> BlockingMethod[P, SyncWatch]:
     @functools.wraps(method)
     def watch(self: Blocking[ServiceT], /, *args: P.args, **kwargs: P.kwargs) -> SyncWatch:
         from kvraft.client.sync.watch import SyncWatch
