@@ -23,6 +23,12 @@ _MORE_LINES = Correction(
 
 CORRECTIONS: dict[str, dict[str, Correction]] = {
     "transcripts": {f"upgrade.txt: kvctl upgrade status{nth}": _MORE_LINES for nth in ("", " (2)", " (3)")},
+    "client": {
+        "unit.client.wire.test_method.test_client_methods_match_the_api_paths_and_response_types": Correction(
+            "It lists the RPCs that the library does not call, and the etcd proxy has a new one.",
+            "(`CompactRevisions`)",
+        ),
+    },
 }
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""

@@ -20,12 +20,13 @@ MODULES = [
 ]
 """What nodes say to each other, which no client does."""
 UNUSED = {
+    "/kvraft.v1.KvService/CompactRevisions",
     "/kvraft.v1.LeaseService/KeepAliveLeases",
     "/kvraft.v1.PipelineService/BatchCall",
     "/kvraft.v1.GatewayService/Multiplex",
     "/kvraft.v1.DeviceService/ConnectDevice",
 }
-"""For gateways and for end users' devices."""
+"""For gateways, the etcd proxy and for end users' devices."""
 BATCHED = {
     request.DESCRIPTOR
     for command in (pipeline_pb2.WriteCommand, user_data_pb2.UserDataCommand)
