@@ -10,7 +10,7 @@ import type { Store } from "./store.js";
 /** A file fails after this many attempts in a row that stored nothing although the gateway was reachable. */
 const FAILURES_MAX = 6;
 /** Each upload from the disk has a piece in memory, and a node takes only 4 of a user at a time. */
-const LOCAL_UPLOADS_MAX = 3;
+const LOCAL_UPLOADS_MAX = 2;
 /** Another tab may be about to write the message of a file. */
 const ORPHAN_MS = 30_000;
 

@@ -164,7 +164,7 @@ class World {
     if (method === "PATCH") {
       assert.equal(Number(headers["Upload-Offset"]), stored.length);
       const piece = Buffer.from(await new Response(body).arrayBuffer());
-      assert.ok(piece.length <= MIB);
+      assert.ok(piece.length <= 4 * MIB);
       this.uploadedBytes += piece.length;
       this.media.set(id, Buffer.concat([stored, piece]));
     }
@@ -179,12 +179,12 @@ for (const [os, options] of [
   const name = `on ${os}${options.encryption ? ", encrypted" : ""}`;
 
   test(`a picked file outlasts its original, a kill and an update, and is uploaded once in pieces ${name}`, async (t) => {
-    const [world, video] = [await new World(t, os).online(options), contentOf(3 * MIB)];
+    const [world, video] = [await new World(t, os).online(options), contentOf(5 * MIB)];
     const { phone } = world;
     world.intercept = () => world.uploadedBytes > MIB && new Promise(() => {});
     const id = await world.bob.send({ file: { uri: phone.pick("50% #1 ü?.mp4", video), type: "video" } });
     await world.until(() => world.uploadedBytes > MIB);
-    assert.ok(world.run.largestBytes <= MIB);
+    assert.ok(world.run.largestBytes <= 4 * MIB);
     world.run.kill();
     phone.purgeCache();
     phone.update();
@@ -192,7 +192,7 @@ for (const [os, options] of [
     await world.start().open(options);
     assert.equal(world.run.largestBytes <= 1, true, "a start reads no file");
     const [{ type, file }] = messagesOf(world.bob);
-    assert.deepEqual([type, file.name, file.mimeType, file.size], ["video", "50% #1 ü?.mp4", "video/mp4", 3 * MIB]);
+    assert.deepEqual([type, file.name, file.mimeType, file.size], ["video", "50% #1 ü?.mp4", "video/mp4", 5 * MIB]);
     const preview = await world.chat.fileUrl(file);
     world.intercept = () => {};
     world.chat.retryNow({ newNetwork: true });
@@ -206,7 +206,7 @@ for (const [os, options] of [
     );
     phone.purgeCache();
     assert.ok(contentAt(await world.chat.fileUrl(messagesOf(world.bob)[0].file)).equals(video));
-    assert.deepEqual([preview.endsWith(".mp4"), world.downloads, world.run.largestBytes <= MIB], [true, 1, true]);
+    assert.deepEqual([preview.endsWith(".mp4"), world.downloads, world.run.largestBytes <= 4 * MIB], [true, 1, true]);
   });
 
   test(`a kill at any write of a send loses no accepted message, repeats none and leaves no file ${name}`, async (t) => {
@@ -305,13 +305,13 @@ test("blobs, content URIs and empty files keep their order with texts", async (t
   );
 });
 
-test("only 3 files are uploaded at a time, in any number of conversations", async (t) => {
+test("only 2 files are uploaded at a time, in any number of conversations", async (t) => {
   const world = await new World(t).online();
   const [waiting, file] = [[], { uri: world.phone.pick("a.jpg", "photo") }];
   world.intercept = () => new Promise((resolve) => waiting.push(resolve));
   for (const peerId of "abcde") await world.chat.conversation({ peerId }).send({ file });
   await world.idle();
-  assert.equal(waiting.length, 3);
+  assert.equal(waiting.length, 2);
   world.intercept = () => {};
   for (const resolve of waiting) resolve();
   await world.until(() => world.gateway.history.length === 5);

@@ -6,7 +6,7 @@ import type { DiskFile, Entry, Modules } from "./modules.js";
 
 export const PIECE_BYTES = 256 * 1_024;
 /** Each read allocates its result. */
-const READ_BYTES = 64 * 1_024;
+const READ_BYTES = 32 * 1_024;
 
 /** Returns a file name that is safe whatever the text. */
 export const digestOf = (text: string) => hex(sha256(utf8(text)).subarray(0, 16));

@@ -1,4 +1,5 @@
 // Moves files between the disk and the gateway. React Native's XMLHttpRequest would convert their bytes to base64.
+import { startTimer, type Timer } from "../async.js";
 import { storageError } from "../failures.js";
 import { type Source, unreadable } from "../files.js";
 import type { Reply, Transport } from "../transfer.js";
@@ -6,12 +7,21 @@ import { PIECE_BYTES, read, remove } from "./disk.js";
 import type { DiskFile, Modules } from "./modules.js";
 
 const PIECE_BYTES_MIN = 32 * 1_024;
-const PIECE_BYTES_MAX = 1_024 * 1_024;
+/** The server's block. It writes a block again for each request that ends inside it. */
+const PIECE_BYTES_MAX = 4 * 2 ** 20;
 /** Only the end of a request shows progress, so a piece should take about this long. */
-const PIECE_MS = 2_000;
+const PIECE_MS = 5_000;
+const SPARE_MS = 10_000;
 
 /** The buffers of finished requests. New ones would pile up as garbage, because they outlive minor collections. */
 const spareBuffers: Uint8Array[] = [];
+let spareTimer: Timer | undefined;
+
+function spare(buffer: Uint8Array): void {
+  spareBuffers.push(buffer);
+  clearTimeout(spareTimer);
+  spareTimer = startTimer(() => spareBuffers.splice(0), SPARE_MS);
+}
 
 /** Returns a file whose slices are read when they are needed. */
 export function sourceOf(file: DiskFile): Source {
@@ -34,9 +44,10 @@ export function sourceOf(file: DiskFile): Source {
     const response = await fetch(url, { method, headers, signal, body: bytes });
     const text = await response.text();
     const fitting = Math.round((piece.size * PIECE_MS) / Math.max(1, Date.now() - startTime));
-    source.pieceBytes = Math.max(PIECE_BYTES_MIN, Math.min(PIECE_BYTES_MAX, fitting));
+    const restOfBlock = PIECE_BYTES_MAX - ((piece.start + piece.size) % PIECE_BYTES_MAX);
+    source.pieceBytes = Math.min(restOfBlock, Math.max(PIECE_BYTES_MIN, fitting));
     if (response.ok) {
-      spareBuffers.push(buffer);
+      spare(buffer);
       onProgress(piece.size);
     }
     return { status: response.status, headers: response.headers as Reply["headers"], text: async () => text } as Reply;

@@ -137,7 +137,7 @@ for (const [os, otherOs] of [
       assert.deepEqual([file.name, encryption], ["50% ü #1.mp4", "encrypted"]);
       assert.ok(contentAt(await reader.fileUrl(file)).equals(video));
     }
-    assert.ok(app.network.uploadedBytes < 9 * MIB && Math.max(app.largestBytes, other.largestBytes) <= MIB);
+    assert.ok(app.network.uploadedBytes < 9 * MIB && Math.max(app.largestBytes, other.largestBytes) <= 4 * MIB);
     await readers[0].logout();
     assert.equal(filesOf(second).length, 1);
     await chat.conversation(group.id).delete(id);
