@@ -39,7 +39,8 @@ export function sourceOf(file: DiskFile): Source {
   };
   const transport: Transport = async ({ method, url, headers, body }, signal, onProgress) => {
     const piece = body as unknown as ReturnType<typeof slice>;
-    const [buffer, startTime] = [spareBuffers.pop() ?? new Uint8Array(PIECE_BYTES_MAX), Date.now()];
+    const [used, startTime] = [spareBuffers.pop(), Date.now()];
+    const buffer = used && used.length >= piece.size ? used : new Uint8Array(Math.min(size, PIECE_BYTES_MAX));
     const bytes = readAt(piece.start, buffer.subarray(0, piece.size));
     const response = await fetch(url, { method, headers, signal, body: bytes });
     const text = await response.text();
