@@ -100,7 +100,8 @@ def send_direct(
     reacted: Sequence[Item],
     last_us: int,
 ) -> Iterator[int]:
-    """Changes the side of the command's user and, if that has changed, the peer's."""
+    """Changes both sides. A marker or reaction that this side has already, or cannot take, may still be new
+    to the peer's."""
     user_id, peer_id, body = request.user_id, request.peer_id, cell_pb2.Effect.DirectImport()
     body.user_id, body.last_time_us = user_id, last_us
     body.read_times.extend(request.read_times)
@@ -109,7 +110,7 @@ def send_direct(
     effect = Effect(space, "direct_import", body)
     effect.prepared = added
     _add_to_side(space, user_id, peer_id, effect)
-    if space.changed and peer_id != user_id:
+    if (added or reacted or request.read_times) and peer_id != user_id:
         route = Route(space, user_id, [peer_id])
         for each in () if route.local else added:
             body.entries.add(**each._asdict())
