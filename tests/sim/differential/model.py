@@ -709,9 +709,9 @@ class Model:
             if is_shown and (entry := view.log.entries.get(message)):
                 entry.reactions[user].set(self.effects.issue(object()), value)
         through = read.get(account.user, step.messages[-1].message if has_grown else "m0")
-        if entry := last_entry(through, logged):
+        if (entry := last_entry(through, logged)) and (seen := view.entries()):
             # A marker cannot be beyond the last entry that the user sees.
-            entry = min(entry, *[each for each, _ in view.entries()[-1:]], entry, key=lambda each: each.index)
+            entry = min(entry, seen[-1][0], key=lambda each: each.index)
             if not view.marker or view.marker.index < entry.index:
                 view.marker, view.seen_index = entry, max(view.seen_index, entry.index)
         if group and account.user in read and (entry := last_entry(read[account.user], logged)):
