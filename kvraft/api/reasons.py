@@ -507,7 +507,9 @@ class Reason(ReasonRow):
     )
     CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
     IMPORT_REFUSED = _row(
-        "FAILED_PRECONDITION", "the conversation is already in use, or its user was erased", number=57
+        "FAILED_PRECONDITION",
+        "the conversation was changed outside the import, or a user was erased",
+        number=57,
     )
 
     # --- the change feed ------------------------------------------------------------------------

@@ -196,7 +196,7 @@ class HistoryServiceServicer:
         even if they have been deleted since. Make the calls for one conversation one at a time.
 
         A conversation with a message that was not imported does not change any more. If a message is
-        missing there, or if a user of a direct conversation has been erased, the call returns
+        missing there, or if its author or a user of a direct conversation has been erased, the call returns
         FAILED_PRECONDITION with reason IMPORT_REFUSED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
+import sys
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -102,9 +104,16 @@ def test_a_live_conversation_is_refused_by_name_and_the_others_continue(node: Se
         client.messages.send("ann", to="bob", text="live", message_id="live", keep_history=True)
     result = load(node, line(1), line(2, to="cy"), line(3, to=None, group="none"), line(6, to="cy"))
     assert (result.exit_code, json.loads(result.stdout)["refused"]) == (10, ["ann and bob", "group none"])
-    assert "refused: ann and bob: " in result.stderr
+    assert re.search("refused: ann and bob: .*has a message that was not imported", result.stderr)
     assert "line 2 is older than" in result.stderr
     assert (ids(node, "bob", peer="ann"), ids(node, "cy", peer="ann")) == (["live"], ["m5", "m6"])
+
+
+def test_a_plain_import_gives_an_imported_user_a_device(node: Served) -> None:
+    assert load(node, line(1)).exit_code == 0
+    assert node.run("msg", "import", "-", stdin=text_of(line(2)).encode()).exit_code == 0
+    with node.client() as client:
+        assert [each.message.message_id for each in client.messages.pull("bob", "main").deliveries] == ["m2"]
 
 
 BAD = {
@@ -123,6 +132,9 @@ BAD = {
     "the group has 0 members": {"kind": "group", "group": "g"},
     "`members` is not a list": {"kind": "group", "group": "g", "members": "ann"},
     "not message, group or read": {"kind": "user"},
+    "before 1980": line(12, time=20210304),
+    "outside the input's directory": line(13, media={"path": sys.executable}),
+    "names no file in the media store": line(14, media={"uri": "kvraft://media/bad"}),
     "invalid JSON": "{",
 }
 

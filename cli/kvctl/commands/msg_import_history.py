@@ -37,19 +37,21 @@ def import_history(settings: Settings, plan: Plan, file: str, zone: tzinfo | Non
             counts = Counts() if dry_run else run_async(_import(settings, plan, spool))
     except sqlite3.OperationalError as error:
         raise OSError(f"cannot sort the input: {error}; set TMPDIR to a directory with more space") from error
+    if not spool.messages:
+        warn("the input has no messages")
     result = f"{counts.imported:,} imported, {counts.present:,} already present"
     summary = f"{spool.messages:,} messages, {bad:,} lines skipped; {'dry run' if dry_run else result}"
     show(settings, {"messages": spool.messages, "skipped": bad, **asdict(counts)}, summary)
     if counts.unlinked_replies:
         warn(f"{counts.unlinked_replies:,} replies name no imported message, and are plain messages")
     problems = {
-        "conversations were refused": len(counts.refused),
-        "messages were too old to be appended": counts.out_of_order,
-        "messages or reactions were evicted by a quota or max_messages": counts.evicted,
+        "refused conversations": len(counts.refused),
+        "messages that were too old to be appended": counts.out_of_order,
+        "evictions by a quota or max_messages": counts.evicted,
     }
-    if found := "; ".join(f"{count:,} {what}" for what, count in problems.items() if count):
+    if found := "; ".join(f"{what}: {count:,}" for what, count in problems.items() if count):
         raise Failure(
-            f"the import is incomplete: {found}",
+            f"the import is incomplete ({found})",
             exit_code=ExitCode.PARTIAL,
             reason="PARTIAL",
             applied="unknown",

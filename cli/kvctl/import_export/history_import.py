@@ -14,6 +14,8 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
 from kvctl.import_export.history_lines import Kind, Line
 from kvctl.import_export.history_spool import Spool
 from kvctl.import_export.message_import import RETRY_S, RETRY_S_MAX
@@ -25,6 +27,7 @@ from kvraft.v1.group_pb2 import ImportGroupRequest
 from kvraft.v1.message_pb2 import ImportHistoryRequest
 
 T = TypeVar("T")
+_LEVEL = 7
 _BATCH_BYTES = limits.IMPORT_BYTES_MAX // 2
 """It leaves room for the read state. A message with its reactions is smaller."""
 _TRANSIENT = (errors.Unavailable, errors.DeadlineExceeded, errors.OutcomeUnknown, errors.ResourceExhausted)
@@ -61,6 +64,10 @@ class HistoryImporter:
 
     async def run(self) -> None:
         """Raises KvraftError if the cluster refuses all imports, or stays unavailable."""
+        status = await self._call(self._client.cluster.status)
+        if 0 < status.feature_level < _LEVEL:  # an older node would call each request invalid
+            message = f"the import needs feature level {_LEVEL}; upgrade the nodes, and finalize"
+            raise Failure(message, exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
         try:
             async with asyncio.TaskGroup() as tasks:
                 for conversation, size in self._spool.conversations():
@@ -133,7 +140,11 @@ class HistoryImporter:
             upload = partial(
                 self._client.media.upload, user_id, path, mime_type=media.mime_type, media_id=media_id
             )
-            await self._call(upload)
+            try:
+                await self._call(upload)
+            except errors.KvraftError:
+                print_note(f"kvctl: line {batch[-1][0]:,}: cannot upload {path!r}")
+                raise
             response = await self._write("import_history", request)
         late, counts = response.out_of_order_message_ids[:], self.counts
         for number, line in batch if late else ():

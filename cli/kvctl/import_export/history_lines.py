@@ -29,6 +29,8 @@ _ROLES = {
 }
 _FILE_TYPES = {"image": ContentType.IMAGE, "audio": ContentType.VOICE, "video": ContentType.VIDEO}
 _EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
+_TIME_US_MIN = 315_532_800_000_000
+"""1980. Numbers such as 20210304 or a spreadsheet's day count would be earlier as Unix times."""
 
 
 class Kind(IntEnum):
@@ -123,11 +125,15 @@ def _add_media(fields: Fields, message: Message, conversation: str, directory: P
         path = str(directory / media.text("path"))
         if not (os.path.isfile(path) and os.access(path, os.R_OK)):
             raise BadLineError(f"`media`: cannot read the file {path!r}")
+        if not Path(path).resolve().is_relative_to(directory.resolve()):
+            raise BadLineError(f"`media`: {path!r} is outside the input's directory")
         uri = media_uris.uri_of(message.sender_id, _digest(f"{conversation}\n{message.message_id}"))
         mime_type = media.text("mime_type", "") or mimetypes.guess_type(path)[0] or "application/octet-stream"
         ref = MediaRef(uri=uri, size_bytes=Path(path).stat().st_size, mime_type=mime_type)
     else:
         ref = media_of(media).to_message()
+        if media_uris.is_ours(ref.uri) and not media_uris.parse(ref.uri):
+            raise BadLineError(f"`media.uri` is {ref.uri!r}, which names no file in the media store")
     name = media_uris.NOT_IN_FILE_NAME.sub("_", media.text("file_name", Path(path).name)).encode()
     ref.file_name = name[-limits.FILE_NAME_BYTES_MAX :].decode(errors="ignore") if name.strip(b". ") else ""
     _limited("`media.mime_type`", ref.mime_type.encode(), limits.MIME_TYPE_BYTES_MAX)
@@ -168,8 +174,8 @@ def _time_us(fields: Fields, zone: tzinfo | None) -> int:
     if (moment := fields.zoned_time("time", zone)) is None:
         raise fields.missing("`time`")
     time_us = (moment - _EPOCH) // _MICROSECOND
-    if not 0 <= time_us < time.time() * 1e6 + limits.DAY_MS * 1e3:
-        raise BadLineError(f"`time` is {moment.isoformat()}, which is before 1970 or in the future")
+    if not _TIME_US_MIN <= time_us < time.time() * 1e6 + limits.DAY_MS * 1e3:
+        raise BadLineError(f"`time` is {moment.isoformat()}, which is before 1980 or in the future")
     return time_us
 
 

@@ -328,11 +328,11 @@ class Importer:
         from kvraft.client import InvalidArgument, NotFound
 
         with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
-            try:
-                await self._client.sessions.list_devices(user_id)
-            except NotFound:
-                registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
-                self.counts.users += registered.created
+            with contextlib.suppress(NotFound):
+                if (await self._client.sessions.list_devices(user_id)).devices:
+                    return
+            registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
+            self.counts.users += registered.created
 
     # --- what is done ---------------------------------------------------------------------------
 

@@ -435,18 +435,20 @@ class Effect(_message.Message):
         floor_revision: int
         def __init__(self, revision: _Optional[int] = ..., sender_id: _Optional[str] = ..., message_id: _Optional[str] = ..., encoded: _Optional[bytes] = ..., number: _Optional[int] = ..., floor_revision: _Optional[int] = ...) -> None: ...
     class DirectImport(_message.Message):
-        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us")
+        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us", "through_revision")
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         ENTRIES_FIELD_NUMBER: _ClassVar[int]
         REACTED_FIELD_NUMBER: _ClassVar[int]
         READ_TIMES_FIELD_NUMBER: _ClassVar[int]
         LAST_TIME_US_FIELD_NUMBER: _ClassVar[int]
+        THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
         user_id: str
         entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
         reacted: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.Item]
         read_times: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.ReadTime]
         last_time_us: int
-        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ...) -> None: ...
+        through_revision: int
+        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ..., through_revision: _Optional[int] = ...) -> None: ...
     class GroupImport(_message.Message):
         __slots__ = ("group_id", "entries", "read")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]

@@ -243,7 +243,8 @@ class Model:
             return {self._result_of_reaction(step)}
         if isinstance(step, steps.Import):
             is_missing = any(each.message not in self.messages for each in step.messages)
-            is_erased = step.to in self.erased or step.peer in self.erased
+            authors = [each.user for each in step.messages if each.message not in self.messages]
+            is_erased = any(each in self.erased for each in (step.to, step.peer, *authors))
             return {"IMPORT_REFUSED" if is_erased or (is_missing and self._is_live(step)) else ACCEPTED}
         if not isinstance(step, steps.InConversation):
             return {ACCEPTED}
@@ -663,12 +664,12 @@ class Model:
         return self.accounts.setdefault(user, Account(user, None))
 
     def _import(self, step: steps.Import) -> int:
-        """Everybody sees an import when it returns. Nothing is queued, and a reused ID gets nothing."""
+        """Everybody sees an import when it returns. Nothing is queued."""
         group, new = (
             self.groups.get(step.to),
             [each for each in step.messages if each.message not in self.messages],
         )
-        sides = {each: step.to for each in group.members if not each.previous} if group else {}
+        sides = dict.fromkeys(group.members, step.to) if group else {}
         for user, name in () if group else ((step.to, step.peer), (step.peer, step.to)):
             sides[self._imported_account(user)] = name
         for send in new:

@@ -116,7 +116,7 @@ type HistoryServiceClient interface {
 	// even if they have been deleted since. Make the calls for one conversation one at a time.
 	//
 	// A conversation with a message that was not imported does not change any more. If a message is
-	// missing there, or if a user of a direct conversation has been erased, the call returns
+	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(ctx context.Context, in *ImportHistoryRequest, opts ...grpc.CallOption) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
@@ -356,7 +356,7 @@ type HistoryServiceServer interface {
 	// even if they have been deleted since. Make the calls for one conversation one at a time.
 	//
 	// A conversation with a message that was not imported does not change any more. If a message is
-	// missing there, or if a user of a direct conversation has been erased, the call returns
+	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(context.Context, *ImportHistoryRequest) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other

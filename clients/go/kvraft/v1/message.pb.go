@@ -5262,8 +5262,8 @@ type ImportHistoryResponse struct {
 	OutOfOrderMessageIds []string `protobuf:"bytes,3,rep,name=out_of_order_message_ids,json=outOfOrderMessageIds,proto3" json:"out_of_order_message_ids,omitempty"`
 	// Number of replies that were added as plain messages, because no imported message has the ID that they name.
 	UnlinkedReplies uint32 `protobuf:"varint,4,opt,name=unlinked_replies,json=unlinkedReplies,proto3" json:"unlinked_replies,omitempty"`
-	// Number of messages and reactions that a quota or `max_messages` has removed or kept out. It omits those of a
-	// peer in another cell.
+	// Number of messages and reactions that a quota or `max_messages` has removed or kept out, counted for each
+	// user of a direct conversation. For a peer in another cell, it is an estimate.
 	Evicted       uint32 `protobuf:"varint,5,opt,name=evicted,proto3" json:"evicted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9263,7 +9263,7 @@ func (x *ReceiveEvent_Closed) GetLeaderAddress() string {
 type ImportHistoryRequest_Item struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The message, with its destination and `original_time`. Its ID must be unique in the conversation.
-	// In a group, the sender need not be a member or a user. It must not be silent.
+	// In a group, the sender need not be a member. It must not be silent.
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// ID of the earlier imported message that it replies to, if any.
 	ReplyToMessageId string `protobuf:"bytes,2,opt,name=reply_to_message_id,json=replyToMessageId,proto3" json:"reply_to_message_id,omitempty"`

@@ -49,7 +49,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
     """Removes the messages up to a revision, and notifies the user's other devices if there were any."""
     user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     devices = devices_of(space.state, user_id)
-    if not devices:
+    if space.get(keys.user_key(user_id)) is None:
         return Failed(Reason.USER_NOT_FOUND, name=user_id)
     pending_keys = pending_effects.keys_of_channel(space, user_id, group_id or peer_id)
     queued_work = sum(queues.work_of(queues.find(space.state, *each)) for each in devices)

@@ -53,14 +53,15 @@ def reactions_of(
 
 
 def _read_positions(
-    space: UserSpace, log: Place, read_times: Sequence[ImportHistoryRequest.ReadTime]
+    space: UserSpace, log: Place, read_times: Sequence[ImportHistoryRequest.ReadTime], through: int
 ) -> dict[str, Position]:
-    """Returns how far each listed user has read. An entry that is too far back to be found was among the
-    newest in an earlier request."""
+    """Returns how far each listed user has read. The search goes back from the log's end or, if the request
+    only repeats messages, `through` its last one. An entry that is too far back was in an earlier request."""
     thread = decode_thread(space.get(log.thread()) or b"")
     positions = {each.user_id: (0, 0) for each in read_times}
     waiting = sorted((each.time.ToMicroseconds(), each.user_id) for each in read_times)
-    newest = entries.scan(space.state, log, thread.floor_revision(), thread.last_revision, reverse=True)
+    last = through or thread.last_revision
+    newest = entries.scan(space.state, log, thread.floor_revision(), last, reverse=True)
     for entry in islice(newest, READ_RECEIPT_MESSAGES_MAX if waiting else 0):
         space.looked_at += 1
         if (message := Message.FromString(entry.message)).HasField("original_time"):
@@ -93,17 +94,18 @@ def _mark_read(space: UserSpace, place: Place, number: int, revision: int) -> No
         space.put(place.thread(), view.encode(), previous)
 
 
-def send_direct(
+def send_direct(  # noqa: PLR0917 - the state of one command
     space: UserSpace,
     request: ImportHistoryRequest,
     added: Sequence[Imported],
     reacted: Sequence[Item],
     last_us: int,
+    through: int,
 ) -> Iterator[int]:
     """Changes both sides. A marker or reaction that this side has already, or cannot take, may still be new
     to the peer's."""
     user_id, peer_id, body = request.user_id, request.peer_id, cell_pb2.Effect.DirectImport()
-    body.user_id, body.last_time_us = user_id, last_us
+    body.user_id, body.last_time_us, body.through_revision = user_id, last_us, through
     body.read_times.extend(request.read_times)
     for item in reacted:
         body.reacted.add(message={"message_id": item.message.message_id}, reactions=item.reactions)
@@ -147,7 +149,8 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
             slot_key = reaction_rows.slot_key(user_id, peer_id)
             if space.get(slot_key) is None:
                 space.put(slot_key, keys.NO_ROW, None)
-    for reader_id, position in _read_positions(space, log, read_times).items() if read_times else ():
+    positions = _read_positions(space, log, read_times, body.through_revision) if read_times else {}
+    for reader_id, position in positions.items():
         if reader_id == user_id:
             _mark_read(space, log, *position)
         elif reader_id == peer_id and not is_blocking:
@@ -159,11 +162,11 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
 
 
 def send_to_group(
-    space: UserSpace, request: ImportHistoryRequest, added: Sequence[Entry], reacting: Set[str]
+    space: UserSpace, request: ImportHistoryRequest, added: Sequence[Entry], reacting: Set[str], through: int
 ) -> Iterator[int]:
     """Stores the read markers in a group's log, and sends each participant their part of the import."""
     group_id, log = request.group_id, history_rows.group_log(request.group_id)
-    positions = _read_positions(space, log, request.read_times)
+    positions = _read_positions(space, log, request.read_times, through)
     default = (added[-1].number, added[-1].revision) if added else (0, 0)
     member_ids, readers = group_rows.member_ids(space.state, group_id), defaultdict[Position, list[str]](list)
     for user_id in member_ids:
@@ -187,21 +190,21 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
     reactions."""
     body, group_id = effect.body, effect.body.group_id
     for user_id in user_ids:
-        if not devices.import_user(space, user_id):
+        is_member = space.get(keys.user_group_key(user_id, group_id)) is not None
+        if not (is_member or devices.import_user(space, user_id)):
             if space.get(keys.user_key(user_id)) is None:  # the erasure has not found these reactions
                 yield from reactions.send_erasure(
                     space, user_id, group_id, reactions.Erasure(user_id=user_id)
                 )
             continue
-        place, shown = (
-            history_rows.group_view(user_id, group_id),
-            [each for each in body.entries if each.number],
-        )
+        place = history_rows.group_view(user_id, group_id)
+        seen = decode_thread(space.get(place.thread()) or b"").last_revision
+        shown = [each for each in body.entries if each.number and each.revision > seen]
         if devices_and_blocks(space.get(place.owner) or b"")[1]:
             shown = [each for each in shown if not _blocks_in_groups(space, user_id, each.sender_id)]
         for _, run in groupby(enumerate(shown), lambda each: each[1].number - each[0]):
             _extend(space, user_id, group_id, [entry for _, entry in run])
-        if space.get(keys.user_group_key(user_id, group_id)) is None:
+        if not is_member:
             history.clear(space, place, space.revision)
         own = [each.number for each in shown if each.sender_id == user_id]
         _mark_read(space, place, max(body.read.number, own[-1] if own else 0), body.read.revision)
@@ -218,8 +221,7 @@ def _extend(space: UserSpace, user_id: str, group_id: str, run: Sequence[Entry])
     place, first, last = history_rows.group_view(user_id, group_id), run[0], run[-1]
     log = Thread(first.number, first.revision, trimmed_revision=first.floor_revision)
     log.active_revision = space.revision
-    if decode_thread(space.get(place.thread()) or b"").last_revision < first.revision:
-        history.extend_view(space, user_id, group_id, log, False)
+    history.extend_view(space, user_id, group_id, log, False)
     if last.number > first.number:
         view, previous = threads.load(space, place)
         view.last_number = last.number - 1

@@ -21,7 +21,7 @@ from kvraft.machine.users.core import group_rows, pending_effects, placement, us
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history, history_rows, import_rows, reaction_writes
+from kvraft.machine.users.history import history, history_rows, import_rows, reaction_writes, retention, sizes
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.history.import_rows import Imported
 from kvraft.machine.users.media import media_grants
@@ -46,7 +46,10 @@ def _reads(request: ImportHistoryRequest) -> Callable[[StateReader], None]:
 
     def read(state: StateReader) -> None:
         if request.peer_id:
-            state.get(history_rows.direct(request.peer_id, request.user_id).thread())
+            log = history_rows.direct(request.peer_id, request.user_id)
+            state.get(log.thread())
+            state.get(log.owner)
+            sizes.usage(state, log.owner)
         for message, file in _files(request):
             state.get(user_incarnations.key(message.sender_id))
             media_grants.reader_floor(state, message.sender_id)
@@ -75,15 +78,16 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     if group_id and group_rows.find(space.state, group_id) is None:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
-    for each in () if group_id else (user_id, peer_id):
-        if revocations.was_erased(space.state, each):
-            return import_rows.refusal(f"user {each!r} has been erased")
     if peer_id and pending_effects.may_exist(space, user_id, peer_id):
         return Failed(Reason.OUTBOX_FULL)  # a backup may hold back the previous import, so the caller retries
     log = history_rows.view_of(user_id, peer_id, group_id).log()
     record, response = import_rows.Record(space, log), ImportHistoryResponse()
     items = request.messages[:]
     missing = [each for each in items if not record.row or not record.revision_of(each.message.message_id)]
+    users = sorted({each.message.sender_id for each in missing} if group_id else {user_id, peer_id})
+    for each in users:
+        if revocations.was_erased(space.state, each):
+            return import_rows.refusal(f"user {each!r} has been erased")
     sides = [log] if group_id else [log, history_rows.direct(peer_id, user_id)]
     if any(record.has_live_message(space.foreign, each) for each in sides):
         return import_rows.IN_USE if missing else response
@@ -104,12 +108,16 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     evicted, floor = space.touched.evicted, _floor_number(space, log)
     added = _with_revisions(space, request, record, missing, with_files, response)
     last_us = missing[-1].message.original_time.ToMicroseconds() if missing else 0
+    through = record.revision_of(items[-1].message.message_id) if items and not missing else 0
     if group_id:
         entries = yield from _add_to_group(space, record, added, last_us)
         reacting = yield from _react_in_group(space, log, record, reacted, response)
-        yield from imported_views.send_to_group(space, request, entries, reacting)
+        yield from imported_views.send_to_group(space, request, entries, reacting, through)
+        former = sorted(set(users) - set(participants))
+        yield from Route(space, group_id, former).send(Effect(space, "imported_user", True))
     else:
-        yield from imported_views.send_direct(space, request, added, reacted, last_us)
+        response.evicted += 0 if placement.serves(space, peer_id) else _peer_evicts(space, sides[1], added)
+        yield from imported_views.send_direct(space, request, added, reacted, last_us, through)
     response.evicted += max(_floor_number(space, log) - floor, space.touched.evicted - evicted)
     response.imported = len(added)
     return response
@@ -117,6 +125,15 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
 
 def _floor_number(space: UserSpace, log: Place) -> int:
     return history_rows.decode_thread(space.get(log.thread()) or b"").floor_number
+
+
+def _peer_evicts(space: UserSpace, log: Place, added: Sequence[Imported]) -> int:
+    """Returns at least how many messages a peer in another cell will lose when these arrive."""
+    state, thread = space.foreign, history_rows.decode_thread(space.foreign.get(log.thread()) or b"")
+    room = retention.of_user(state.get(log.owner) or b"")[1] - (thread.last_number - thread.floor_number)
+    quota, size_bytes = sizes.quota_of(space.state, log), sum(len(each.encoded) for each in added)
+    is_full = quota and sizes.kind_to_evict(state, log.owner, quota - size_bytes) is not None
+    return min(len(added), max(len(added) - room, int(is_full)))
 
 
 def _with_revisions(  # noqa: PLR0917 - the state of one command

@@ -177,6 +177,8 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
         return refused
     found = recipients(space.state, message)
+    if not (isinstance(found, Failed) or found[0].device_ids or (message.keep_history and not times.due_ms)):
+        found = Failed(Reason.USER_NOT_FOUND, name=user_id)  # an imported user has no queue to hold it
     if message.silent and user_id == sender_id and not isinstance(found, Failed):
         found = fanout.recipients(space.state, message, (user_id,))  # without the sending device
     if payloads:  # they include those for the sender's other devices

@@ -143,7 +143,7 @@ def test_members_see_a_groups_history_with_the_messages_of_former_members(store:
     assert store.texts("cy", GROUP) == ["m1", "m2", "m3", "m4"]
     assert store.texts("bob", GROUP) == ["m1", "m3", "m4"]
     assert [store.unread(each, GROUP) for each in ("ada", "bob", "cy")] == [0, 1, 3]
-    assert (store.live("ada"), store.live("bob"), find_user(store.state, "gone")) == ([], [], None)
+    assert (store.live("ada"), store.live("bob"), store.texts("gone", GROUP)) == ([], [], [])
     store.post("bob", GROUP, "live")
     assert [store.unread(each, GROUP) for each in ("ada", "bob", "cy")] == [1, 0, 4]
 
@@ -153,11 +153,62 @@ def test_a_group_follows_the_import_until_it_has_a_live_message(store: Store) ->
     store.load(GROUP, *IN_GROUP[:2])
     assert store.load_group("ada", "cy").group.title == "Old"
     store.load(GROUP, *IN_GROUP)
-    assert (store.texts("bob", GROUP), store.texts("cy", GROUP)) == (["m1", "m2"], ["m3", "m4"])
+    assert (store.texts("bob", GROUP), store.texts("cy", GROUP)) == (["m1", "m2"], ["m1", "m2", "m3", "m4"])
     store.post("ada", GROUP, "live")
     assert store.load_group("ada", "cy").group.member_count == 2
     assert store.load_group("ada", "bob") is store.load(GROUP, item(5, "ada", GROUP)) is Reason.IMPORT_REFUSED
     assert group_rows.member_ids(store.state, GROUP) == ["ada", "cy"]
+
+
+def test_a_member_of_a_later_run_sees_the_earlier_messages(store: Store) -> None:
+    store.block("bob", "gone", groups=True)
+    store.load_group("ada", "dee")
+    store.load(GROUP, *IN_GROUP[:2])
+    store.load_group("ada")
+    store.load(GROUP, *IN_GROUP[2:])
+    store.load_group("ada", "bob", "cy", "dee", "gone")
+    for user_id in ("cy", "dee", "gone"):
+        assert (store.texts(user_id, GROUP), store.unread(user_id, GROUP)) == (["m1", "m2", "m3", "m4"], 0)
+    assert store.texts("bob", GROUP) == ["m1", "m3", "m4"]
+
+
+def test_a_later_run_does_not_return_a_removed_member(store: Store) -> None:
+    store.load_group("ada", "bob", membership_events=True)
+    store.load(GROUP, *IN_GROUP)
+    store.do("remove_group_members", group_pb2.RemoveGroupMembersRequest(group_id=GROUP, user_ids=["bob"]))
+    assert store.load_group("ada", "bob", membership_events=True) is Reason.IMPORT_REFUSED
+    assert group_rows.member_ids(store.state, GROUP) == ["ada"]
+
+
+def test_a_former_member_can_be_erased_and_no_further_message_of_theirs_is_imported(store: Store) -> None:
+    store.load_group("ada", "bob")
+    store.load(GROUP, *IN_GROUP)
+    store.erase("gone")
+    assert store.load(GROUP, *IN_GROUP, item(5, "ada", GROUP)).imported == 1
+    assert store.load(GROUP, item(6, "gone", GROUP)) is Reason.IMPORT_REFUSED
+
+
+def test_a_user_without_devices_gets_only_what_the_history_keeps(store: Store) -> None:
+    store.load("cy", *DIRECT)
+    message = {"message_id": "plain", "sender_id": "ada", "user_id": "cy", "content_type": TEXT}
+    assert store.do("send_message", message_pb2.SendMessageRequest(message=message)) is Reason.USER_NOT_FOUND
+    store.clear("cy", "ada")
+    assert store.texts("cy", "ada") == []
+
+
+@pytest.mark.parametrize("to", ["bob", GROUP])
+def test_a_later_run_advances_a_marker_far_from_the_end(store: Store, to: str) -> None:
+    store.load_group("ada", "bob")
+    target = GROUP if to == GROUP else "ada"
+    batches = [
+        [item(first + each, "bob", target) for each in range(1, 101)] for first in range(0, 1_200, 100)
+    ]
+    for read in (10, 150):
+        for batch in batches:
+            store.load(to, *batch, ada=read)
+    store.load(to, *batches[0], ada=1)
+    last_read = next(each for each in store.entries("ada", to) if each.message.message_id == "m150")
+    assert ("ada", last_read.revision) in store.conversation("bob", target).markers()
 
 
 def test_a_group_of_the_application_keeps_its_members_and_a_deleted_one_starts_again(store: Store) -> None:
@@ -195,6 +246,9 @@ def test_an_erasure_removes_imported_reactions_and_no_run_brings_the_user_back(s
         [],
         None,
     )
+    store.do("add_group_members", group_pb2.AddGroupMembersRequest(group_id=GROUP, user_ids=["cy"]))
+    store.load(GROUP, item(3, "ada", GROUP))
+    assert store.texts("cy", GROUP) == ["m3"]
 
 
 def test_a_blocker_gets_nothing_of_the_blocked_user(store: Store) -> None:
