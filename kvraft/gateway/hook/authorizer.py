@@ -6,6 +6,7 @@ import asyncio
 import hashlib
 import math
 import time
+import uuid
 from collections import Counter, OrderedDict
 from collections.abc import Hashable, Sequence
 from contextlib import suppress
@@ -27,6 +28,7 @@ from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.parsing import invalid
 from kvraft.v1.auth_pb2 import WhoAmIRequest
+from kvraft.v1.message_pb2 import SendMessageRequest
 from kvraft.wire.rate_limit import Pace
 
 PENDING_MAX = 1_024
@@ -36,8 +38,6 @@ BATCH_CONCURRENCY = 8
 CACHE_ENTRIES_MAX = 50_000
 IDENTITY_S = 60.0
 """How long a token's user and rate limit are remembered. The nodes still authenticate every request."""
-OUTAGE_TIMEOUTS = 3
-"""This many timeouts of one user, or timeouts of this many users, mean that the back end hangs."""
 _KEY_LENGTH_MAX = 2 * USER_ID_BYTES_MAX + 1
 _PARTS_MAX = 1_000
 """Nodes accept no larger batch."""
@@ -74,8 +74,9 @@ class Authorizer:
             raise ValueError("use either --hook-fail-open or --hook-fail-open-on-outage")
         self._settings = settings
         self._has_last_call_failed = False
-        self._timeouts = Counter[str]()
-        """By user, for the requests that began after the back end's last response."""
+        self._prober: asyncio.Task[None] | None = None
+        self._probes = 0
+        """The number of probes sent since the back end's last response. All but the last have timed out."""
         self._rate_limits = _Cache[Pace | None]()
         """By user. Each has the rate of the nodes' limit, but counts only requests to the hook."""
         self._approvals, self._users = _Cache[bool](), _Cache[str]()
@@ -163,10 +164,12 @@ class Authorizer:
             self.results["throttled"] += 1
             return refusal
         approvals = self._approvals  # a reload also discards the approvals that are pending
-        is_open = self._settings.hook_fail_open_on_outage and self._hangs_for(user_id)
-        ask = self._probe if is_open and not action.is_scheduled else self._ask
         try:
-            decision = await ask(user_id, action, request)
+            if self._probes > 1 and not action.is_scheduled:
+                raise TimedOut("the last probe has timed out")
+            if self.pending >= PENDING_MAX:
+                raise NoDecision(f"{PENDING_MAX:,} decisions are pending")
+            decision = await self._ask(user_id, action, request)
         except NoDecision as error:
             self.results["failed"] += 1
             # A few accounts can fill all slots, which must not bypass a back end that works.
@@ -187,25 +190,22 @@ class Authorizer:
             approvals.put((user_id, action), True, decision.cache_s)
         return None
 
-    def _hangs_for(self, user_id: str) -> bool:
-        """A user's content may slow the back end down, so one user's timeouts affect no other."""
-        return max(len(self._timeouts), self._timeouts[user_id]) >= OUTAGE_TIMEOUTS
-
-    async def _probe(self, user_id: str, action: Action, request: Message) -> Decision:
-        """Like `_ask`, but only one request per user is sent at a time, and it continues in the background
-        after a short wait. Every user probes, so that a few accounts cannot keep the hook open."""
-        if not self._pending_by_user[user_id] and self.pending < PENDING_MAX:
-            probe = asyncio.create_task(self._ask(user_id, action, request))
-            probe.add_done_callback(lambda _: probe.cancelled() or probe.exception())  # expected
-            await asyncio.wait((probe,), timeout=self._settings.hook_timeout_s / 10)
-            if probe.done():
-                return probe.result()
-        raise TimedOut("the last requests have timed out")
+    async def _probe(self) -> None:
+        """Sends probes until the back end responds. A user's request may stall a handler that works, so only
+        the timeout of a request that no user has written shows an outage."""
+        try:
+            while True:
+                self._probes += 1
+                request = SendMessageRequest(message={"message_id": uuid.uuid4().hex})
+                with suppress(NoDecision):
+                    await self._ask("", Action("probe", (), ""), request)
+                if not self._probes:
+                    return
+        finally:
+            self._prober, self._probes = None, 0
 
     async def _ask(self, user_id: str, action: Action, request: Message) -> Decision:
-        if self.pending >= PENDING_MAX:
-            raise NoDecision(f"{PENDING_MAX:,} decisions are pending")
-        began_s, timeouts = time.perf_counter(), self._timeouts
+        began_s = time.perf_counter()
         self.pending += 1
         self._pending_by_user[user_id] += 1
         try:
@@ -213,12 +213,12 @@ class Authorizer:
         except NoDecision as error:
             self._has_last_call_failed = True
             if not isinstance(error, TimedOut):
-                self._timeouts = Counter()
-            elif len(timeouts) < OUTAGE_TIMEOUTS:
-                timeouts[user_id] += 1
+                self._probes = 0
+            elif self._settings.hook_fail_open_on_outage and self._prober is None:
+                self._prober = asyncio.create_task(self._probe())
             raise
         else:
-            self._has_last_call_failed, self._timeouts = False, Counter()
+            self._has_last_call_failed, self._probes = False, 0
             return decision
         finally:
             self.seconds.note(time.perf_counter() - began_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import sys
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -32,6 +32,7 @@ from kvraft.rpc.auth.end_users import EndUser
 from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
 from kvraft.wire.rate_limit import Pace
 from tests.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
+from tests.fakes.skipping_loop import SkippingLoop
 
 
 @pytest.fixture
@@ -219,89 +220,126 @@ def test_outage_mode_allows_only_without_a_response_or_with_5xx_or_429(back_end:
     assert decide(hook, user="eve0") == decide(hook) == "HOOK_REFUSED"
     hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage", "--hook-timeout=20ms"))
     with back_end.stalling("userId", "ann", REFUSE):
-        assert ([decide(hook) for _ in range(3)], hook._hangs_for("ann")) == (["OK"] * 3, True)
+        assert decide(hook) == "OK"
     with pytest.raises(ValueError, match="either"):
         Authorizer(settings(*back_end.flags, "--hook-fail-open", "--hook-fail-open-on-outage"))
 
 
-class SlowBackEnd:
-    """Replaces the HTTP request, so that the test decides when it ends. Every response is a refusal."""
+def test_probe_is_signed_and_has_no_user_data(back_end: BackEnd) -> None:
+    async def story() -> None:
+        flags = "--hook-fail-open-on-outage", "--hook-content", "--hook-timeout=100ms"
+        hook = Authorizer(settings(*back_end.flags, *flags))
+        with back_end.stalling("userId", "ann"):
+            async with asyncio.timeout(60):
+                while len({id_ for id_, each in received() if each["type"] == "probe"}) < 2:
+                    assert await outcome(hook, send(payload=b"secret")) == "OK"
+                    await asyncio.sleep(0.01)
 
-    def __init__(self, back_end: BackEnd, flag: str = "--hook-fail-open-on-outage") -> None:
-        self.hook = Authorizer(settings(*back_end.flags, flag, "--hook-timeout=10ms"))
+    def received() -> Iterator[tuple[str, Any]]:
+        return zip(back_end.event_ids, back_end.events, strict=False)
+
+    asyncio.run(story())
+    probe = next(each for each in back_end.events if each["type"] == "probe")
+    message = probe.pop("request")["message"]
+    assert (message["messageId"], message["payload"]) == (probe.pop("messageId"), "")
+    empty = {"userId": "", "recipientIds": [], "groupId": "", "silent": False, "ephemeral": False}
+    assert probe == empty | {"type": "probe"}
+
+
+class Moderator:
+    """Replaces the HTTP request. It refuses everything after `delay_s`, but stalls on the message `slow`."""
+
+    HANGS_S = 999
+
+    def __init__(self, back_end: BackEnd, flag: str) -> None:
+        self.hook = Authorizer(settings(*back_end.flags, flag, "--hook-timeout=2s"))
         self.hook.webhook.ask = self._ask
-        self._pending: dict[str, asyncio.Future[webhook.Decision]] = {}
+        self.delay_s, self.asked = 0.3, 0
 
-    async def _ask(self, user_id: str, *_: Any) -> webhook.Decision:
-        assert user_id not in self._pending
-        self._pending[user_id] = asyncio.get_running_loop().create_future()
-        return await self._pending[user_id]
+    async def _ask(self, _user_id: str, _action: Action, request: Any) -> webhook.Decision:
+        self.asked += 1
+        delay_s = self.HANGS_S if request.message.message_id == "slow" else self.delay_s
+        await asyncio.sleep(min(delay_s, 2))
+        if delay_s > 2:
+            raise webhook.TimedOut
+        return webhook.Decision(False)
 
-    async def start(self, user: str, request: Any = None) -> asyncio.Task[str]:
-        """Returns the task of a request, after the time for which a probe would wait."""
-        task = asyncio.create_task(outcome(self.hook, request, user))
-        await asyncio.sleep(0)
-        await asyncio.sleep(0.002)
-        await asyncio.wait((task,), timeout=0.002)
-        return task
+    async def wait_s(self, request: Any = None, user: str = "ann") -> float:
+        """Returns how long a request waits until it is allowed."""
+        began_s = asyncio.get_running_loop().time()
+        assert await outcome(self.hook, request, user) == "OK"
+        return round(asyncio.get_running_loop().time() - began_s, 3)
 
-    async def end(self, user: str, *, responds: bool = False) -> None:
-        if responds:
-            self._pending.pop(user).set_result(webhook.Decision(False))
-        else:
-            self._pending.pop(user).set_exception(webhook.TimedOut())
-        await asyncio.sleep(0)
-
-    async def time_out(self, *users: str) -> None:
-        """Each of the users' requests waits for its timeout, and is then allowed."""
-        for user in users:
-            task = await self.start(user)
-            assert not task.done()
-            await self.end(user)
-            assert await task == "OK"
+    async def refuses_all(self, user: str) -> bool:
+        refusals = await self.hook.decide_all(user, [send(f"user{number}") for number in range(100)])
+        return [each.reason.name for each in refusals.values()] == ["HOOK_REFUSED"] * 100
 
 
-@pytest.mark.parametrize("users", [("ann", "ann", "ann"), ("cyd", "dan", "eve")])
-def test_after_three_timeouts_only_probes_wait_until_a_response(back_end: BackEnd, users: Any) -> None:
-    async def story() -> None:
-        slow, scheduled = SlowBackEnd(back_end), send()
-        await slow.time_out(*users)
+def moderate(
+    back_end: BackEnd,
+    story: Callable[[Moderator], Awaitable[None]],
+    flag: str = "--hook-fail-open-on-outage",
+) -> None:
+    with asyncio.Runner(loop_factory=SkippingLoop) as runner:
+        runner.run(story(Moderator(back_end, flag)))
+
+
+def test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage(back_end: BackEnd) -> None:
+    async def story(moderator: Moderator) -> None:
         for _ in range(2):
-            assert [await outcome(slow.hook) for _ in range(10)] == ["OK"] * 10
-            await slow.end("ann")  # the only probe
-        scheduled.deliver_time.GetCurrentTime()
-        waiting = await slow.start("ann", scheduled)
-        assert not waiting.done()
-        await slow.end("ann")
-        assert await waiting == await outcome(slow.hook) == "OK"
-        await slow.end("ann", responds=True)
-        await slow.time_out("ann")
+            moderator.delay_s = Moderator.HANGS_S
+            assert sum([await moderator.wait_s() for _ in range(10)]) <= 6
+            asked = moderator.asked
+            await asyncio.sleep(61)
+            assert [await moderator.wait_s(user=user) for user in ("ann", "cyd")] == [0, 0]
+            assert moderator.asked - asked <= 31  # one probe at a time
+            scheduled = send()
+            scheduled.deliver_time.GetCurrentTime()
+            assert await moderator.wait_s(scheduled) == 2
+            moderator.delay_s = 0.3
+            await asyncio.sleep(3)
 
-    asyncio.run(story())
-
-
-def test_released_fail_open_waits_for_every_timeout(back_end: BackEnd) -> None:
-    asyncio.run(SlowBackEnd(back_end, "--hook-fail-open").time_out(*["ann"] * 5))
+    moderate(back_end, story)
 
 
-def test_slow_requests_of_some_users_do_not_open_the_hook_for_others(back_end: BackEnd) -> None:
-    async def story() -> None:
-        slow = SlowBackEnd(back_end)
-        await slow.time_out("eve", "eve", "eve", "ann")
-        # Requests that time out while the back end responds to others are no outage.
-        accounts = ["eve1", "eve2", "eve3"]
-        tasks = [await slow.start(user) for user in (*accounts, "ann")]
-        await slow.end("ann", responds=True)
-        for user in accounts:
-            await slow.end(user)
-        assert await asyncio.gather(*tasks) == ["OK", "OK", "OK", "HOOK_REFUSED"]
-        await slow.time_out("ann", *accounts[:2])
-        # Even then, their probes cannot take the place of another user's.
-        assert [await outcome(slow.hook, user=user) for user in accounts] == ["OK"] * 3
-        slow.hook.webhook.ask = AsyncMock(return_value=webhook.Decision(False))
-        assert [await outcome(slow.hook, user=user) for user in ("cyd", "eve1")] == ["HOOK_REFUSED"] * 2
+@pytest.mark.parametrize("delay_s", [0.01, 0.3, 1.9])
+@pytest.mark.parametrize("users", [("eve", "eve", "eve"), ("ann", "cyd", "dan")])
+def test_recovered_back_end_is_obeyed_without_a_request_to_notice_it(
+    back_end: BackEnd, users: Any, delay_s: float
+) -> None:
+    async def story(moderator: Moderator) -> None:
+        moderator.delay_s = Moderator.HANGS_S
+        await asyncio.gather(*(moderator.wait_s(user=user) for user in users))
+        await asyncio.sleep(5)
+        moderator.delay_s = delay_s
+        await asyncio.sleep(2 + delay_s)
+        assert await moderator.refuses_all("eve")
+        asked = moderator.asked
+        await asyncio.sleep(60)
+        assert moderator.asked == asked
 
-    asyncio.run(story())
+    moderate(back_end, story)
+
+
+@pytest.mark.parametrize("users", [("eve", "eve", "eve"), ("eve", "eve2", "eve3")])
+def test_content_that_stalls_the_handler_lets_no_other_content_pass(back_end: BackEnd, users: Any) -> None:
+    async def story(moderator: Moderator) -> None:
+        for _ in range(3):
+            await asyncio.gather(*(moderator.wait_s(send(message_id="slow"), user) for user in users))
+        pending = asyncio.create_task(moderator.wait_s(send(message_id="slow"), "eve"))
+        await asyncio.sleep(0.01)
+        assert await asyncio.gather(*map(moderator.refuses_all, ("eve", "ann"))) == [True, True]
+        await pending
+
+    moderate(back_end, story)
+
+
+def test_released_fail_open_waits_for_every_timeout_and_sends_no_probe(back_end: BackEnd) -> None:
+    async def story(moderator: Moderator) -> None:
+        moderator.delay_s = Moderator.HANGS_S
+        assert ([await moderator.wait_s() for _ in range(5)], moderator.asked) == ([2] * 5, 5)
+
+    moderate(back_end, story, "--hook-fail-open")
 
 
 def test_rate_limit_is_shared_by_a_users_tokens_and_never_fails_open(back_end: BackEnd) -> None:
