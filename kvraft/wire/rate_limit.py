@@ -1,6 +1,6 @@
 """A caller's rate limit: a token bucket that holds one second of operations.
 
-A batch is admitted as a whole and charged afterwards, so it may be larger than the bucket.
+The operations of one `take` pass together, and may exceed the bucket. A batch's sends are taken one by one.
 """
 
 from __future__ import annotations

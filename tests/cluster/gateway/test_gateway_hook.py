@@ -210,6 +210,24 @@ def test_rate_limit_bounds_a_users_requests_to_the_hook(site: Site) -> None:
         site.limit_rate(0)
 
 
+def test_rate_limit_admits_as_much_of_a_batch_as_a_node_does(site: Site) -> None:
+    rate = 10
+    site.limit_rate(rate)
+    try:
+        # A message to oneself needs no decision, so only the node limits it.
+        ann, bob, cyd = site.users(3)
+        for sender, recipient in ((cyd, cyd), (ann, bob)):
+            batch = message_pb2.BatchSendMessagesRequest(
+                requests=[text(recipient, str(n)) for n in range(100)]
+            )
+            with site.connect("unary", sender) as connection:
+                reasons = [result.error.reason for result in connection.call(batch).result.results]
+            assert reasons[: rate - 2] == [""] * (rate - 2)  # WhoAmI and the batch itself may count
+            assert set(reasons) == {"", "RATE_LIMITED"}
+    finally:
+        site.limit_rate(0)
+
+
 def test_library_retries_in_order_and_fails_only_the_refused_call(site: Site) -> None:
     (ann, bob), failures = site.users(2), {"0": 500}
     site.back_end.decide = lambda event: failures.pop(
