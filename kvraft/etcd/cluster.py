@@ -19,7 +19,7 @@ _ALARMS = {
 async def member_list(call: EtcdCall, _: rpc_pb2.MemberListRequest) -> rpc_pb2.MemberListResponse:
     """Serves MemberList. Every member gets the address of the etcd endpoint, since clients connect to the
     addresses that they receive. Raises KvraftError."""
-    result = await _status(call)
+    result = await node_status(call)
     members = [
         rpc_pb2.Member(
             ID=member.id,
@@ -35,7 +35,7 @@ async def member_list(call: EtcdCall, _: rpc_pb2.MemberListRequest) -> rpc_pb2.M
 
 async def status(call: EtcdCall, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResponse:
     """Serves Status with the status of whichever node responds. Raises KvraftError."""
-    result = await _status(call)
+    result = await node_status(call)
     own_id = result.header.member_id
     return rpc_pb2.StatusResponse(
         header=header(result.header),
@@ -53,7 +53,7 @@ async def status(call: EtcdCall, _: rpc_pb2.StatusRequest) -> rpc_pb2.StatusResp
 
 async def alarm(call: EtcdCall, request: rpc_pb2.AlarmRequest) -> rpc_pb2.AlarmResponse:
     """Serves Alarm. kvraft's alarms are automatic and cannot be set or cleared. Raises KvraftError."""
-    result = await _status(call)
+    result = await node_status(call)
     alarms = [
         rpc_pb2.AlarmMember(memberID=active.member_id, alarm=_ALARMS[active.kind])
         for active in result.alarms
@@ -68,5 +68,6 @@ async def defragment(call: EtcdCall, _: rpc_pb2.DefragmentRequest) -> rpc_pb2.De
     return rpc_pb2.DefragmentResponse(header=header(result.header))
 
 
-async def _status(call: EtcdCall) -> cluster_pb2.StatusResponse:
+async def node_status(call: EtcdCall) -> cluster_pb2.StatusResponse:
+    """Returns the status of whichever node responds. Raises KvraftError."""
     return await call.invoke(cluster_pb2.StatusRequest(), cluster_pb2.StatusResponse)

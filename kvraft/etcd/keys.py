@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from functools import cache
+
+import structlog
+
+from kvraft.api.operations import operations
 from kvraft.client.errors import KvraftError, ResourceExhausted
 from kvraft.etcd.call import EtcdCall
+from kvraft.etcd.cluster import node_status
 from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.operations import check_put
 from kvraft.etcd.past_revisions import check_readable
@@ -14,6 +20,8 @@ from kvraft.v1 import kv_pb2
 
 _PREVIOUS_KEYS_MAX = 1_000
 """The most keys that one transaction deletes when their previous values are requested."""
+
+_log = structlog.get_logger(__name__)
 
 
 async def put(call: EtcdCall, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
@@ -56,13 +64,21 @@ async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2
     if request.revision > result.header.revision:
         raise EtcdError.of(ErrorKind.FUTURE_REVISION)
     query = kv_pb2.CompactRevisionsRequest(range=kv_pb2.KeyRange(), revision=max(0, request.revision))
-    await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
     try:
+        await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
         await call.invoke(query, kv_pb2.CompactRevisionsResponse)
     except KvraftError as error:
-        if error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED"):
+        # Nodes check permissions before the level, but a call without effect needs no write access.
+        is_early = error.reason in ("FEATURE_LEVEL", "UNIMPLEMENTED", "FORBIDDEN")
+        if not is_early or (await node_status(call)).feature_level >= operations()[type(query)].since:
             raise
+        _warn_once()
     return rpc_pb2.CompactionResponse(header=header(result.header))
+
+
+@cache
+def _warn_once() -> None:
+    _log.warning("Compact leaves earlier revisions readable until you run 'kvctl upgrade finalize'")
 
 
 async def _delete_one(

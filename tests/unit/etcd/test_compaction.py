@@ -6,8 +6,10 @@ import time
 
 import grpc.aio
 import pytest
+from structlog.testing import capture_logs
 
 from kvraft.client import Client, Grant
+from kvraft.etcd import keys
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.machine import features
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
@@ -26,6 +28,20 @@ async def change_password(etcd: Etcd, level: int = features.LATEST) -> tuple[int
     await put(etcd, password=b"newest")
     await etcd.kv.Compact(Compact(revision=new))
     return old, new
+
+
+async def enable_auth(etcd: Etcd) -> dict[str, list[tuple[str, str]]]:
+    """Returns the metadata of each principal."""
+    etcd.served.node.wall_ms = time.time_ns() // 1_000_000
+    tokens = {}
+    async with Client(etcd.served.endpoints) as client:
+        await client.auth.update_role("tenant", [Grant.parse("write:keys:pass")])
+        await client.auth.update_role("reader", [Grant.parse("read:keys:")])
+        for role in ("admin", "service", "tenant", "reader"):
+            await client.auth.update_principal(role, [role])
+            tokens[role] = [("token", (await client.auth.create_token(role)).token)]
+        await client.auth.enable()
+    return tokens
 
 
 def test_no_read_returns_a_compacted_revision(tell: Tell) -> None:
@@ -82,18 +98,12 @@ def test_a_native_watch_keeps_its_history(tell: Tell) -> None:
 def test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd)
-        etcd.served.node.wall_ms = time.time_ns() // 1_000_000
-        tokens = {}
-        async with Client(etcd.served.endpoints) as client:
-            await client.auth.update_role("tenant", [Grant.parse("write:keys:pass")])
-            for role in ("admin", "service", "tenant"):
-                await client.auth.update_principal(role, [role])
-                tokens[role] = [("token", (await client.auth.create_token(role)).token)]
-            await client.auth.enable()
+        tokens = await enable_auth(etcd)
         read = Range(key=b"password", revision=old)
         assert await refusal(etcd.kv.Range(read, metadata=tokens["tenant"])) == COMPACTED
-        refused = await refusal(etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens["tenant"]))
-        assert refused[0] == "PERMISSION_DENIED"
+        for name in ("tenant", "reader"):
+            refused = await refusal(etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens[name]))
+            assert refused[0] == "PERMISSION_DENIED"
         await etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens["service"])
 
     tell(story)
@@ -113,9 +123,15 @@ def test_a_node_refuses_a_future_revision_and_a_part_of_the_keys(tell: Tell, fie
     tell(story)
 
 
-def test_a_compaction_has_no_effect_until_the_upgrade_is_finalized(tell: Tell) -> None:
+def test_until_the_upgrade_is_finalized_a_compaction_only_warns_and_needs_no_write_access(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
-        old, _ = await change_password(etcd, level=6)
+        old, new = await change_password(etcd, level=6)
         assert (await etcd.kv.Range(Range(key=b"password", revision=old))).kvs[0].value == b"old"
+        tokens = await enable_auth(etcd)
+        for name in ("reader", "service"):
+            await etcd.kv.Compact(Compact(revision=new), metadata=tokens[name])
 
-    tell(story)
+    keys._warn_once.cache_clear()
+    with capture_logs() as logs:
+        tell(story)
+    assert [each["log_level"] for each in logs if "kvctl upgrade finalize" in each["event"]] == ["warning"]
