@@ -35,7 +35,7 @@ gateway:
   autoscaling: {maxReplicas: 4, cpuPercent: 60, memoryPercent: 80, streamsPerPod: 8000, scaleDownSeconds: 600}
   workers: 2
   connectionsMax: 20000
-  hook: {url: "https://backend.example.org/hook", secret: hook, timeout: 1s, content: true, failOpen: true}
+  hook: {url: "https://backend.example.org/hook", secret: hook, timeout: 1s, content: true, failOpen: false, failOpenOnOutage: true}
   resources: {requests: {cpu: "2", memory: 1Gi}, limits: {memory: 2Gi}}
   inheritScheduling: true
   podAnnotations: {scrape: true}
