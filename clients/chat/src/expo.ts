@@ -18,7 +18,7 @@ const app = new App({ AppState, Directory, File, Paths, addNetworkStateListener,
 
 /**
  * Like `connect` of `kvraft-chat`. Calls for the same user share one chat, with the first call's options and the latest
- * `getToken`. It stays open until each of them has been closed.
+ * `getToken`. A call with `encryption` is refused if that chat has none. It stays open until each call has closed it.
  */
 export function connect(options: ExpoOptions): Promise<Chat> {
   return app.connect(options);

@@ -1,11 +1,13 @@
 // `kvraft-chat/expo` on the imitated native modules, without Expo's packages. test/expo adds those, and a real gateway.
 import assert from "node:assert/strict";
 import * as crypto from "node:crypto";
-import { existsSync, readFileSync, rmSync } from "node:fs";
+import { chmodSync, existsSync, readFileSync, rmSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
+import { CONTENT, MARKER, pack } from "../dist/encryption/envelope.js";
 import { endToEnd } from "../dist/encryption.js";
 import { App } from "../dist/expo/app.js";
+import { ContentType } from "../dist/gen/kvraft/v1/message_pb.js";
 import { connect, memoryStorage } from "../dist/index.js";
 import { sqliteStorage } from "../dist/sqlite.js";
 import { hooksWith } from "./expo/hooks.js";
@@ -305,6 +307,34 @@ test("blobs, content URIs and empty files keep their order with texts", async (t
   );
 });
 
+for (const options of [{}, { encryption }]) {
+  test(`a read-only file is sent, with its type whatever its name${options.encryption ? ", encrypted" : ""}`, async (t) => {
+    const world = await new World(t).online(options);
+    const uri = world.phone.pick("Grüße #1.JPG", PHOTO);
+    chmodSync(fileURLToPath(uri), 0o444);
+    await world.bob.send({ file: { uri } });
+    await world.until(() => statuses(world.bob)[0] !== "pending");
+    const [{ status, type, file }] = messagesOf(world.bob);
+    assert.deepEqual([status, type, file.mimeType], ["sent", "image", "image/jpeg"]);
+    assert.ok(contentAt(await world.chat.fileUrl(file)).equals(PHOTO));
+  });
+}
+
+test("a provider's file that Android copies as empty is refused", async (t) => {
+  const { phone, bob } = await new World(t).online();
+  const uri = "content://cloud/7";
+  phone.provided.set(uri, { path: fileURLToPath(phone.pick("7", PHOTO)), isPipe: true });
+  await assert.rejects(bob.send({ file: { uri } }), failing("FILE_UNAVAILABLE"));
+  assert.deepEqual([messagesOf(bob), phone.files("documents")], [[], []]);
+});
+
+test("a directory, such as a document package of iOS, is refused", async (t) => {
+  const { phone, bob } = await new World(t, "ios").online();
+  const uri = phone.pick("a.jpg", PHOTO).replace("/a.jpg", "");
+  await assert.rejects(bob.send({ file: { uri } }), failing("FILE_UNAVAILABLE"));
+  assert.deepEqual([messagesOf(bob), phone.files("documents")], [[], []]);
+});
+
 test("only 2 files are uploaded at a time, in any number of conversations", async (t) => {
   const world = await new World(t).online();
   const [waiting, file] = [[], { uri: world.phone.pick("a.jpg", "photo") }];
@@ -350,6 +380,27 @@ test("deletion and disappearance remove a file, also during its download or whil
   await gateway.advance(1_000);
   await world.start().open();
   await world.until(() => !phone.files("cache").length);
+});
+
+test("deletion removes a decrypted file that only the plaintext names, and a bad key spares the cache", async (t) => {
+  const world = await new World(t).online({ encryption });
+  const { phone, chat, bob, gateway } = world;
+  const other = await chat.fileUrl(await world.receive(1, PHOTO));
+  const key = hooks.createKey();
+  const cipher = hooks.createFileEncryptor(key);
+  world.media.set("inner", Buffer.concat([cipher.update(PHOTO), cipher.final()]));
+  const media = { uri: "kvraft://media/bob/inner", mimeType: "image/jpeg", size: 1, key: key.toString("base64") };
+  const address = { id: "m2", senderId: "bob", to: "uann" };
+  const packed = pack(address, { body: { contentType: 2, payload: "", media }, reactionKey: "" });
+  const payload = new Uint8Array([...MARKER, CONTENT, ...packed]);
+  await gateway.deliver(entry(2, "", { contentType: ContentType.OPAQUE, payload }));
+  await world.until(() => messagesOf(bob)[1]?.file);
+  const { file } = messagesOf(bob)[1];
+  await assert.rejects(chat.fileUrl({ ...file, key: "!" }), failing("ENCRYPTION_FAILED"));
+  assert.ok(contentAt(await chat.fileUrl(file)).equals(PHOTO));
+  await gateway.deliver(event(3, "deleted", { revision: 2n }));
+  await world.idle();
+  assert.deepEqual(phone.files("cache"), [fileURLToPath(other)]);
 });
 
 test("a logout during transfers removes that account's files only", async (t) => {
@@ -470,6 +521,15 @@ test("concurrent calls share one chat until the last has closed it", async (t) =
   await world.until(() => third.status.get().state === "online");
   const [one, ...later] = gateway.hellos.map(({ deviceId }) => deviceId);
   assert.deepEqual([second.status.get().state, later], ["closed", [one]]);
+});
+
+test("a call with encryption never gets a shared chat that would send plaintext", async (t) => {
+  const { app, options, chat } = await new World(t).online();
+  await assert.rejects(app.connect({ ...options, encryption }), failing("INVALID_ARGUMENT"));
+  await (await app.connect(options)).close();
+  assert.equal(chat.status.get().state, "online");
+  await chat.close();
+  await app.connect({ ...options, encryption });
 });
 
 // The main entry point, as React Native uses it without Expo.

@@ -40,6 +40,7 @@ interface Shared {
   chat: Chat;
   store: Store;
   getToken: ConnectOptions["getToken"];
+  hasEncryption: boolean;
   users: number;
   /** Set once a close or logout has begun. */
   ended?: Promise<void>;
@@ -107,22 +108,24 @@ export class App {
     const storage = await this.#storage(databaseName);
     const userId = options.userId || (await identify(url, new Tokens(getToken), databasesOf(storage))).userId;
     const key = JSON.stringify([databaseName, url, userId, options.deviceId || undefined]);
-    const acquired = Promise.resolve(this.#chats.get(key)).then(async (open) => {
+    const previous = this.#chats.get(key);
+    const acquired = Promise.resolve(previous).then(async (open) => {
       if (open?.ended) await open.ended.catch(() => {});
       const shared = open && !open.ended ? open : await this.#open({ ...options, databaseName, cacheBytes }, storage);
+      check(shared.hasEncryption || !options.encryption, "The user's chat is already open without `encryption`.");
       shared.users++;
       return shared;
     });
     this.#chats.set(
       key,
-      acquired.catch(() => undefined),
+      acquired.catch(() => previous),
     );
     return acquired;
   }
 
   async #open(options: ExpoOptions & { cacheBytes: number }, storage: ChatStorage): Promise<Shared> {
     const modules = this.#modules;
-    const shared = { getToken: options.getToken, users: 0 } as Shared;
+    const shared = { getToken: options.getToken, hasEncryption: Boolean(options.encryption), users: 0 } as Shared;
     const own = {
       storage,
       appState: modules.AppState,

@@ -15,9 +15,11 @@ import {
   conversationOf,
   type Draft,
   FILES,
+  isPlaintexts,
   LOCAL_FILE,
   OUTBOX,
   type OutboxRow,
+  type Secret,
   SYNC_CURSOR,
 } from "../records.js";
 import type { Store } from "../store.js";
@@ -77,6 +79,7 @@ export class ChatFiles implements LocalFiles {
     this.#cache = new Cache(new Folder(modules, cache, account), cacheBytes);
     store.listen((table, id, row, previous) => {
       if (table === OUTBOX || conversationOf(table)) this.#onChange(table, id, row as never, previous as never);
+      else if (isPlaintexts(table)) this.#onPlaintext(row as never, previous as never);
     });
   }
 
@@ -96,8 +99,10 @@ export class ChatFiles implements LocalFiles {
     try {
       const path = uri[0] === "/" && `file://${uri.split("/").map(encodeURIComponent).join("/")}`;
       const original = new this.#modules.File(path || uri);
+      // Android reports no type if the name has a space, for example.
+      const plain = this.#temporary.file(`file${/\.\w+$/.exec(original.name) ?? ""}`);
       // A picker's `type` is only a kind, such as "image".
-      const types = [mimeType, type, original.type].filter((each) => isString(each) && each.includes("/"));
+      const types = [mimeType, type, original.type, plain.type].filter((each) => isString(each) && each.includes("/"));
       const described = { original, type: types[0] ?? "", name: String(name || fileName || original.name) };
       return { ...described, size: 0, slice() {} } as unknown as Picked;
     } catch (cause) {
@@ -186,6 +191,12 @@ export class ChatFiles implements LocalFiles {
     });
   }
 
+  /** The sender of an encrypted message can name another file in its plaintext than in its row. */
+  #onPlaintext(row?: Secret, previous?: Secret): void {
+    const [added, removed] = [row, previous].map((each) => each?.body.media && this.#canonical(each.body.media.uri));
+    if (removed && removed !== added && !this.#references.has(removed)) this.#forget(removed);
+  }
+
   #forget(uri: string): void {
     for (const job of this.#jobs.values()) if (job.uri === uri) job.controller.abort();
     this.#cache.remove(uri);
@@ -235,8 +246,13 @@ export class ChatFiles implements LocalFiles {
 
   async #copy(from: Picked, to: DiskFile): Promise<void> {
     const { original } = from;
-    if (original)
-      return original.copy(to).catch((cause) => (original.exists ? Promise.reject(cause) : unreadable(cause)));
+    if (original) {
+      if (!original.exists) unreadable("it does not exist, or is a directory");
+      await original.copy(to).catch((cause) => (original.exists ? Promise.reject(cause) : unreadable(cause)));
+      // Android copies nothing, and reports no error, if a content provider streams the file through a pipe.
+      if (!to.size && original.size) unreadable("its copy is empty. Let the picker copy it to the cache directory");
+      return;
+    }
     await write(to, async (write) => {
       for (let start = 0; start < from.size; start += PIECE_BYTES) {
         write(await bytesOf(from.slice(start, start + PIECE_BYTES)).catch(unreadable));
@@ -290,7 +306,7 @@ export class ChatFiles implements LocalFiles {
       else if (source === fetched)
         await this.#files.download(attachment, signal, downloadTo(this.#modules, fetched, size));
       else if (!key) await source.copy(fetched);
-      if (key) await this.#convert(source, decrypted, base64Decode(key), false, signal);
+      if (key) await this.#convert(source, decrypted, await runHook(async () => base64Decode(key)), false, signal);
       if (signal.aborted) throw canceled();
       this.#cache.add(name, key ? decrypted : fetched);
       return this.#cache.get(name)!;

@@ -20,7 +20,7 @@ export function remove(entry: Entry): void {
 
 /** Fills a buffer with the bytes from `start` on. */
 export function read(file: DiskFile, start: number, target: Uint8Array): Uint8Array<ArrayBuffer> {
-  const handle = file.open();
+  const handle = file.open("r");
   try {
     handle.offset = start;
     for (let filled = 0; filled < target.length; ) {

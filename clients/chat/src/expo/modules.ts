@@ -21,7 +21,8 @@ export interface DiskFile extends Entry, Blob {
   readonly name: string;
   readonly modificationTime: number | null;
   create(): void;
-  open(): Handle;
+  /** The default mode, "rw", fails for the copy of a read-only file. */
+  open(mode?: string): Handle;
   copy(destination: Entry): Promise<void>;
   /** It also changes this object's `uri`. */
   moveSync(destination: Entry): void;

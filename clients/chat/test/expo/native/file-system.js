@@ -1,6 +1,6 @@
 // The module `FileSystem` of expo-file-system 57, after FileSystem{File,FileHandle,Directory,Path,Download}.{kt,swift}.
 import * as fs from "node:fs";
-import { extname } from "node:path";
+import { basename, extname } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
 
 const TYPES = { ".jpg": "image/jpeg", ".png": "image/png", ".mp4": "video/mp4", ".pdf": "application/pdf" };
@@ -87,16 +87,22 @@ export function fileSystem(run, download, emit) {
       return statOf(this._path)?.mtimeMs ?? null;
     }
 
+    /** Android's `MimeTypeMap` finds no extension in a name with other characters, such as a space. */
     get type() {
-      return phone.provided.get(this._uri)?.type ?? TYPES[extname(this._path)] ?? null;
+      if (this._isProvided) return phone.provided.get(this._uri)?.type ?? null;
+      const name = basename(this._path);
+      return ((isIos || /^[\w.()%-]+$/.test(name)) && TYPES[extname(name).toLowerCase()]) || null;
     }
 
     create() {
       run.write(0, () => fs.writeFileSync(this._path, "", { flag: "wx" }));
     }
 
-    open() {
+    open(mode = "rw") {
       if (this._isProvided) throw new Error(`File handle is not supported for ${this._uri}`);
+      if (mode === "r") return new Handle(fs.openSync(this._path, "r"));
+      // The tests may run as root.
+      if (this.exists && !(statOf(this._path).mode & 0o200)) throw new Error("EACCES (Permission denied)");
       const { O_RDWR, O_CREAT } = fs.constants;
       return new Handle(fs.openSync(this._path, isIos ? O_RDWR : O_RDWR | O_CREAT));
     }
@@ -110,14 +116,20 @@ export function fileSystem(run, download, emit) {
       return run.later(() => this.bytesSync());
     }
 
-    /** A copy is not atomic: a kill or a full disk leaves a part of it. */
+    /**
+     * A copy is not atomic: a kill or a full disk leaves a part of it. It keeps a file's permissions. iOS also copies a
+     * directory. Android copies as many bytes as the descriptor's size, which is 0 for a provider's pipe.
+     */
     async copy(destination) {
+      if (isIos && statOf(this._path)?.isDirectory())
+        return run.later(() => run.write(0, () => fs.cpSync(this._path, destination._path, { recursive: true })));
       await run.later(() => {
         fs.accessSync(this._path);
         run.write(0, () => fs.writeFileSync(destination._path, "", { flag: "wx" }));
       });
       await run.later(() => {
         fs.accessSync(destination._path);
+        if (phone.provided.get(this._uri)?.isPipe) return;
         run.write(this.size, () => fs.copyFileSync(this._path, destination._path));
       });
     }
