@@ -39,6 +39,14 @@ These commands name what a deployment lacks, without changing their exit codes:
 | `kvraft push check` | A push worker's configuration |
 """
 
+_CHAT_SDK = """
+## Chat SDK
+
+Pass `sendUnstored: false` to [`connect`](chat-api.md#connectoptions) (since 0.8). Without it, `send` also
+resolves if the storage has failed, and the message is lost if the app exits before sending it.
+[`kvraft-chat/expo`](../clients/expo.md) sets it by default.
+"""
+
 _SECTIONS: dict[Component, tuple[str, str]] = {
     "node": (
         "Node",
@@ -73,7 +81,7 @@ def page() -> str:
         for each in SETTINGS:
             if each.component == component:
                 text += f"| `{each.assignment}` | {each.release} | {each.reason} | {each.remedy} |\n"
-    return text
+    return text + _CHAT_SDK
 
 
 def chart_file() -> str:
