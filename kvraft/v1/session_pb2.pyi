@@ -188,14 +188,16 @@ class RevokeSessionsRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., stolen: _Optional[bool] = ...) -> None: ...
 
 class RevokeSessionsResponse(_message.Message):
-    __slots__ = ("header", "closed_sessions", "revoke_time")
+    __slots__ = ("header", "closed_sessions", "revoke_time", "login_unknown")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     CLOSED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
     REVOKE_TIME_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     closed_sessions: int
     revoke_time: _timestamp_pb2.Timestamp
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., closed_sessions: _Optional[int] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    login_unknown: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., closed_sessions: _Optional[int] = ..., revoke_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., login_unknown: _Optional[bool] = ...) -> None: ...
 
 class GetSessionRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "consistency", "min_revision")

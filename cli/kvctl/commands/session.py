@@ -13,7 +13,7 @@ from kvctl.arguments.options import device_arguments, lease_id_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import Columns, Table, show, show_each
+from kvctl.printing.output import Columns, Table, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 
@@ -135,6 +135,11 @@ def revoke(settings: Settings, *, user_id: str, device_id: str, stolen: bool) ->
         revoked = client.sessions.revoke(user_id, device_id, stolen=stolen)
     until = revoked.revoke_time.isoformat()
     show(settings, revoked, f"closed {revoked.closed_sessions}; revoked tokens issued up to {until}")
+    if revoked.login_unknown:
+        warn(
+            f"no login time is known for the device {device_id!r}, so its refreshed tokens are accepted. "
+            "Unless you have ended its login at the identity provider, do so and revoke again."
+        )
 
 
 @session.command(cls=Command)

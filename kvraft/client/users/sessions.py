@@ -13,6 +13,7 @@ from typing import Self
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
+from kvraft.client.errors import FailedPrecondition
 from kvraft.client.leases.leases import HeldLease, Leases
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.releases import Releases
@@ -131,6 +132,13 @@ class Sessions:
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
         response = await self._failover.attempts().call(_REVOKE, request)
+        if stolen and device_id and not response.HasField("login_unknown"):
+            raise FailedPrecondition(
+                "the node is too old for `stolen`: the device is logged out, but its tokens without a `dev` "
+                "claim remain valid. Revoke all of the user's tokens instead [FEATURE_LEVEL].",
+                reason="FEATURE_LEVEL",
+                applied="unknown",
+            )
         return convert(RevokeSessionsResult, response)
 
     async def get(

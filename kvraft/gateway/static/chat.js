@@ -608,11 +608,13 @@ may_return (\b"w
 	device_id (	(
 
 request_id (\v2.kvraft.v1.RequestId
-stolen (\b"\x8D
+stolen (\b"\xBB
 RevokeSessionsResponse)
 header (\v2.kvraft.v1.ResponseHeader
 closed_sessions (\r/
-\vrevoke_time (\v2.google.protobuf.Timestamp"|
+\vrevoke_time (\v2.google.protobuf.Timestamp
+\rlogin_unknown (\bH\0\x88B
+_login_unknown"|
 GetPresenceRequest
 	viewer_id (	
 \buser_ids (	+

@@ -1160,7 +1160,10 @@ type RevokeSessionsResponse struct {
 	// Number of sessions closed.
 	ClosedSessions uint32 `protobuf:"varint,2,opt,name=closed_sessions,json=closedSessions,proto3" json:"closed_sessions,omitempty"`
 	// Time of the revocation. Tokens issued at or before this time are rejected.
-	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
+	RevokeTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
+	// With `stolen` and a device: whether it has no `login_time`, so that its refreshed tokens are still
+	// accepted. Unset if the node is older than 0.8 and has ignored `stolen`.
+	LoginUnknown  *bool `protobuf:"varint,4,opt,name=login_unknown,json=loginUnknown,proto3,oneof" json:"login_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1214,6 +1217,13 @@ func (x *RevokeSessionsResponse) GetRevokeTime() *timestamppb.Timestamp {
 		return x.RevokeTime
 	}
 	return nil
+}
+
+func (x *RevokeSessionsResponse) GetLoginUnknown() bool {
+	if x != nil && x.LoginUnknown != nil {
+		return *x.LoginUnknown
+	}
+	return false
 }
 
 // Request for GetSession.
@@ -2152,12 +2162,14 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
-	"\x06stolen\x18\x04 \x01(\bB\x04л\x18\aR\x06stolen\"\xb1\x01\n" +
+	"\x06stolen\x18\x04 \x01(\bB\x04л\x18\aR\x06stolen\"\xf3\x01\n" +
 	"\x16RevokeSessionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fclosed_sessions\x18\x02 \x01(\rR\x0eclosedSessions\x12;\n" +
 	"\vrevoke_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\"\xa6\x01\n" +
+	"revokeTime\x12.\n" +
+	"\rlogin_unknown\x18\x04 \x01(\bB\x04ػ\x18\aH\x00R\floginUnknown\x88\x01\x01B\x10\n" +
+	"\x0e_login_unknown\"\xa6\x01\n" +
 	"\x11GetSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +
@@ -2376,6 +2388,7 @@ func file_kvraft_v1_session_proto_init() {
 	}
 	file_kvraft_v1_common_proto_init()
 	file_kvraft_v1_operation_proto_init()
+	file_kvraft_v1_session_proto_msgTypes[13].OneofWrappers = []any{}
 	file_kvraft_v1_session_proto_msgTypes[16].OneofWrappers = []any{
 		(*ListSessionsRequest_UserId)(nil),
 		(*ListSessionsRequest_LeaseId)(nil),

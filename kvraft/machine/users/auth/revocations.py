@@ -148,15 +148,16 @@ def is_removed(state: StateReader, hello: ConnectDeviceCommand) -> bool:
     )
 
 
-def record_theft(space: UserSpace, user_id: str, device_id: str, device: Device | None) -> None:
-    """Revokes the login of a registered or removed device. That may be unknown, so all of the user's tokens
-    must also be refreshed."""
+def record_theft(space: UserSpace, user_id: str, device_id: str, device: Device | None) -> bool:
+    """Revokes the login of a registered or removed device, and returns whether that is known. It may not be,
+    so all of the user's tokens must also be refreshed."""
     old, wanted = find(space.state, user_id), digest(user_id, device_id)
     logins_ms = [each.login_ms for each in old.removals if each.digest == wanted]
     given = row_pb2.RevocationRow(revision=space.revision, refresh_time_ms=now_ms(space))
     given.keep_until_ms = now_ms(space) + LOGIN_RETENTION_MS
     given.stolen_logins_ms.extend(filter(None, [device.login_time.ToMilliseconds()] if device else logins_ms))
     _store(space, digest(user_id), _merged(space, old, given))
+    return bool(given.stolen_logins_ms)
 
 
 def record_registration(space: UserSpace, user_id: str) -> None:

@@ -141,7 +141,8 @@ def test_a_theft_revokes_the_latest_login_of_that_device_only(is_removed):
         assert hello(store, token(START_MS, login_ms), None, device_id)
     assert find_device(find_user(store.state, "cynthia")[0], "phone").login_time.seconds == 2
     assert not is_removed or store.run(remove_device=PHONE)
-    assert store.run(revoke_sessions=PHONE | {"stolen": True})
+    revoked = store.apply(command_pb2.Command(user_data={"revoke_sessions": PHONE | {"stolen": True}}))
+    assert revoked.result.response.login_unknown is False
     store.now_ms += calendar_time.RETENTION_MS + 1
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     record = revocations.find(store.state, "cynthia")
