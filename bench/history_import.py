@@ -106,11 +106,11 @@ def _import(endpoints: str, file: Path) -> tuple[float, float]:
     return time.perf_counter() - started_s, peak_kib / 1_024
 
 
-async def _beside_chat(client: Client, importing: asyncio.Task[tuple[float, float]]) -> str:
-    """Sends 20 live messages per second until the import ends, and describes their results."""
+async def _beside_chat(client: Client, load: asyncio.Task[Any]) -> str:
+    """Sends 20 live messages per second until the load ends, and describes their results."""
     latencies_ms, refused = [], 0
     for number in count():
-        if importing.done():
+        if load.done():
             break
         started_s = time.perf_counter()
         try:
@@ -127,8 +127,9 @@ async def _beside_chat(client: Client, importing: asyncio.Task[tuple[float, floa
 async def _measure(directory: Path, endpoints: str, lines: list[Line], factor: int) -> None:
     async with Client(endpoints, timeout_s=60) as client, Client(endpoints) as live:
         await kvraft_cluster.register(client, [f"live{each}" for each in range(7)])
-        send_s = await _send(client, list(_copies(lines, "s")))
-        print(f"sends   {len(lines):>9,} messages {send_s:6.1f} s {len(lines) / send_s:7,.0f}/s")
+        sending = asyncio.create_task(_send(client, list(_copies(lines, "s"))))
+        chat, send_s = await _beside_chat(live, sending), await sending
+        print(f"sends   {len(lines):>9,} messages {send_s:6.1f} s {len(lines) / send_s:7,.0f}/s; {chat}")
         for names in (["a"], [f"b{each}" for each in range(factor)])[: 1 + (factor > 1)]:
             with (file := directory / "history.jsonl").open("w") as opened:
                 opened.writelines(json.dumps(each) + "\n" for each in _copies(lines, names))
@@ -148,7 +149,7 @@ async def _measure(directory: Path, endpoints: str, lines: list[Line], factor: i
     "--factor", default=10, show_default=True, help="Size of the second import, in copies of the first."
 )
 def main(messages: int, file: Path | None, cells: int, factor: int) -> None:
-    """Measures the sends, and then two imports beside live chat."""
+    """Measures the sends and then two imports, each beside live chat."""
     lines = list(map(json.loads, file.read_text().splitlines()) if file else generated(messages))
     with tempfile.TemporaryDirectory() as name, kvraft_cluster.cells(Path(name), [3] * cells) as cluster:
         endpoints = ",".join(each.client_address for each in cluster.cells[0].values())
