@@ -77,6 +77,7 @@ def test_a_broken_mutant_does_not_hide_the_next(
     assert capsys.readouterr().out.count("BROKEN") == 2
 
 
+@pytest.mark.acceptance
 def test_failing_run_is_shrunk(monkeypatch: pytest.MonkeyPatch) -> None:
     next(each for each in MUTANTS if each.name == "read served before its index is applied").apply(
         monkeypatch

@@ -35,6 +35,7 @@ def change(run: ProgressRun, request):
     return outcomes[0]
 
 
+@pytest.mark.acceptance
 @pytest.mark.parametrize("seed", [THREE, pytest.param(FIVE, marks=pytest.mark.release)])
 @pytest.mark.parametrize(
     ("fault", "role", "check", "alarm"),
