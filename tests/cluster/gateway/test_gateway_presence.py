@@ -21,6 +21,8 @@ from tests.cluster.gateway.test_gateway_end_users import authorize, inbox, next_
 from tests.cluster.support.fronts import SecuredGateway, bearer, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
 
+SESSION_GRACE_S_MAX = 17
+"""How long the manual lets a session outlast its reader's token."""
 _OPENINGS = (SessionEventKind.OPENED, SessionEventKind.REPLACED)
 
 
@@ -127,6 +129,8 @@ def test_a_reader_stays_online_while_it_renews_its_token(
     if user == "reconnects":
         with site.gateway.stream(path, site.login(user)) as renewed:
             next_event(renewed)
+            # A stream may begin before it has continued the session. Only outliving the lease shows that.
+            time.sleep(SESSION_GRACE_S_MAX)
             assert site.session(user) == session
     with ExitStack() as stack:
         if user == "leaves-busy-gateway":
