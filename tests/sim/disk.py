@@ -332,6 +332,7 @@ class SimulatedDisk:
 
     def begin_receiving(self) -> int:
         """A new directory, as `receive_state` makes one."""
+        assert self.generations, "the node's current state has been deleted"
         generation = max(self.generations) + 1
         self.generations[generation] = _Engine()
         return generation

@@ -77,6 +77,8 @@ from tests.sim.simulation import Kind, Result, kind_of, run
 
 Patch = pytest.MonkeyPatch
 SEEDS_MAX = 200
+LEASE_SEEDS_MAX = 1_000
+"""Only every tenth seed has leases."""
 NODE_SOURCE = Path(__file__).parents[2] / "kvraft"
 
 
@@ -604,7 +606,7 @@ class Catch:
     message: str
 
 
-def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> Catch | None:
+def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = 0) -> Catch | None:
     """Runs seeds until one fails; None if none does."""
 
     def catch(seed: int) -> Catch | None:
@@ -615,6 +617,7 @@ def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = SEEDS_MAX) -> C
             return None
         return Catch(seed, checker_of(result), " ".join(str(result.failure).split())[:90])
 
+    seeds_max = seeds_max or (LEASE_SEEDS_MAX if mutant.kind is Kind.LEASES else SEEDS_MAX)
     seeds = [seed for seed in range(1, seeds_max + 1) if mutant.kind in (None, kind_of(seed))]
     return search(f"{'clients' if only_clients else 'cluster'}: {mutant.name}", seeds, catch)
 
