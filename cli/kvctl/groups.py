@@ -54,7 +54,7 @@ class CommandGroup(click.Group):
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError:  # click suggests only the commands that are already imported, and from 8.4
-            similar = " or ".join(map(repr, sorted(get_close_matches(word, known))))
+            similar = " or ".join(map(repr, get_close_matches(word, known)))
             advice = f" Did you mean {similar}?" if similar else ""
             raise click.UsageError(f"No such command {word!r}.{advice}", ctx) from None
 

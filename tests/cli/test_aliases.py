@@ -72,7 +72,7 @@ def test_aliases_and_hints_name_real_commands_and_shadow_none() -> None:
 def test_unknown_command_is_a_usage_error(run: Run) -> None:
     assert "No such command 'frobnicate'" in run("frobnicate").stderr
     assert "No such command 'frobnicate'" in run("help", "frobnicate").stderr
-    assert "'health'" in run("helth").stderr
+    assert "Did you mean 'health'" in run("helth").stderr
     assert "'dead'" in run("msg", "deed").stderr
     assert isinstance(kvctl, click.Group)
 

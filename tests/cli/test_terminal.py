@@ -11,9 +11,11 @@ import sys
 import termios
 from pathlib import Path
 
+import pytest
 from rich.cells import cell_len
 from rich.text import Text
 
+from kvctl.root import kvctl
 from tests.fakes.kv_server import FakeNode, FakeServer
 
 PATIENCE_S = 60
@@ -60,6 +62,23 @@ def test_status_fits_the_terminal_and_a_pipe_gets_all_columns(server: FakeServer
     assert server.endpoint in lines[1]
     piped, _ = run_on_terminal(server, "status", columns=80, is_piped=True)
     assert {b"COMMIT", b"DIGEST", b"LOG"} <= set(piped.split())
+
+
+def test_status_cuts_no_value_at_any_width(
+    server: FakeServer, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def status() -> list[str]:
+        kvctl.main(["--endpoints", server.endpoint, "status"], "kvctl", standalone_mode=False)
+        return Text.from_ansi(capsys.readouterr().out).plain.splitlines()
+
+    headings, values, *_ = status()
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    for columns in range(60, 141, 4):
+        monkeypatch.setenv("COLUMNS", str(columns))
+        shown = status()
+        assert cell_len(shown[0]) <= columns
+        assert set(shown[0].split()) <= set(headings.split())
+        assert set(shown[1].split()) <= set(values.split())
 
 
 def test_progress_stays_on_the_terminal(server: FakeServer, node: FakeNode, tmp_path: Path) -> None:

@@ -44,7 +44,7 @@ COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "LEVEL": answered(lambda each: each.feature_level),
     "ALARMS": answered(lambda each: len(each.alarms) or "none"),
 }
-OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEADER", "LEVEL")
+OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEADER", "LEVEL", "STATE")
 
 
 @click.command(cls=Command)

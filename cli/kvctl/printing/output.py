@@ -110,15 +110,24 @@ def _print_table(settings: Settings, table: Table[Any]) -> None:
     from rich.table import Table as RichTable
     from rich.text import Text
 
+    rows = [
+        {heading: printable(_cell(settings, value_of(row))) for heading, value_of in table.columns.items()}
+        for row in table.rows
+    ]
+
+    def without(omitted: Collection[str]) -> RichTable:
+        headings = [each for each in table.columns if each not in omitted]
+        shown = RichTable(*headings, box=None, pad_edge=False, header_style="bold")
+        for row in rows:
+            shown.add_row(*(Text(row[heading]) for heading in headings))
+        return shown
+
     console = Console(file=sys.stdout, width=10_000)
-    shown = RichTable(*table.columns, box=None, pad_edge=False, header_style="bold")
-    for row in table.rows:
-        cells = (_cell(settings, value_of(row)) for value_of in table.columns.values())
-        shown.add_row(*(Text(printable(cell)) for cell in cells))
+    omitted: list[str] = []
     for heading in table.optional if sys.stdout.isatty() else ():
-        if console.measure(shown).maximum > shutil.get_terminal_size().columns:
-            shown.columns[:] = [each for each in shown.columns if each.header != heading]
-    console.print(shown)
+        if console.measure(without(omitted)).maximum > shutil.get_terminal_size().columns:
+            omitted.append(heading)
+    console.print(without(omitted))
 
 
 def _cell(settings: Settings, value: object) -> str:
