@@ -14,11 +14,12 @@ from tests.docs.blocks import ROOT, blocks_of
 
 PAGE = ROOT / "docs" / "internals" / "development.md"
 PATIENCE_S = 300.0
-SERVER_FILES_MAX = 4
+SERVER_FILES_MAX = 5
 COVERING = (
     "tests/unit/api/test_operations.py",
     "tests/unit/machine/users/test_commands.py",
     "tests/unit/rpc/admission/test_every_operation.py",
+    "tests/unit/gateway/test_hook.py",
     "tests/unit/gateway/test_routes.py",
     "tests/unit/client/wire/test_method.py",
     "tests/unit/client/test_sync_parity.py",
@@ -96,14 +97,14 @@ def changed_by(diff: str) -> set[str]:
     return {line.removeprefix("+++ b/") for line in diff.splitlines() if line.startswith("+++ ")}
 
 
-def test_a_new_write_takes_at_most_four_server_files() -> None:
+def test_a_new_write_takes_at_most_five_server_files() -> None:
     changed = changed_by(example("UnblockAllUsers"))
     server_files = {file for file in changed if not file.startswith("kvraft/client/")}
     assert "kvraft/gateway/http.yaml" in server_files
     assert len(server_files) <= SERVER_FILES_MAX
 
 
-@pytest.mark.nightly(covered_by="test_a_new_write_takes_at_most_four_server_files")
+@pytest.mark.nightly(covered_by="test_a_new_write_takes_at_most_five_server_files")
 @pytest.mark.needs("git")
 def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
     run(copy, "git", "apply", "-", given=example("UnblockAllUsers"))
