@@ -79,8 +79,8 @@ class GroupServiceServicer:
     """
 
     def CreateGroup(self, request, context):
-        """Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. A member
-        without devices returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
+        """Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. An unknown
+        member returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
         returns RESOURCE_EXHAUSTED with reason TOO_MANY_GROUPS.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)

@@ -1,6 +1,10 @@
 """Bundles the manual's Expo app, and runs it against a secured gateway: `make expo-drill`.
 
 The steps are `build`, `test` and `bench`. clients/chat/test/expo has them, and the imitated native modules.
+
+The Android and iOS bundles run in V8 with the real JavaScript of Expo and React Native. These native parts
+are imitated: files, SQLite, HTTP, WebSocket, the network signal, the app's state, timers, tasks,
+notifications, the picker and a renderer without layout. Other native modules do nothing.
 """
 
 from __future__ import annotations

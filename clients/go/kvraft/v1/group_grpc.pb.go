@@ -45,8 +45,8 @@ const (
 // reason NOT_ADMIN, or NOT_MEMBER for a non-member. An empty `actor_id` acts as the application and
 // skips group role checks.
 type GroupServiceClient interface {
-	// Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. A member
-	// without devices returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
+	// Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. An unknown
+	// member returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
 	// returns RESOURCE_EXHAUSTED with reason TOO_MANY_GROUPS.
 	CreateGroup(ctx context.Context, in *CreateGroupRequest, opts ...grpc.CallOption) (*CreateGroupResponse, error)
 	// Reads a group, without its members.
@@ -201,8 +201,8 @@ func (c *groupServiceClient) ListUserGroups(ctx context.Context, in *ListUserGro
 // reason NOT_ADMIN, or NOT_MEMBER for a non-member. An empty `actor_id` acts as the application and
 // skips group role checks.
 type GroupServiceServer interface {
-	// Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. A member
-	// without devices returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
+	// Creates a group. A duplicate ID returns ALREADY_EXISTS with reason GROUP_EXISTS. An unknown
+	// member returns NOT_FOUND with reason USER_NOT_FOUND. Exceeding 1,000 groups per user
 	// returns RESOURCE_EXHAUSTED with reason TOO_MANY_GROUPS.
 	CreateGroup(context.Context, *CreateGroupRequest) (*CreateGroupResponse, error)
 	// Reads a group, without its members.

@@ -55,10 +55,11 @@ type MessageServiceClient interface {
 	// durable on a majority. For 24 hours, a retry with the same sender, message ID and destination
 	// returns the original response with `duplicate` set, even if the message is no longer queued.
 	//
-	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
-	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
-	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
+	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. An
+	// unknown recipient, or one without devices if the message has no history, returns NOT_FOUND with
+	// reason USER_NOT_FOUND. If no queue has space, returns RESOURCE_EXHAUSTED with reason
+	// QUEUE_FULL, unless the history can keep the message. A sender outside the group receives
+	// PERMISSION_DENIED with reason NOT_MEMBER.
 	//
 	// The content is the type, payload, media, conversation ID and the fields that make it a reply, a
 	// silent or a system message. Rejected sends are not recorded. A message to more than 250 devices
@@ -283,10 +284,11 @@ type MessageServiceServer interface {
 	// durable on a majority. For 24 hours, a retry with the same sender, message ID and destination
 	// returns the original response with `duplicate` set, even if the message is no longer queued.
 	//
-	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. A
-	// recipient without devices returns NOT_FOUND with reason USER_NOT_FOUND. If no queue has space,
-	// returns RESOURCE_EXHAUSTED with reason QUEUE_FULL, unless the history can keep the message. A
-	// sender outside the group receives PERMISSION_DENIED with reason NOT_MEMBER.
+	// Reusing the ID with different content returns INVALID_ARGUMENT with reason MESSAGE_ID_REUSED. An
+	// unknown recipient, or one without devices if the message has no history, returns NOT_FOUND with
+	// reason USER_NOT_FOUND. If no queue has space, returns RESOURCE_EXHAUSTED with reason
+	// QUEUE_FULL, unless the history can keep the message. A sender outside the group receives
+	// PERMISSION_DENIED with reason NOT_MEMBER.
 	//
 	// The content is the type, payload, media, conversation ID and the fields that make it a reply, a
 	// silent or a system message. Rejected sends are not recorded. A message to more than 250 devices

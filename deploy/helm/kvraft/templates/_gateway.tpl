@@ -7,7 +7,7 @@
 
 {{/*
 A gateway's connection limit, or empty for its default. An autoscaler cannot see refused connections, so
-the limit is a quarter above its targets, even for the cheapest connections: idle devices of 14 KiB.
+the limit is a quarter above its targets, even for the cheapest connections: idle devices, taken as 14 KiB.
 */}}
 {{- define "kvraft.connectionsMax" -}}
 {{- $scaling := .Values.gateway.autoscaling | default dict }}
