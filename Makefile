@@ -163,9 +163,16 @@ test: install ## Run most in-process tests, and the real-process tests of the ma
 test-acceptance: install tools ## Run the other short real-process tests, simulated scenarios across cells, and those that need programs such as git, Go or Chromium
 	$(BIN)/python $(REAL_PROCESSES) --suite=acceptance
 
+# Their results do not depend on real time, so they can run beside any load.
+SIMULATED := tests/sim tests/golden/test_replay.py tests/docs/test_capacity.py
+
 .PHONY: test-release
 test-release: install tools ## Run the long real-process tests, upgrades from older releases, and third-party programs
-	$(BIN)/python $(REAL_PROCESSES) --suite=release
+	$(BIN)/python $(REAL_PROCESSES) --suite=release $(SIMULATED:%=--ignore=%)
+
+.PHONY: test-simulated
+test-simulated: install tools ## Run the long simulations, and replay the logs of older releases
+	$(BIN)/python -m pytest --numprocesses=$(CORES) --dist=worksteal --suite=release $(SIMULATED)
 
 .PHONY: clients
 clients: install tools ## Run both gates' tests of the client libraries and the chat SDK
@@ -223,7 +230,7 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/oldest
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,push,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
-	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=auto --dist=worksteal tests/cli tests/unit/storage
+	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal tests/cli tests/unit/storage
 
 CLIENT := $(VENV)/client
 CLIENT_TESTS := tests/unit/client tests/cli
@@ -234,7 +241,7 @@ test-client: install ## Run the client's and kvctl's tests on the oldest depende
 	@$(BIN)/uv pip compile --quiet --python $(CLIENT) --resolution lowest-direct --output-file $(CLIENT)/oldest.txt clients/python/pyproject.toml
 	@$(BIN)/uv pip install --quiet --python $(CLIENT) --requirements $(CLIENT)/oldest.txt --group clients/python/pyproject.toml:test
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(CLIENT) --no-deps --editable .
-	$(CLIENT)/bin/python -m pytest -p tests.old_protobuf -m 'not (nightly or release or acceptance or needs)' --numprocesses=auto --dist=worksteal $(CLIENT_TESTS)
+	$(CLIENT)/bin/python -m pytest -p tests.old_protobuf -m 'not (nightly or release or acceptance or needs)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal $(CLIENT_TESTS)
 
 SEEDS ?= 1..300
 

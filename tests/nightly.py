@@ -74,7 +74,7 @@ def steps(minutes: int) -> list[Step]:
     parallel = f"python -m pytest -q --numprocesses={2 * (os.cpu_count() or 1)} --dist=loadscope"
     properties = "-m hypothesis --hypothesis-profile=fresh --hypothesis-seed={seed}"
     drill = "python -m tests.cluster.drills"
-    suites = "test test-acceptance test-release" if minutes >= MINUTES else "test"
+    suites = "test test-acceptance test-release test-simulated" if minutes >= MINUTES else "test"
     share = seed_count(minutes) / SEEDS_MAX
     return [
         Step("simulated clusters", "python -m tests.sim {seeds}", minutes / 2, is_simulated=True),

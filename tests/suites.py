@@ -3,7 +3,7 @@
     main         `make test`: most in-process tests, and the real-process tests of kvraft's main job
     acceptance   `make test-acceptance`: other real-process tests, `CELL_SCENARIOS`, and those marked
                  `acceptance` or `needs`
-    release      `make test-release`: those marked `release`
+    release      `make test-release test-simulated`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
     kubernetes   `make kube-drill`: the directory `kube`
 

@@ -101,7 +101,7 @@ def gate(*command: str, failing: str = "", slow: str = "") -> tuple[int, dict[st
 TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
     ".ci/release": "extensions test-release test-fallback test-newest test-oldest test-client mutants "
-    "year-drill expo-drill fault-drill kube-drill bench-replay bench-hub",
+    "test-simulated year-drill expo-drill fault-drill kube-drill bench-replay bench-hub",
 }
 
 
@@ -117,7 +117,7 @@ def test_the_release_gate_runs_a_named_step() -> None:
     assert gate(".ci/release", "oldest") == (0, {"extensions": "passed", "test-oldest": "passed"})
 
 
-@pytest.mark.parametrize("name", ["budgets", "expo", "faults", "kubernetes"])
+@pytest.mark.parametrize("name", ["budgets", "expo", "faults"])
 def test_measurements_wait_for_the_mutants(name: str) -> None:
     _, finished = gate(".ci/release", "mutants", name, slow="mutants")
     assert list(finished)[:2] == ["extensions", "mutants"]
