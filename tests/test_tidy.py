@@ -41,7 +41,6 @@ def _name_of(file: Path) -> str:
     return ".".join(part for part in parts if part != "__init__").removeprefix("cli.")
 
 
-@cache
 def tree_of(module: str) -> ast.Module:
     return ast.parse(modules()[module].read_text())
 

@@ -32,7 +32,8 @@ STREAMS = {
 
 
 def connections() -> list:
-    return [each for each in gc.get_objects() if type(each).__name__ == "ServerConnection"]
+    """Returns those created since the last collection. A scan of all objects would take a second."""
+    return [each for each in gc.get_objects(generation=0) if type(each).__name__ == "ServerConnection"]
 
 
 @needs_nghttp2
@@ -58,7 +59,7 @@ def test_a_lost_connection_is_freed_without_garbage_collection(path, request_, h
         await server.stop(None)
         return len(connections())
 
-    gc.collect()
+    gc.collect(0)
     gc.disable()
     try:
         assert asyncio.run(story()) == 0
