@@ -81,6 +81,19 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
         return (yield)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport() -> Generator[None, object, object]:
+    """A failure's report parses source files. If a finalizer logs a traceback meanwhile, which parses too,
+    early releases of Python 3.11 raise SystemError, and the run ends without any report."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     launcher.is_enabled = sys.platform == "linux" and not item.get_closest_marker("cold_start")
