@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 
+import pytest
+
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.machine import leases, shards
 from kvraft.machine.cells import copies, directory, erasure_notices, moves
@@ -14,6 +16,7 @@ from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import group_rows, keys, outbox
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import queues
+from kvraft.node.cells import frames
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import OTHER_NODE, Cell, Rows, World
 from tests.sim.cells.mail import Accepted, Mail
@@ -23,6 +26,13 @@ from tests.sim.history import Violation
 
 _REPLAY_ALLOWANCE = 20
 """So small that the replay pauses inside of entries, which the nodes did not."""
+
+
+def confirm_at_once(patch: pytest.MonkeyPatch) -> None:
+    """The shortened checks of group views never stop, and their deferred confirmations can overlap, so that
+    some channel always has an entry."""
+    patch.setattr(frames, "LINGER_S", 0.01)
+    patch.setattr(frames, "BUSY_LINGER_S", 0.01)
 
 
 def unfinished(world: World) -> str:

@@ -17,6 +17,8 @@ from collections import defaultdict
 from contextlib import suppress
 from itertools import count, pairwise, product
 
+import pytest
+
 from kvraft.api.errors import RequestError
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
@@ -77,12 +79,15 @@ class Run:
             task.cancel()
         await asyncio.sleep(_LATE_S)
         world.replaced.clear()
-        for _ in range(_REST_S_MAX):
-            await asyncio.sleep(1)
-            if not (unfinished := self._unfinished()):
-                break
-        else:
-            raise Violation(f"R5: {_REST_S_MAX} s after the last fault, {unfinished}")
+        with pytest.MonkeyPatch.context() as patch:
+            for second in range(_REST_S_MAX):
+                await asyncio.sleep(1)
+                if not (unfinished := self._unfinished()):
+                    break
+                if second == _REST_S_MAX // 2:
+                    at_rest.confirm_at_once(patch)
+            else:
+                raise Violation(f"R5: {_REST_S_MAX} s after the last fault, {unfinished}")
         await asyncio.sleep(1)
         reading.cancel()
         await self._check_at_rest()

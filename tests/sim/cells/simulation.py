@@ -127,9 +127,7 @@ async def come_to_rest(world: World, mail: Mail, clients: Clients, sessions: Ses
                 sessions.check_at_rest()
                 return
             if second == REST_S_MAX // 2:
-                # The shortened checks of group views never stop, and deferred confirmations can overlap.
-                patch.setattr(frames, "LINGER_S", 0.01)
-                patch.setattr(frames, "BUSY_LINGER_S", 0.01)
+                at_rest.confirm_at_once(patch)
             await asyncio.sleep(1)
     raise Violation(f"8: {REST_S_MAX} s after the last fault, {unfinished}")
 
