@@ -20,6 +20,7 @@ from kvraft.machine.results import Answer
 from kvraft.machine.users.history import history_rows, retention
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import host, mover
+from kvraft.storage.errors import DamagedStateError
 from kvraft.v1 import contact_pb2
 from tests.sim.catching_seeds import search
 from tests.sim.cells.at_rest import check_state
@@ -207,7 +208,6 @@ async def until(condition: Callable[[], bool]) -> None:
 )
 def test_multi_cell_mutant_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
     mutant.inject(monkeypatch)
-    # A Violation, or an assertion of the machine. In some runs a corrupted state crashes the machine first.
-    assert search(
-        f"cells: {mutant.name}", MUTANT_SEEDS, lambda seed: isinstance(run(seed).failure, AssertionError)
-    )
+    # A Violation, an assertion of the machine, or a move's digests. In some runs the machine crashes first.
+    checks = (AssertionError, DamagedStateError)
+    assert search(f"cells: {mutant.name}", MUTANT_SEEDS, lambda seed: isinstance(run(seed).failure, checks))
