@@ -23,7 +23,8 @@ LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
 
 LINES_PER_MINUTE = 10
-"""The limit for each combination of event, stream, method and peer."""
+"""The limit for each combination of a peer and the following fields."""
+_DISTINGUISHING_FIELDS = ("event", "stream", "method", "kind", "phase")
 _KINDS_MAX = 1_000
 
 
@@ -102,12 +103,7 @@ def configure_logs(
         if NAME_TO_LEVEL[method] < _Threshold.level:
             raise structlog.DropEvent
         peer = event.get("peer")
-        kind = (
-            event["event"],
-            event.get("stream"),
-            event.get("method"),
-            peer if isinstance(peer, int) else None,
-        )
+        kind = (*map(event.get, _DISTINGUISHING_FIELDS), peer if isinstance(peer, int) else None)
         not_logged = limiter.admit(kind)
         if not_logged is None:
             raise structlog.DropEvent

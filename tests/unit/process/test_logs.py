@@ -95,6 +95,16 @@ def test_repeated_log_messages_are_rate_limited(capsys: pytest.CaptureFixture[st
     assert len(lines) in range(3 * LINES_PER_MINUTE, 6 * LINES_PER_MINUTE + 1)
 
 
+@pytest.mark.parametrize(("event", "field"), [("migrating", "phase"), ("alarm", "kind")])
+def test_a_repeated_phase_or_alarm_does_not_hide_the_next(
+    capsys: pytest.CaptureFixture[str], event: str, field: str
+) -> None:
+    configure_logs(level="info", log_format="json")
+    for value in [*["first"] * 100, "second"]:
+        structlog.get_logger("kvraft.test").info(event, **{field: value})
+    assert json.loads(capsys.readouterr().err.splitlines()[-1])[field] == "second"
+
+
 def test_suppressed_log_count_is_reported_in_the_next_minute() -> None:
     now_s = 0.0
     limiter = LogRateLimiter(lambda: now_s)
