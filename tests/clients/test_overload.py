@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import grpc.aio
 import pytest
@@ -42,12 +43,16 @@ class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.Client
 
 
 class BusyNode(SlowNode):
-    """Applies whole batches, and drops one when its stream ends."""
+    """Applies whole batches, and drops one when its stream ends. The first ones time out at any size."""
+
+    stalled_until = None
 
     async def Pipeline(self, requests, context):  # noqa: N802
         async for request in requests:
+            self.stalled_until = self.stalled_until or time.monotonic() + TIMEOUT_S
+            await asyncio.sleep(self.stalled_until - time.monotonic())
             count = len(request.writes.commands)
-            await asyncio.sleep(count * BATCH_S / EXECUTED_MAX)
+            await asyncio.sleep(max(2, count / EXECUTED_MAX) * BATCH_S)
             results = [{"revision": 1}] * count
             yield pipeline_pb2.PipelineResponse(tag=request.tag, header={"revision": 1}, results=results)
 
@@ -85,7 +90,7 @@ def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Languag
 
 
 @pytest.mark.parametrize("language", [each.parameter for each in LANGUAGES.values()])
-def test_batches_that_time_out_become_smaller(language: Language) -> None:
+def test_batches_that_time_out_become_smaller_and_get_more_time(language: Language) -> None:
     language.make()
     succeeded = asyncio.run(flood(language, BusyNode(), ports=2, rounds=240))
     capacity = 120 * EXECUTED_MAX  # of the second half

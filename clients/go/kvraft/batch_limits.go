@@ -26,8 +26,11 @@ func (l *batchLimits) noteOverload(calls int) {
 }
 
 // noteTimeout adapts to a batch whose calls have all timed out. A node may still be working on it.
+// Such a batch gives no latency sample, so the estimate backs off until a response arrives in time.
 func (l *batchLimits) noteTimeout(calls int) {
 	l.callsMax = max(1, calls/4)
+	l.latency = min(max(10*time.Millisecond, 2*l.latency), time.Minute)
+	l.last = l.latency
 }
 
 // late returns how many of the oldest queued writes would probably time out in flight, or be refused. They are

@@ -25,9 +25,14 @@ export class BatchLimits {
     this.#isRefused = true;
   }
 
-  /** Adapts to a batch whose calls have all timed out. A node may still be working on it. */
+  /**
+   * Adapts to a batch whose calls have all timed out. A node may still be working on it. Such a batch gives no latency
+   * sample, so the estimate backs off until a response arrives in time.
+   */
   noteTimeout(calls: number): void {
     this.callsMax = Math.max(1, Math.floor(calls / 4));
+    this.#latencyMs = Math.min(Math.max(10, 2 * this.#latencyMs), 60_000);
+    this.#lastMs = this.#latencyMs;
   }
 
   /**

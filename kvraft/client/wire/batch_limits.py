@@ -34,8 +34,12 @@ class BatchLimits:
         self.calls_max, self._is_refused = max(1, calls // 2), True
 
     def note_timeout(self, calls: int) -> None:
-        """Adapts to a batch whose calls have all timed out. A node may still be working on it."""
+        """Adapts to a batch whose calls have all timed out. A node may still be working on it.
+
+        Such a batch gives no latency sample, so the estimate backs off until a response arrives in time.
+        """
         self.calls_max = max(1, calls // 4)
+        self._latency_s = self._last_s = min(max(0.01, 2 * self._latency_s), 60)
 
     def drop_late(self, queue: deque[WriteCall], calls_max: int, now_s: float) -> int:
         """Removes and counts the oldest calls that would probably time out in flight, or be refused. They are

@@ -34,9 +34,14 @@ final class BatchLimits {
         isRefused = true;
     }
 
-    /** Adapts to a batch whose calls have all timed out. A node may still be working on it. */
+    /**
+     * Adapts to a batch whose calls have all timed out. A node may still be working on it. Such a batch gives no
+     * latency sample, so the estimate backs off until a response arrives in time.
+     */
     void noteTimeout(int calls) {
         callsMax = Math.max(1, calls / 4);
+        latencyNanos = Math.min(Math.max(10_000_000L, 2 * latencyNanos), timeoutNanos);
+        lastNanos = latencyNanos;
     }
 
     /**
