@@ -24,7 +24,7 @@ from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import describe_health, find_serving
+from kvraft.proxy.health import describe_health, find_serving, is_any_responding
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -132,7 +132,9 @@ class CellDirectory:
         """Returns whether a node of any cell responds."""
         if await find_serving(self.default.current):
             return True
-        return any(await asyncio.gather(*(nodes.is_serving() for nodes in self._others())))
+        if any(await asyncio.gather(*(nodes.is_serving() for nodes in self._others()))):
+            return True
+        return await is_any_responding(self.default.current.endpoints)
 
     async def is_serving(self) -> bool:
         """Returns whether a node of any cell is serving, for which it needs a leader."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Iterable
 from contextlib import suppress
 
 import grpc.aio
@@ -18,6 +19,8 @@ from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 
 HEALTH_S = 0.5
 """Timeout of a health check."""
+BUSY_S = 2.5
+"""Timeout of the check that tells a busy node from an unreachable one. Load balancers allow a probe 5 s."""
 NODE_S = 1.0
 """How long a successful health check is cached."""
 _HEALTH = "/grpc.health.v1.Health/Check"
@@ -58,6 +61,12 @@ class HealthyNode:
 async def health_of(endpoint: Endpoint) -> bool | None:
     """Returns whether a node is serving, or None if it does not respond."""
     return await _check(endpoint.relay(_HEALTH, (), HEALTH_S))
+
+
+async def is_any_responding(endpoints: Iterable[Endpoint]) -> bool:
+    """Returns whether a node responds at all, even if it or this process is busy."""
+    results = await asyncio.gather(*(_check(each.relay(_HEALTH, (), BUSY_S)) for each in endpoints))
+    return any(each is not None for each in results)
 
 
 async def describe_health(endpoint: Endpoint) -> str:

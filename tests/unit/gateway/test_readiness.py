@@ -113,6 +113,22 @@ def test_a_gateway_that_has_worked_is_ready_while_a_node_responds() -> None:
     asyncio.run(story())
 
 
+def test_a_gateway_stays_ready_if_its_nodes_are_only_busy(monkeypatch: pytest.MonkeyPatch) -> None:
+    check = health.aio.HealthServicer.Check
+
+    async def slowly(*arguments):
+        await asyncio.sleep(0.3)
+        return await check(*arguments)
+
+    async def story() -> None:
+        async with gateway_of([Node(), Node()], "--no-require-leader") as probe:
+            assert await probe() == 200
+
+    monkeypatch.setattr(health.aio.HealthServicer, "Check", slowly)
+    monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 0.1)
+    asyncio.run(story())
+
+
 def test_a_gateway_starts_if_only_its_second_cell_has_a_leader() -> None:
     async def story() -> None:
         cells = [Node(), Node()]
