@@ -15,6 +15,7 @@ import uvloop
 from grpc import StatusCode
 
 from kvraft.tls.files import Pem
+from kvraft.wire import servers
 from tests.fakes.servers import LIMITS, needs_nghttp2
 from tests.interop.service import (
     CA,
@@ -268,5 +269,8 @@ def test_compressed_requests_interoperate_with_grpcio(case, tls):
 @pytest.mark.acceptance
 @with_and_without_tls
 @pytest.mark.parametrize(("client", "server"), LINKS)
-def test_concurrent_large_unary_calls_succeed_at_the_specified_size(client, server, tls):
+def test_concurrent_large_unary_calls_succeed_at_the_specified_size(client, server, tls, monkeypatch):
+    # A grpcio server cancels the calls that its busy event loop has not accepted within 30 s.
+    patience = ("grpc.server_max_unrequested_time_in_server", PATIENCE_S)
+    monkeypatch.setattr(servers, "SERVER_OPTIONS", (*servers.SERVER_OPTIONS, patience))
     run(lambda link: concurrent_large_unary(link, 1_000), client, server, tls=tls)
