@@ -25,6 +25,8 @@ EXPECTED = {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc
 """The statuses that kills, deadlines and cancellations cause."""
 INTERRUPTED_WRITE = (grpc.StatusCode.INTERNAL, "Internal error from Core")
 """grpc.aio itself reports this if a stream ends during a write."""
+SHED_WRITE = ("deadline", grpc.StatusCode.RESOURCE_EXHAUSTED)
+"""The node refuses a write that it cannot apply before its deadline."""
 
 
 class SoakLoad:
@@ -76,7 +78,8 @@ class SoakLoad:
                 code = grpc.StatusCode.CANCELLED
             elif isinstance(result, grpc.aio.AioRpcError):
                 code = result.code()
-                if code not in EXPECTED and (code, result.details()) != INTERRUPTED_WRITE:
+                is_expected = code in EXPECTED or (name, code) == SHED_WRITE
+                if not is_expected and (code, result.details()) != INTERRUPTED_WRITE:
                     self.unexpected.append(f"{name}: {code.name}: {result.details()}")
             elif isinstance(result, BaseException):
                 raise result
