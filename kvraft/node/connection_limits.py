@@ -7,6 +7,7 @@ and no configuration.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Protocol
 
@@ -30,9 +31,10 @@ class Credentials(Protocol):
 CREDENTIALS: ContextVar[Credentials | None] = ContextVar("credentials", default=None)
 """The credentials of `CALLER`."""
 
-DEADLINE: ContextVar[tuple[object, int]] = ContextVar("deadline", default=(None, 0))
+DEADLINE: ContextVar[tuple[Callable[[], object] | None, int]] = ContextVar("deadline", default=(None, 0))
 """The task that serves a call, and the call's deadline on the monotonic clock, in milliseconds. Other tasks
-inherit the variable, but may outlive the call."""
+inherit the variable, but may outlive the call. The reference is weak, because a cycle would keep the call's
+request and connection in memory until the next garbage collection."""
 
 
 class ConnectionLimit:

@@ -199,7 +199,7 @@ class Node:
         write.done, write.credentials = done, CREDENTIALS.get()
         owner, deadline_ms = DEADLINE.get()
         # A cancelled call writes only to clean up.
-        if (task := asyncio.current_task()) is not None and task is owner and not task.cancelling():
+        if owner and (task := asyncio.current_task()) and task is owner() and not task.cancelling():
             write.deadline_ms = deadline_ms
         # `fairness` needs an end user's estimate before the write is proposed.
         if not work and write.caller.name.startswith(END_USER):

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+import weakref
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
@@ -301,7 +302,7 @@ class Call:
 def set_deadline(timeout_s: float | None) -> None:
     """Keeps the running task's writes from being proposed if they would finish after this time."""
     if timeout_s is not None:
-        DEADLINE.set((asyncio.current_task(), int(1000 * (time.monotonic() + timeout_s))))
+        DEADLINE.set((weakref.ref(asyncio.current_task()), int(1000 * (time.monotonic() + timeout_s))))
 
 
 CALL: ContextVar[Call] = ContextVar("call")

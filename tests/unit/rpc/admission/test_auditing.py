@@ -16,7 +16,8 @@ def test_the_audit_entry_has_no_deadline_but_the_operation_keeps_it() -> None:
     has_deadline = []
 
     async def write(*_, **__) -> None:
-        has_deadline.append(DEADLINE.get()[0] is asyncio.current_task())
+        owner, _ = DEADLINE.get()
+        has_deadline.append(owner is not None and owner() is asyncio.current_task())
 
     async def call() -> None:
         set_deadline(0.01)

@@ -48,7 +48,7 @@ def test_a_lost_connection_is_freed_without_garbage_collection(path, request_, h
         address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
         await server.start()
         async with grpc.aio.insecure_channel(address, [("grpc.use_local_subchannel_pool", 1)]) as channel:
-            call = channel.stream_stream(f"/kvraft.v1.{path}")()
+            call = channel.stream_stream(f"/kvraft.v1.{path}")(timeout=60)
             await channel.channel_ready()
             if request_ is not None:
                 await call.write(request_.SerializeToString())
