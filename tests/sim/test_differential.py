@@ -27,7 +27,8 @@ FAULTS_OF_LEVEL_2 = {
     8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
 }
 """By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
-SEEDS = sorted({46, 215, 7733017, 81204490, 320274346, 844434680, *FAULTS_OF_LEVEL_2})
+SEEDS = sorted(FAULTS_OF_LEVEL_2)
+RELEASE_SEEDS = (46, 215, 7733017, 81204490, 320274346, 844434680)
 
 
 @pytest.mark.parametrize(
@@ -35,6 +36,7 @@ SEEDS = sorted({46, 215, 7733017, 81204490, 320274346, 844434680, *FAULTS_OF_LEV
     [
         SEEDS[0],
         *(pytest.param(each, marks=pytest.mark.acceptance) for each in SEEDS[1:]),
+        *(pytest.param(each, marks=pytest.mark.release) for each in RELEASE_SEEDS),
         *(pytest.param(each, marks=pytest.mark.nightly) for each in range(1, 13) if each not in SEEDS),
     ],
 )

@@ -17,6 +17,7 @@ import pytest
 
 from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
+from tests.compat.releases import unless_last
 from tests.compat.test_proto_builds import released_files
 
 pytestmark = pytest.mark.needs("node", "releases")
@@ -114,7 +115,7 @@ def failed_checks(directory: Path) -> dict[str, str]:
     return {lines[int(number) - 1].split()[1].rstrip(":"): error for number, error in errors}
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", [pytest.param(each, marks=unless_last(each)) for each in VERSIONS])
 def test_the_api_of_a_release_is_kept(package: Path, version: str, tmp_path: Path) -> None:
     _prepare(package, version, tmp_path)
     assert failed_checks(tmp_path) == {}
