@@ -24,7 +24,7 @@ from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import describe_health, find_serving, is_any_responding
+from kvraft.proxy.health import describe_health, health_of, is_any_responding
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -130,11 +130,10 @@ class CellDirectory:
 
     async def is_connected(self) -> bool:
         """Returns whether a node of any cell responds."""
-        if await find_serving(self.default.current):
+        if await health_of(self.default.current.endpoint) is not None:
             return True
-        if any(await asyncio.gather(*(nodes.is_serving() for nodes in self._others()))):
-            return True
-        return await is_any_responding(self.default.current.endpoints)
+        cells = (self.default, *self._others())
+        return await is_any_responding(each for nodes in cells for each in nodes.current.endpoints)
 
     async def is_serving(self) -> bool:
         """Returns whether a node of any cell is serving, for which it needs a leader."""

@@ -20,7 +20,8 @@ from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 HEALTH_S = 0.5
 """Timeout of a health check."""
 BUSY_S = 2.5
-"""Timeout of the check that tells a busy node from an unreachable one. Load balancers allow a probe 5 s."""
+"""Timeout of the check that tells a busy node from an unreachable one. With `HEALTH_S`, it fits in the 3 s
+that a gateway allows its workers."""
 NODE_S = 1.0
 """How long a successful health check is cached."""
 _HEALTH = "/grpc.health.v1.Health/Check"
@@ -64,9 +65,17 @@ async def health_of(endpoint: Endpoint) -> bool | None:
 
 
 async def is_any_responding(endpoints: Iterable[Endpoint]) -> bool:
-    """Returns whether a node responds at all, even if it or this process is busy."""
-    results = await asyncio.gather(*(_check(each.relay(_HEALTH, (), BUSY_S)) for each in endpoints))
-    return any(each is not None for each in results)
+    """Returns True as soon as one node responds, even if it or this process is busy."""
+    calls = [each.relay(_HEALTH, (), BUSY_S) for each in endpoints]
+    checks = [asyncio.create_task(_check(call)) for call in calls]
+    try:
+        for check in asyncio.as_completed(checks):
+            if await check is not None:
+                return True
+        return False
+    finally:
+        for each in (*checks, *calls):
+            each.cancel()
 
 
 async def describe_health(endpoint: Endpoint) -> str:

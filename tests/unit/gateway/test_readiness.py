@@ -113,19 +113,24 @@ def test_a_gateway_that_has_worked_is_ready_while_a_node_responds() -> None:
     asyncio.run(story())
 
 
-def test_a_gateway_stays_ready_if_its_nodes_are_only_busy(monkeypatch: pytest.MonkeyPatch) -> None:
-    check = health.aio.HealthServicer.Check
+def test_one_busy_node_among_hung_ones_keeps_a_gateway_ready(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The probe waits for no hung node, however many there are."""
+    check, nodes = health.aio.HealthServicer.Check, []
 
-    async def slowly(*arguments):
+    async def slowly(servicer, *arguments):
+        if servicer is not nodes[-1]._health:
+            await asyncio.Event().wait()
         await asyncio.sleep(0.3)
-        return await check(*arguments)
+        return await check(servicer, *arguments)
 
     async def story() -> None:
-        async with gateway_of([Node(), Node()], "--no-require-leader") as probe:
+        nodes.extend(Node() for _ in range(5))
+        async with gateway_of(nodes, "--no-require-leader") as probe:
             assert await probe() == 200
 
     monkeypatch.setattr(health.aio.HealthServicer, "Check", slowly)
     monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 0.1)
+    monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 3_600)
     asyncio.run(story())
 
 
