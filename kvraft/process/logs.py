@@ -23,8 +23,8 @@ LogLevel = Literal["debug", "info", "warning", "error"]
 LogFormat = Literal["text", "json"]
 
 LINES_PER_MINUTE = 10
-"""The limit for each combination of a peer and the following fields."""
-_DISTINGUISHING_FIELDS = ("event", "stream", "method", "kind", "phase")
+"""The limit for each combination of a peer and `_DISTINGUISHING_FIELDS`."""
+_DISTINGUISHING_FIELDS = ("event", "stream", "method", "kind", "member", "phase")
 _KINDS_MAX = 1_000
 
 

@@ -95,7 +95,7 @@ def test_repeated_log_messages_are_rate_limited(capsys: pytest.CaptureFixture[st
     assert len(lines) in range(3 * LINES_PER_MINUTE, 6 * LINES_PER_MINUTE + 1)
 
 
-@pytest.mark.parametrize(("event", "field"), [("migrating", "phase"), ("alarm", "kind")])
+@pytest.mark.parametrize(("event", "field"), [("migrating", "phase"), ("alarm", "kind"), ("alarm", "member")])
 def test_a_repeated_phase_or_alarm_does_not_hide_the_next(
     capsys: pytest.CaptureFixture[str], event: str, field: str
 ) -> None:
