@@ -30,7 +30,7 @@ func (l *batchLimits) noteOverload(calls int) {
 func (l *batchLimits) noteTimeout(calls int) {
 	l.callsMax = max(1, calls/4)
 	l.latency = min(max(10*time.Millisecond, 2*l.latency), time.Minute)
-	l.last = l.latency
+	l.last = max(l.last, l.latency)
 }
 
 // late returns how many of the oldest queued writes would probably time out in flight, or be refused. They are

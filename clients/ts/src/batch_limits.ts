@@ -32,7 +32,7 @@ export class BatchLimits {
   noteTimeout(calls: number): void {
     this.callsMax = Math.max(1, Math.floor(calls / 4));
     this.#latencyMs = Math.min(Math.max(10, 2 * this.#latencyMs), 60_000);
-    this.#lastMs = this.#latencyMs;
+    this.#lastMs = Math.max(this.#lastMs, this.#latencyMs);
   }
 
   /**

@@ -39,7 +39,8 @@ class BatchLimits:
         Such a batch gives no latency sample, so the estimate backs off until a response arrives in time.
         """
         self.calls_max = max(1, calls // 4)
-        self._latency_s = self._last_s = min(max(0.01, 2 * self._latency_s), 60)
+        self._latency_s = min(max(0.01, 2 * self._latency_s), 60)
+        self._last_s = max(self._last_s, self._latency_s)
 
     def drop_late(self, queue: deque[WriteCall], calls_max: int, now_s: float) -> int:
         """Removes and counts the oldest calls that would probably time out in flight, or be refused. They are

@@ -41,7 +41,7 @@ final class BatchLimits {
     void noteTimeout(int calls) {
         callsMax = Math.max(1, calls / 4);
         latencyNanos = Math.min(Math.max(10_000_000L, 2 * latencyNanos), timeoutNanos);
-        lastNanos = latencyNanos;
+        lastNanos = Math.max(lastNanos, latencyNanos);
     }
 
     /**
