@@ -74,8 +74,9 @@ async def is_any_responding(endpoints: Iterable[Endpoint]) -> bool:
                 return True
         return False
     finally:
-        for each in (*checks, *calls):
-            each.cancel()
+        for task, call in zip(checks, calls, strict=True):
+            task.cancel()
+            call.cancel()
 
 
 async def describe_health(endpoint: Endpoint) -> str:
