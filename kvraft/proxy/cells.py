@@ -24,7 +24,7 @@ from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import describe_health, health_of, is_any_responding
+from kvraft.proxy.health import describe_health, find_serving
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -130,14 +130,15 @@ class CellDirectory:
 
     async def is_connected(self) -> bool:
         """Returns whether a node of any cell responds."""
-        if await health_of(self.default.current.endpoint) is not None:
+        if await find_serving(self.default.current) is not None:
             return True
-        cells = (self.default, *self._others())
-        return await is_any_responding(each for nodes in cells for each in nodes.current.endpoints)
+        results = await asyncio.gather(*(find_serving(nodes.current) for nodes in self._others()))
+        return any(each is not None for each in results)
 
     async def is_serving(self) -> bool:
         """Returns whether a node of any cell is serving, for which it needs a leader."""
-        return any(await asyncio.gather(*(nodes.is_serving() for nodes in (self.default, *self._others()))))
+        cells = (self.default, *self._others())
+        return any(await asyncio.gather(*(find_serving(nodes.current) for nodes in cells)))
 
     async def describe_endpoints(self) -> dict[str, str]:
         """Returns the health of each configured endpoint, or the reason why it does not respond."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Iterable
 from contextlib import suppress
 
 import grpc.aio
@@ -20,8 +19,7 @@ from kvraft.proxy.pool import Pool, PooledFailover, headers_for
 HEALTH_S = 0.5
 """Timeout of a health check."""
 BUSY_S = 2.5
-"""Timeout of the check that tells a busy node from an unreachable one. With `HEALTH_S`, it fits in the 3 s
-that a gateway allows its workers."""
+"""How long `find_serving` waits for busy nodes. It is below the 3 s that a gateway allows its workers."""
 NODE_S = 1.0
 """How long a successful health check is cached."""
 _HEALTH = "/grpc.health.v1.Health/Check"
@@ -46,7 +44,7 @@ class HealthyNode:
         if not self._is_reachable or clock() - self._checked_s >= NODE_S:
             async with self._checking:
                 if checks == self._checks:  # otherwise a check has finished in the meantime
-                    self._is_reachable = await find_serving(self.failover)
+                    self._is_reachable = await find_serving(self.failover) is not None
                     self._checked_s, self._checks = clock(), checks + 1
         if not self._is_reachable:
             raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name)
@@ -62,21 +60,6 @@ class HealthyNode:
 async def health_of(endpoint: Endpoint) -> bool | None:
     """Returns whether a node is serving, or None if it does not respond."""
     return await _check(endpoint.relay(_HEALTH, (), HEALTH_S))
-
-
-async def is_any_responding(endpoints: Iterable[Endpoint]) -> bool:
-    """Returns True as soon as one node responds, even if it or this process is busy."""
-    calls = [each.relay(_HEALTH, (), BUSY_S) for each in endpoints]
-    checks = [asyncio.create_task(_check(call)) for call in calls]
-    try:
-        for check in asyncio.as_completed(checks):
-            if await check is not None:
-                return True
-        return False
-    finally:
-        for task, call in zip(checks, calls, strict=True):
-            task.cancel()
-            call.cancel()
 
 
 async def describe_health(endpoint: Endpoint) -> str:
@@ -101,13 +84,40 @@ async def _check(call: grpc.aio.StreamStreamCall[bytes, bytes]) -> bool | None:
     return None
 
 
-async def find_serving(failover: Failover) -> bool:
-    """Fails over to a serving node, if there is one. Returns whether any node responds."""
-    has_responded = False
-    for _ in failover.addresses:
-        endpoint = failover.endpoint
-        if is_serving := await health_of(endpoint):
+async def find_serving(failover: Failover) -> bool | None:
+    """Fails over to a serving node. Returns whether there is one, or None if no node responds.
+
+    The current node has a head start of `HEALTH_S`, so it stays in use if all are equally busy. After a
+    response that is not SERVING, the remaining nodes get only `HEALTH_S`."""
+    current, *others = failover.endpoints
+    clock = asyncio.get_running_loop().time
+    due_s, result = clock() + BUSY_S, None
+    checks = [asyncio.create_task(_ask(current))]
+    try:
+        await asyncio.wait(checks, timeout=HEALTH_S)
+        if checks[0].done() and checks[0].result()[1]:
             return True
-        has_responded |= is_serving is not None
-        failover.leave(endpoint)
-    return has_responded
+        checks += [asyncio.create_task(_ask(each)) for each in others]
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(due_s) as timeout:
+                for check in asyncio.as_completed(checks):
+                    endpoint, is_serving = await check
+                    if is_serving:
+                        if failover.uses(current):  # otherwise a call has failed over in the meantime
+                            failover.use(endpoint)
+                        return True
+                    if is_serving is not None and result is None:
+                        result = False
+                        timeout.reschedule(min(due_s, clock() + HEALTH_S))
+        return result
+    finally:
+        for task in checks:
+            task.cancel()
+
+
+async def _ask(endpoint: Endpoint) -> tuple[Endpoint, bool | None]:
+    call = endpoint.relay(_HEALTH, (), BUSY_S)
+    try:
+        return endpoint, await _check(call)
+    finally:
+        call.cancel()

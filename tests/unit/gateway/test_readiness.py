@@ -54,7 +54,7 @@ async def gateway_of(nodes: list[Node], *flags: str):
         async def probe() -> int:
             return (await Exchange(gateway, "GET /readyz", {}, body()).response())[0]
 
-        probe.readiness = gateway._shared.readiness
+        probe.readiness, probe.cells = gateway._shared.readiness, gateway._shared.backend.cells
         try:
             yield probe
         finally:
@@ -66,6 +66,7 @@ async def gateway_of(nodes: list[Node], *flags: str):
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(readiness, "INTERVAL_S", 0.01)
     monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 20)
+    monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 40)
 
 
 def warnings(logs: list) -> list[dict]:
@@ -113,24 +114,52 @@ def test_a_gateway_that_has_worked_is_ready_while_a_node_responds() -> None:
     asyncio.run(story())
 
 
-def test_one_busy_node_among_hung_ones_keeps_a_gateway_ready(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The probe waits for no hung node, however many there are."""
+@pytest.fixture
+def busy(monkeypatch: pytest.MonkeyPatch) -> list[Node]:
+    """Nodes in this list respond to a health check slowly. All others hang."""
     check, nodes = health.aio.HealthServicer.Check, []
 
     async def slowly(servicer, *arguments):
-        if servicer is not nodes[-1]._health:
+        if not any(servicer is node._health for node in nodes):
             await asyncio.Event().wait()
         await asyncio.sleep(0.3)
         return await check(servicer, *arguments)
 
-    async def story() -> None:
-        nodes.extend(Node() for _ in range(5))
-        async with gateway_of(nodes, "--no-require-leader") as probe:
-            assert await probe() == 200
-
     monkeypatch.setattr(health.aio.HealthServicer, "Check", slowly)
     monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 0.1)
     monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 3_600)
+    return nodes
+
+
+@pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
+def test_one_busy_node_among_hung_ones_makes_a_gateway_ready(busy: list[Node], flag: str) -> None:
+    """The probe waits for no hung node, however many there are, and moves users' calls away from them."""
+
+    async def story() -> None:
+        busy.append(Node())
+        async with gateway_of([*(Node() for _ in range(4)), *busy], flag) as probe:
+            assert await probe() == 200
+            assert probe.cells.default.current.endpoint.address == busy[0].address
+
+    asyncio.run(story())
+
+
+def test_a_stream_is_assigned_to_a_busy_node_among_hung_ones(busy: list[Node]) -> None:
+    async def story() -> None:
+        busy.append(Node())
+        async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
+            assert await probe.cells.default.assign().find() == busy[0].address
+
+    asyncio.run(story())
+
+
+def test_a_probe_waits_for_no_hung_node_after_quorum_loss(busy: list[Node]) -> None:
+    async def story() -> None:
+        busy.append(Node())
+        await busy[0].set_leader(is_known=False)
+        async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
+            assert await probe() == 200
+
     asyncio.run(story())
 
 

@@ -16,10 +16,9 @@ from kvraft.proxy.health import find_serving
     ("step", "error"), [("write", asyncio.InvalidStateError), ("done_writing", grpc.aio.InternalError)]
 )
 def test_a_check_that_times_out_while_writing_tries_the_next_node(step: str, error: type[Exception]) -> None:
-    timed_out, serving = AsyncMock(), AsyncMock()
+    timed_out, serving = AsyncMock(cancel=Mock()), AsyncMock(cancel=Mock())
     getattr(timed_out, step).side_effect = error
     serving.read.return_value = HealthCheckResponse(status="SERVING").SerializeToString()
-    failover = Mock(addresses=("first", "second"))
-    failover.endpoint.relay.side_effect = [timed_out, serving]
+    failover = Mock(endpoints=[Mock(relay=Mock(return_value=call)) for call in (timed_out, serving)])
     assert asyncio.run(find_serving(failover))
-    failover.leave.assert_called_once()
+    failover.use.assert_called_once_with(failover.endpoints[1])
