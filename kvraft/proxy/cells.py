@@ -23,8 +23,9 @@ from kvraft.api.authorization import FIND_LEADER
 from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
+from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import describe_health, find_serving
+from kvraft.proxy.health import describe_health, is_any_available
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -130,15 +131,14 @@ class CellDirectory:
 
     async def is_connected(self) -> bool:
         """Returns whether a node of any cell responds."""
-        if await find_serving(self.default.current) is not None:
-            return True
-        results = await asyncio.gather(*(find_serving(nodes.current) for nodes in self._others()))
-        return any(each is not None for each in results)
+        return await is_any_available(self._to_check(), needs_leader=False)
 
     async def is_serving(self) -> bool:
         """Returns whether a node of any cell is serving, for which it needs a leader."""
-        cells = (self.default, *self._others())
-        return any(await asyncio.gather(*(find_serving(nodes.current) for nodes in cells)))
+        return await is_any_available(self._to_check(), needs_leader=True)
+
+    def _to_check(self) -> list[Failover]:
+        return [nodes.current for nodes in (self.default, *self._others())]
 
     async def describe_endpoints(self) -> dict[str, str]:
         """Returns the health of each configured endpoint, or the reason why it does not respond."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Sequence
 from contextlib import suppress
 
 import grpc.aio
@@ -84,11 +85,11 @@ async def _check(call: grpc.aio.StreamStreamCall[bytes, bytes]) -> bool | None:
     return None
 
 
-async def find_serving(failover: Failover) -> bool | None:
+async def find_serving(failover: Failover, *, needs_leader: bool = False) -> bool | None:
     """Fails over to a serving node. Returns whether there is one, or None if no node responds.
 
     The current node has a head start of `HEALTH_S`, so it stays in use if all are equally busy. After a
-    response that is not SERVING, the remaining nodes get only `HEALTH_S`."""
+    response that is not SERVING, the remaining nodes get only `HEALTH_S`, except with `needs_leader`."""
     current, *others = failover.endpoints
     clock = asyncio.get_running_loop().time
     due_s, result = clock() + BUSY_S, None
@@ -108,8 +109,35 @@ async def find_serving(failover: Failover) -> bool | None:
                         return True
                     if is_serving is not None and result is None:
                         result = False
-                        timeout.reschedule(min(due_s, clock() + HEALTH_S))
+                        if not needs_leader:
+                            timeout.reschedule(min(due_s, clock() + HEALTH_S))
         return result
+    finally:
+        for task in checks:
+            task.cancel()
+
+
+async def is_any_available(cells: Sequence[Failover], *, needs_leader: bool) -> bool:
+    """Returns whether a node of any cell responds or, with `needs_leader`, is serving.
+
+    The first cell has a head start of `HEALTH_S`. Its check always finishes, because it moves users' calls
+    away from a hung node."""
+
+    async def is_available(cell: Failover) -> bool:
+        is_serving = await find_serving(cell, needs_leader=needs_leader)
+        return bool(is_serving) if needs_leader else is_serving is not None
+
+    checks = [first := asyncio.create_task(is_available(cells[0]))]
+    try:
+        await asyncio.wait(checks, timeout=HEALTH_S)
+        if first.done() and first.result():
+            return True
+        checks += [asyncio.create_task(is_available(cell)) for cell in cells[1:]]
+        await first
+        for check in asyncio.as_completed(checks):
+            if await check:
+                return True
+        return False
     finally:
         for task in checks:
             task.cancel()

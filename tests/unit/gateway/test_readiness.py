@@ -15,6 +15,8 @@ from kvraft.gateway.app import application
 from kvraft.gateway.commands import gateway as command
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.local.certs import LocalCertificates
+from kvraft.proxy.cells import CellDirectory
+from kvraft.proxy.routing import Nodes
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.files import TlsFiles
 from tests.unit.gateway.test_overload import Exchange, body
@@ -31,6 +33,7 @@ class Node:
         else:
             port = self.server.add_secure_port("127.0.0.1:0", PortCredentials(tls).credentials)
         self.address = f"127.0.0.1:{port}"
+        self.delay_s, self.checks = 0.3, 0  # see `busy`
 
     async def set_leader(self, *, is_known: bool) -> None:
         status = health_pb2.HealthCheckResponse
@@ -120,9 +123,10 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> list[Node]:
     check, nodes = health.aio.HealthServicer.Check, []
 
     async def slowly(servicer, *arguments):
-        if not any(servicer is node._health for node in nodes):
+        if (node := next((each for each in nodes if each._health is servicer), None)) is None:
             await asyncio.Event().wait()
-        await asyncio.sleep(0.3)
+        node.checks += 1
+        await asyncio.sleep(node.delay_s)
         return await check(servicer, *arguments)
 
     monkeypatch.setattr(health.aio.HealthServicer, "Check", slowly)
@@ -159,6 +163,42 @@ def test_a_probe_waits_for_no_hung_node_after_quorum_loss(busy: list[Node]) -> N
         await busy[0].set_leader(is_known=False)
         async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
             assert await probe() == 200
+
+    asyncio.run(story())
+
+
+def test_a_busy_node_makes_a_new_gateway_ready_beside_an_isolated_one(busy: list[Node]) -> None:
+    async def story() -> None:
+        busy.extend([isolated := Node(), Node()])
+        isolated.delay_s = 0
+        await isolated.set_leader(is_known=False)
+        async with gateway_of(busy) as probe:
+            assert await probe() == 200
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
+def test_a_probe_does_not_wait_for_hung_cells_in_turn(
+    busy: list[Node], flag: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A load balancer's timeout allows for one wait. The third cell would never respond."""
+
+    async def story() -> None:
+        busy.append(Node())
+        hung = Node()
+        others = [Nodes(node.address, None, 5) for node in (*busy, hung)]
+        monkeypatch.setattr(CellDirectory, "_others", lambda _: others)
+        async with AsyncExitStack() as stack:
+            for node, nodes in zip((*busy, hung), others, strict=True):
+                await node.server.start()
+                stack.push_async_callback(node.server.stop, None)
+                stack.push_async_callback(nodes.close)
+            async with gateway_of([home := Node()], flag) as probe:
+                probing = asyncio.create_task(probe())
+                await until(lambda: busy[0].checks)  # while the home cell still hangs
+                await home.server.stop(None)
+                assert await probing == 200
 
     asyncio.run(story())
 
