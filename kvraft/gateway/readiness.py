@@ -40,9 +40,10 @@ class Readiness:
         if self._streams.is_stopping:
             raise stopping()
         self._backend.check_auth()
-        if not await self._reach_leader():
-            raise Problem(503, Reason.CONNECT_FAILED.name, _NEVER_SERVED)
-        if not await self._backend.cells.is_connected():
+        if not self._has_reached_leader:
+            if not await self._reach_leader():
+                raise Problem(503, Reason.CONNECT_FAILED.name, _NEVER_SERVED)
+        elif not await self._backend.cells.is_connected():
             if not self._has_warned:
                 await self._warn(_UNREACHABLE)
             raise Problem(503, Reason.CONNECT_FAILED.name, _UNREACHABLE)

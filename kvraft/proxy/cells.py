@@ -138,7 +138,7 @@ class CellDirectory:
         return await is_any_available(self._to_check(), needs_leader=True)
 
     def _to_check(self) -> list[Failover]:
-        return [nodes.current for nodes in (self.default, *self._others())]
+        return [nodes.current for nodes in dict.fromkeys((self.default, self.home, *self._others()))]
 
     async def describe_endpoints(self) -> dict[str, str]:
         """Returns the health of each configured endpoint, or the reason why it does not respond."""

@@ -39,10 +39,15 @@ class HealthyNode:
         self._is_reachable = False
         self._checking = asyncio.Lock()
 
+    @property
+    def is_cached(self) -> bool:
+        """Whether `find` returns without a health check."""
+        return self._is_reachable and asyncio.get_running_loop().time() - self._checked_s < NODE_S
+
     async def find(self) -> str:
         """Returns its address. Raises Unavailable if no node responds."""
-        clock, checks = asyncio.get_running_loop().time, self._checks
-        if not self._is_reachable or clock() - self._checked_s >= NODE_S:
+        if not self.is_cached:
+            clock, checks = asyncio.get_running_loop().time, self._checks
             async with self._checking:
                 if checks == self._checks:  # otherwise a check has finished in the meantime
                     self._is_reachable = await find_serving(self.failover) is not None

@@ -39,6 +39,8 @@ FOLLOW_S = 5.0
 """The minimum time between two attempts to move end users' calls to the leader."""
 LEADER_CHECK_S = 3.0
 """How often a stream at the leader checks for a new leader."""
+CHOOSE_S = 0.25
+"""How often a route that waits for a health check finds out whether another cell has taken over."""
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
 RELAY_S = 30.0
@@ -258,8 +260,19 @@ class NodeRoute:
 
     async def find_address(self) -> str:
         """Returns the node's address. Raises Unavailable."""
-        if self._choose is not None and (nodes := self._choose()) is not self._nodes:
-            self._nodes, self._healthy = nodes, nodes.assign()
+        while self._choose is not None:
+            if (nodes := self._choose()) is not self._nodes:
+                self._nodes, self._healthy = nodes, nodes.assign()
+            if self._healthy.is_cached:
+                break
+            finding = asyncio.create_task(self._healthy.find())
+            try:
+                while self._choose() is nodes:
+                    await asyncio.wait((finding,), timeout=CHOOSE_S)
+                    if finding.done():
+                        return finding.result()
+            finally:
+                finding.cancel()
         return await self._healthy.find()
 
     def forget(self, address: str) -> None:

@@ -15,8 +15,7 @@ from kvraft.gateway.app import application
 from kvraft.gateway.commands import gateway as command
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.local.certs import LocalCertificates
-from kvraft.proxy.cells import CellDirectory
-from kvraft.proxy.routing import Nodes
+from kvraft.proxy.routing import AnyCell, Nodes
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.files import TlsFiles
 from tests.unit.gateway.test_overload import Exchange, body
@@ -33,7 +32,7 @@ class Node:
         else:
             port = self.server.add_secure_port("127.0.0.1:0", PortCredentials(tls).credentials)
         self.address = f"127.0.0.1:{port}"
-        self.delay_s, self.checks = 0.3, 0  # see `busy`
+        self._health.node, self.delay_s, self.checks = self, 0.3, 0  # see `busy`
 
     async def set_leader(self, *, is_known: bool) -> None:
         status = health_pb2.HealthCheckResponse
@@ -123,9 +122,10 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> list[Node]:
     check, nodes = health.aio.HealthServicer.Check, []
 
     async def slowly(servicer, *arguments):
-        if (node := next((each for each in nodes if each._health is servicer), None)) is None:
-            await asyncio.Event().wait()
+        node = servicer.node
         node.checks += 1
+        if node not in nodes:
+            await asyncio.Event().wait()
         await asyncio.sleep(node.delay_s)
         return await check(servicer, *arguments)
 
@@ -178,27 +178,55 @@ def test_a_busy_node_makes_a_new_gateway_ready_beside_an_isolated_one(busy: list
     asyncio.run(story())
 
 
+@asynccontextmanager
+async def cells_of(*nodes: Node):
+    """Yields the gateway's view of a cell for each node."""
+    async with AsyncExitStack() as stack, asyncio.timeout(20):
+        cells = [Nodes(node.address, None, 5) for node in nodes]
+        for node, cell in zip(nodes, cells, strict=True):
+            await node.server.start()
+            stack.push_async_callback(node.server.stop, None)
+            stack.push_async_callback(cell.close)
+        yield cells
+
+
 @pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
-def test_a_probe_does_not_wait_for_hung_cells_in_turn(
-    busy: list[Node], flag: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """A load balancer's timeout allows for one wait. The third cell would never respond."""
+def test_a_probe_does_not_wait_for_hung_cells_in_turn(busy: list[Node], flag: str) -> None:
+    """A load balancer's timeout allows for one wait, which is for the home cell."""
 
     async def story() -> None:
         busy.append(Node())
-        hung = Node()
-        others = [Nodes(node.address, None, 5) for node in (*busy, hung)]
-        monkeypatch.setattr(CellDirectory, "_others", lambda _: others)
-        async with AsyncExitStack() as stack:
-            for node, nodes in zip((*busy, hung), others, strict=True):
-                await node.server.start()
-                stack.push_async_callback(node.server.stop, None)
-                stack.push_async_callback(nodes.close)
-            async with gateway_of([home := Node()], flag) as probe:
-                probing = asyncio.create_task(probe())
-                await until(lambda: busy[0].checks)  # while the home cell still hangs
-                await home.server.stop(None)
-                assert await probing == 200
+        busy[0].delay_s = 0
+        async with cells_of(Node(), *busy) as others, gateway_of([home := Node()], flag) as probe:
+            probe.cells._others = lambda: others
+            probing = asyncio.create_task(probe())
+            await until(lambda: busy[0].checks)
+            await asyncio.wait([probing], timeout=0.3)
+            assert not probing.done()  # the check may yet find a home node for users' calls
+            await home.server.stop(None)
+            assert await probing == 200
+
+    asyncio.run(story())
+
+
+def test_a_gateway_is_ready_if_the_substitute_fails_and_a_home_node_responds() -> None:
+    async def story() -> None:
+        home, other = Node(), Node()
+        await home.set_leader(is_known=False)
+        async with cells_of(other) as cells, gateway_of([home], "--no-require-leader") as probe:
+            probe.cells.default = cells[0]
+            await other.server.stop(None)
+            assert await probe() == 200
+
+    asyncio.run(story())
+
+
+def test_a_call_leaves_a_hung_cell_as_soon_as_another_is_chosen(busy: list[Node]) -> None:
+    async def story() -> None:
+        busy.append(Node())
+        async with cells_of(hung := Node(), *busy) as cells:
+            call = AnyCell(lambda: cells[hung.checks > 0], ())
+            assert (await call.find()).address == busy[0].address
 
     asyncio.run(story())
 
