@@ -264,7 +264,7 @@ def kept_frames(service: Service, called: Callable[[], object]) -> list[str]:
 def frames_of_the_node() -> dict[int, types.FrameType]:
     """All of its functions' that are there now, by their identity; other tests may have left some."""
     frames = [each for each in gc.get_objects() if isinstance(each, types.FrameType)]
-    return {id(each): each for each in frames if "/kvraft/" in each.f_code.co_filename}
+    return {id(each): each for each in frames if each.f_globals.get("__name__", "").startswith("kvraft.")}
 
 
 REFUSED = {
