@@ -16,20 +16,7 @@ class Correction(NamedTuple):
     """Words of its entry in CHANGELOG.md."""
 
 
-_MORE_LINES = Correction(
-    "Only text for people is added. The public API is the exit code and the JSON.",
-    "`kvctl upgrade status` also lists the recommended settings",
-)
-
-CORRECTIONS: dict[str, dict[str, Correction]] = {
-    "transcripts": {f"upgrade.txt: kvctl upgrade status{nth}": _MORE_LINES for nth in ("", " (2)", " (3)")},
-    "client": {
-        "unit.client.wire.test_method.test_client_methods_match_the_api_paths_and_response_types": Correction(
-            "It lists the RPCs that the library does not call, and the etcd proxy has a new one.",
-            "(`CompactRevisions`)",
-        ),
-    },
-}
+CORRECTIONS: dict[str, dict[str, Correction]] = {}
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""
 
