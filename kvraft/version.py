@@ -1,6 +1,6 @@
 """The one place that names the version."""
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 
 def described() -> str:

@@ -7,7 +7,7 @@ return and cost exactly what earlier releases did. Released values never change.
 
 from __future__ import annotations
 
-LATEST = 7
+LATEST = 8
 """The highest level that this state machine implements."""
 
 DURABLE_REVOCATION = 2

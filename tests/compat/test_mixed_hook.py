@@ -1,4 +1,4 @@
-"""A new gateway keeps refused content out of the log of an earlier release, and throughout its upgrade."""
+"""A new gateway keeps refused content out of the log of release 0.7.0, and throughout its upgrade."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from tests.cluster.support.fronts import secured_front
 from tests.cluster.support.harness import Cluster
 from tests.cluster.support.refused_content import ACCEPTED, refuse_every_kind, stored_words
 from tests.cluster.support.routes import Connection
-from tests.compat.releases import EARLIER, Tree
+from tests.compat.releases import Tree
 from tests.compat.test_upgrade_to_cells import upgrade
 from tests.fakes.hook_back_end import running_back_end
 
 
 def test_refused_content_is_not_stored_by_any_version(tmp_path: Path, releases: dict[str, Tree]) -> None:
     cluster = Cluster(tmp_path / "cluster", nodes=1, auth=True)
-    cluster.variables = {1: releases[EARLIER[-1]].environment}
+    cluster.variables = {1: releases["0.7.0"].environment}
 
     def refuse(*routes: str) -> None:
         with running_back_end(tmp_path) as back_end, secured_front(cluster, *back_end.flags) as gateway:

@@ -13,7 +13,7 @@ from tests.clients.chat.device import Device, Target
 from tests.clients.chat.network import Network
 from tests.cluster.support.fronts import secured_front
 from tests.cluster.support.harness import Cluster, eventually
-from tests.compat.releases import CURRENT, EARLIER, Tree
+from tests.compat.releases import CURRENT, Tree
 from tests.compat.test_upgrade_to_cells import upgrade
 
 pytestmark = pytest.mark.needs("node")
@@ -52,7 +52,7 @@ async def chat(devices: list[Device], text: str) -> None:
 
 
 def test_every_version_shows_the_same_receipts(tmp_path: Path, releases: dict[str, Tree]) -> None:
-    trees = {"old": releases[EARLIER[-1]], "new": CURRENT}
+    trees = {"old": releases["0.7.0"], "new": CURRENT}
     cluster = Cluster(tmp_path / "cluster", nodes=1, auth=True)
     cluster.variables = {1: trees["old"].environment}
 

@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   podSelector:
     matchLabels:
@@ -45,7 +45,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   maxUnavailable: 1
   # No gateway is ready while the cluster is down, which would block every drain.
@@ -62,7 +62,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   maxUnavailable: 1
   selector:
@@ -81,7 +81,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -194,7 +194,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   selector: {kvraft/gateway: "chat"}
   ports: [{name: http, port: 80, targetPort: http}]
@@ -209,7 +209,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -227,7 +227,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -249,7 +249,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
   strategy: {rollingUpdate: {maxUnavailable: 0}}
@@ -276,7 +276,7 @@ spec:
           value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
         - name: KVRAFT_REQUIRE_LEADER
           value: "true"
-        image: registry.example.org/kvraft:0.8.0
+        image: registry.example.org/kvraft:0.9.0
         lifecycle:
           preStop:
             exec:
@@ -365,7 +365,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: chat-gateway}
   minReplicas: 2
@@ -393,8 +393,8 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
-  annotations: {kvraft/template: "843931481c3b79f8247235e727393b261fa1e4e6875f37f0a4e381bad38e467c"} # for checks.yaml
+    app.kubernetes.io/version: 0.9.0
+  annotations: {kvraft/template: "9aa747d92f364ad98d1aa1f87c22fe90c4eeaec3a80e94187910fbd8b0c89e37"} # for checks.yaml
 spec:
   replicas: 4
   serviceName: chat-nodes
@@ -413,7 +413,7 @@ spec:
         app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/version: 0.8.0
+        app.kubernetes.io/version: 0.9.0
       annotations:
         kvraft/config: 6e6e32e4e9b00ec9
     spec:
@@ -443,7 +443,7 @@ spec:
         envFrom:
         - secretRef:
             name: media-key
-        image: registry.example.org/kvraft:0.8.0
+        image: registry.example.org/kvraft:0.9.0
         livenessProbe:
           failureThreshold: 3
           httpGet:
@@ -576,7 +576,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   secretName: chat-clients-tls
   issuerRef:
@@ -602,7 +602,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   secretName: chat-peers-tls
   issuerRef:
@@ -622,7 +622,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     release: prometheus
 spec:
   selector:
@@ -639,7 +639,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     release: prometheus
 spec:
   groups:
@@ -977,7 +977,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     release: prometheus
 spec:
   # Alerts group by job, so each cluster gets its own.

@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   podSelector:
     matchLabels:
@@ -37,7 +37,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   maxUnavailable: 1
   selector:
@@ -56,7 +56,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -119,7 +119,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -137,7 +137,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
+    app.kubernetes.io/version: 0.9.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -159,8 +159,8 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.8.0
-  annotations: {kvraft/template: "8ad73dc677aec0bac5601fb99c195887440b4ee0530caf299b2b4aa4547ed55f"} # for checks.yaml
+    app.kubernetes.io/version: 0.9.0
+  annotations: {kvraft/template: "7cad8bb78ae9a7248b90ac1103e111a20d2c727226b87eddaf7061de8f659301"} # for checks.yaml
 spec:
   replicas: 3
   serviceName: chat-nodes
@@ -179,7 +179,7 @@ spec:
         app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/version: 0.8.0
+        app.kubernetes.io/version: 0.9.0
       annotations:
         kvraft/config: 854d30193807c085
     spec:
@@ -206,7 +206,7 @@ spec:
           value: /etc/kvraft/config/pod-$(POD).toml
         - name: KVRAFT_ENDPOINTS
           value: unix:/run/kvraft/admin.sock
-        image: kvraft:0.8.0
+        image: kvraft:0.9.0
         livenessProbe:
           failureThreshold: 3
           httpGet:
