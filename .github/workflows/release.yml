@@ -11,11 +11,13 @@ permissions:
 jobs:
   release:
     runs-on: ubuntu-latest
-    timeout-minutes: 120
-    # .ci/tools installs Debian's packages as root. Some tests mount a file system or trace a process.
+    timeout-minutes: 360
+    # .ci/tools installs Debian's packages as root. The drills create network namespaces, loop devices and containers.
+    # The test cluster's cgroup must be beside the container's. Its cache is in HOME, which is a volume, and not an overlay.
     container:
       image: buildpack-deps:bookworm
-      options: --init --cap-add=SYS_ADMIN --cap-add=SYS_PTRACE --security-opt=apparmor=unconfined --shm-size=1g
+      options: --init --privileged --cgroupns=host --shm-size=1g
+      volumes: ['/lib/modules:/lib/modules:ro']
     steps:
       - uses: actions/checkout@v5
         with:
@@ -26,4 +28,6 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --system --add safe.directory '*'
+      - name: Load the kernel module that the test cluster's Services need
+        run: apt-get update -qq && apt-get install -qq kmod && modprobe br_netfilter
       - run: .ci/release

@@ -1,7 +1,8 @@
-"""A Kubernetes cluster for tests, in its own namespaces. It needs root, cgroup v1, apt-get and micromamba.
+"""A Kubernetes cluster for tests, in its own namespaces. It needs root, apt-get and micromamba.
 
 The cache takes about 5 GB in KVRAFT_KUBE_CACHE, by default ~/.cache/kvraft/kube. KVRAFT_KUBE_NAME selects one
-of several clusters.
+of several clusters. A container needs --privileged, a volume for the cache and, with cgroup v2,
+--cgroupns=host.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -29,13 +29,16 @@ CLUSTERS = CACHE / "clusters"
 SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
-def on_node(overlay: Path, mounts: dict[Path, str], *command: str | Path) -> list[str | Path]:
+def on_node(
+    overlay: Path, mounts: dict[Path, str], *command: str | Path, joining: Sequence[str | Path] = ()
+) -> list[str | Path]:
     """Returns the words that run a command in the node's root, as the first process of new namespaces. The
-    caller decides about the network namespace. `mounts` maps directories to `PATH` or `PATH:ro`."""
-    namespaces = ("--mount", "--pid", "--ipc", "--uts", "--cgroup", "--fork", "--kill-child")
+    caller decides about the network namespace. `mounts` maps directories to `PATH` or `PATH:ro`. `joining`
+    moves that process to the cgroups that become the roots of its cgroup namespace."""
+    namespaces = ("unshare", "--mount", "--pid", "--ipc", "--uts", "--fork", "--kill-child")
     pairs = [word for pair in mounts.items() for word in pair]
     root = (HERE / "node" / "root.sh", NODE, overlay, *pairs, "--")
-    return ["env", "-i", f"PATH={SYSTEM_PATH}", "unshare", *namespaces, *root, *command]
+    return ["env", "-i", f"PATH={SYSTEM_PATH}", *namespaces, *joining, "unshare", "--cgroup", *root, *command]
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Starts and stops a Kubernetes cluster of one node, and runs commands beside it.
 
-The node has its own network, mount, PID, IPC, UTS and cgroup namespaces, and no route out. Its cgroups are
-children of the caller's. /sys and /proc/sys are read-only there, except for its own network's settings.
+The node has its own network, mount, PID, IPC, UTS and cgroup namespaces, and no route out. /sys and /proc/sys
+are read-only there, except for its own cgroups and its own network's settings.
 """
 
 from __future__ import annotations
@@ -17,15 +17,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from tests.kube import cgroups
 from tests.kube.cache import CACHE, CLUSTERS, HERE, PROGRAMS, SYSTEM_PATH, on_node
 
 NAME = os.environ.get("KVRAFT_KUBE_NAME", "default")
 IS_INSIDE = "KVRAFT_KUBE_INSIDE" in os.environ
 """Whether this process was started by `Cluster.enter`."""
 PATH = f"{HERE / 'bin'}:{Path(sys.executable).parent}:{PROGRAMS / 'bin'}:{SYSTEM_PATH}"
-MEMORY_MAX = "8G"
-CPU_WEIGHT = 8 * 1024
-"""That of 8 processes. By default, the whole cluster would compete as one."""
 START_S = 300
 LOOP_CTL_REMOVE = 0x4C81
 
@@ -45,8 +43,10 @@ def obstacle() -> str | None:
         return None
     if sys.platform != "linux" or os.geteuid() != 0:
         return "the test cluster needs root on Linux"
-    if not Path("/sys/fs/cgroup/memory").is_dir():
-        return "the test cluster needs cgroup v1"
+    if problem := cgroups.obstacle():
+        return problem
+    if not Path("/proc/sys/net/bridge").is_dir():
+        return "the test cluster needs the kernel module br_netfilter"
     for program in ("apt-get", "micromamba", "git", "unshare", "nsenter", "setpriv"):
         if shutil.which(program, path=f"{os.environ['PATH']}:{SYSTEM_PATH}") is None:
             return f"the test cluster needs {program}"
@@ -85,7 +85,7 @@ class Cluster:
         """Ends the cluster, or what is left of it, and deletes its volumes and its registry."""
         with _uninterrupted():
             for cgroup in self._cgroups():
-                _remove_cgroup(cgroup)
+                cgroups.remove(cgroup)
             if (listed := self.state / "loop-devices").exists():
                 _remove_loop_devices(_loop_devices() - set(listed.read_text().split()))
             if self.state.exists():
@@ -131,13 +131,13 @@ class Cluster:
         for name in ("kubelet", "containers"):  # these cannot be on an overlay
             (self.state / name).mkdir()
             mounts[self.state / name] = f"/var/lib/{name}"
-        command = ["unshare", "--net", *on_node(self.state / "overlay", mounts, "/var/lab/node/boot.sh")]
+        node = on_node(self.state / "overlay", mounts, "/var/lab/node/boot.sh", joining=self._joining())
         attachment = ["setpriv", "--pdeathsig=KILL"] if is_attached else []
         with (self.state / "boot.log").open("w") as log:
             streams = [(os.POSIX_SPAWN_DUP2, log.fileno(), number) for number in (1, 2)]
             streams.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
-            words = [*self._joining(), *attachment, *command]
-            pid = os.posix_spawn("/bin/sh", words, {"PATH": SYSTEM_PATH}, file_actions=streams, setsid=True)
+            words = ["env", f"PATH={SYSTEM_PATH}", *attachment, "unshare", "--net", *node]
+            pid = os.posix_spawn("/usr/bin/env", words, {}, file_actions=streams, setsid=True)
         (self.state / "pid").write_text(str(pid))
         deadline = time.monotonic() + START_S
         while not (self.state / "ready").exists():
@@ -148,10 +148,9 @@ class Cluster:
 
     def _first_process(self) -> int | None:
         with suppress(OSError):
-            parent = (self.state / "pid").read_text()
-            if f"/kvraft-kube-{self.name}-" in Path(f"/proc/{parent}/cgroup").read_text():
-                children = _output("pgrep", "--parent", parent)
-                return int(children) if children else None
+            for child in _output("pgrep", "--parent", (self.state / "pid").read_text()).split():
+                if f"/kvraft-kube-{self.name}-" in Path(f"/proc/{child}/cgroup").read_text():
+                    return int(child)
         return None
 
     def _cgroups(self) -> list[Path]:
@@ -159,26 +158,21 @@ class Cluster:
         return [Path(line) for line in listed.read_text().splitlines()] if listed.exists() else []
 
     def _create_cgroups(self) -> None:
-        for line in Path("/proc/self/cgroup").read_text().splitlines():
-            _, controllers, path = line.split(":", 2)
-            parent = Path("/sys/fs/cgroup", controllers.removeprefix("name=") or "unified", path.lstrip("/"))
-            if not parent.is_dir():
-                continue
-            own = parent / f"kvraft-kube-{self.name}-{os.getpid()}"
-            with (self.state / "cgroups").open("a") as listed:
-                print(own, file=listed)
-            own.mkdir()
-            if controllers == "cpuset":
-                for name in ("cpuset.cpus", "cpuset.mems"):
-                    (own / name).write_text((parent / name).read_text())
-            elif controllers == "memory":
-                (own / "memory.limit_in_bytes").write_text(MEMORY_MAX)
-            elif "cpu" in controllers.split(","):
-                (own / "cpu.shares").write_text(str(CPU_WEIGHT))
+        own = [parent / f"kvraft-kube-{self.name}-{os.getpid()}" for parent in cgroups.parents()]
+        (self.state / "cgroups").write_text("".join(f"{each}\n" for each in own))
+        for each in own:
+            cgroups.create(each)
 
     def _joining(self) -> list[str | Path]:
-        """Returns the words that run a command in the cluster's cgroups."""
-        script = 'while read -r each; do echo $$ > "$each/cgroup.procs"; done < "$0"; exec "$@"'
+        """Returns the words that run a command in the cluster's cgroups. With cgroup v2, a running node has
+        its processes in the child `services`: see boot.sh."""
+        script = """
+            while read -r each; do
+                if [ -d "$each/services" ]; then each=$each/services; fi
+                echo $$ > "$each/cgroup.procs"
+            done < "$0"
+            exec "$@"
+        """
         return ["sh", "-ec", script, self.state / "cgroups"]
 
 
@@ -193,22 +187,6 @@ def _uninterrupted() -> Iterator[None]:
         yield
     finally:
         signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
-def _remove_cgroup(cgroup: Path) -> None:
-    """Kills its processes. The end of the first one ends the PID namespace, and with it every mount."""
-    deadline = time.monotonic() + 120
-    while cgroup.exists():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"{cgroup} still has processes")
-        with suppress(OSError):
-            for pid in (cgroup / "cgroup.procs").read_text().split():
-                os.kill(int(pid), signal.SIGKILL)
-        try:
-            for directory, _, _ in os.walk(cgroup, topdown=False):
-                os.rmdir(directory)
-        except OSError:
-            time.sleep(0.1)
 
 
 def _loop_devices() -> set[str]:

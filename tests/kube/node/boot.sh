@@ -23,10 +23,8 @@ await() {
     "$@"
 }
 
-mount_kernel_files() {
-    local name directory pair
-    for number in $(seq 0 127); do mknod "/dev/loop$number" b 7 "$number"; done
-    # Only the hierarchies that exist. In this cgroup namespace, their roots are the cluster's own subtree.
+mount_cgroups_v1() {
+    local name directory
     mount -t tmpfs tmpfs /sys/fs/cgroup
     while IFS=: read -r _ name _; do
         directory=${name#name=}
@@ -34,6 +32,21 @@ mount_kernel_files() {
         mkdir "$directory"
         if [ "$name" ]; then mount -t cgroup -o "$name" cgroup "$directory"; else mount -t cgroup2 cgroup2 "$directory"; fi
     done < /proc/self/cgroup
+}
+
+mount_cgroups_v2() {
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+    # Only a cgroup without processes can enable controllers for the pods.
+    mkdir /sys/fs/cgroup/services
+    echo $$ > /sys/fs/cgroup/services/cgroup.procs
+    sed -E 's/\w+/+&/g' /sys/fs/cgroup/cgroup.controllers > /sys/fs/cgroup/cgroup.subtree_control
+}
+
+mount_kernel_files() {
+    local name pair
+    for number in $(seq 0 127); do mknod "/dev/loop$number" b 7 "$number"; done
+    # Only the hierarchies that exist. In this cgroup namespace, their roots are the cluster's own subtree.
+    if grep -q '[:,]memory[:,]' /proc/self/cgroup; then mount_cgroups_v1; else mount_cgroups_v2; fi
     # A kubelet sets these for the whole machine. Here it sees private files, and cannot write the real ones.
     mkdir kernel
     for pair in vm/overcommit_memory=1 vm/panic_on_oom=0 kernel/panic=10 kernel/panic_on_oops=1 \
