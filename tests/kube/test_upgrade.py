@@ -1,10 +1,14 @@
-"""A messenger of the last release, secured by hand, is upgraded and then loses pods, all under load."""
+"""Messengers of the last release are upgraded under load: one with `defaults`, and one secured by hand."""
 
 from __future__ import annotations
 
+import base64
 import json
+import re
+from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
@@ -19,7 +23,8 @@ from tests.kube.load import Issuer, Load
 from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, leader
 from tests.kube.prober import ACCEPTED, Prober
 
-VALUES = {
+TRAEFIK = "traefik.ingress.kubernetes.io"
+SECURED_BY_HAND = {
     "image": {"repository": REPOSITORY},
     "config": {"pace_writes": True, "avoid_slow_nodes": True},
     "tls": {"enabled": True, **{name: {"issuer": {"name": name}} for name in ("clients", "peers")}},
@@ -68,35 +73,58 @@ FAULTS = {
 }
 
 
-def install(chart: Path, values: Path) -> None:
-    """Follows the manual of 0.7.0."""
-    kubectl("create", "namespace", NAMESPACE)
-    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
+def install_as_recommended(release: Path, values: Path) -> Issuer:
+    """Installs the first values file of the release's own manual."""
+    manual = (release / "docs" / "operating" / "kubernetes.md").read_text()
+    values.write_text(re.findall(r"(?ms)^```yaml\n(.*?)^```", manual)[0])
+    credentials = ("AWS_ACCESS_KEY_ID=kvraft", "AWS_SECRET_ACCESS_KEY=kvraft-secret")
+    kubectl("create", "secret", "generic", "s3", *(f"--from-literal={each}" for each in credentials))
+    helm("install", "chat", release / sources.CHART, "--values", values, "--wait", "--wait-for-jobs")
+    issuer = Issuer("chat-login", values.with_name("signing-key.pem"), "1")
+    issuer.key_file.write_bytes(base64.b64decode(get("secret/chat-signing-key")["data"]["key.pem"]))
+    return issuer
+
+
+def install_and_secure_by_hand(release: Path, values: Path) -> Issuer:
+    """Follows the manual of 0.7.0, whose releases have no `defaults`."""
+    values.write_text(json.dumps(SECURED_BY_HAND))
     create_authorities()
-    helm("install", "chat", chart, "--values", values, "--wait")
+    helm("install", "chat", release / sources.CHART, "--values", values, "--wait")
     rule = "--rule=chat.example.org/*=chat-gateway:80,tls=chat-public-tls"
     kubectl("create", "ingress", "chat", rule, "--annotation=cert-manager.io/cluster-issuer=letsencrypt")
-    # As load-balancers.md asks. By default, Traefik waits for a vanished gateway longer than the SDK does.
-    traefik = "traefik.ingress.kubernetes.io"
-    kubectl("annotate", "service/chat-gateway", f"{traefik}/service.serverstransport=connect-timeout@file")
-    kubectl("annotate", "ingress/chat", f"{traefik}/router.middlewares=retry@file")
-    with Prober(NAMESPACE) as prober:  # that release is open until `auth enable`
+    with Prober(NAMESPACE) as prober:  # such a release is open until `auth enable`
         routes = ("ingress", "gateway", "gateway's certificate")
         eventually(lambda: all(prober.outcomes[route, ACCEPTED] for route in routes), 60)
     kvctl("principal", "set", "root", "admin")
     kvctl("token", "add", "root")
     kvctl("auth", "enable")
+    return create_issuer(values.parent)
 
 
-def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path) -> None:
+def configure_ingress() -> None:
+    """Follows load-balancers.md. By default, Traefik waits for a lost gateway longer than the SDK does."""
+    kubectl("annotate", "service/chat-gateway", f"{TRAEFIK}/service.serverstransport=connect-timeout@file")
+    kubectl("annotate", "ingress", "--all", f"{TRAEFIK}/router.middlewares=retry@file")
+
+
+@pytest.mark.parametrize(
+    ("install", "faults"),
+    [(install_as_recommended, FAULTS), (install_and_secure_by_hand, {})],
+    ids=["recommended", "secured by hand"],
+)
+def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(
+    install: Callable[[Path, Path], Issuer], faults: dict[str, Callable[[], None]], tmp_path: Path
+) -> None:
     old = sources.release(sources.LAST_RELEASE)
     sources.publish(old)
     new_image = sources.publish(ROOT)
-    values = tmp_path / "values.json"
-    values.write_text(json.dumps(VALUES))
-    install(old / sources.CHART, values)
+    kubectl("create", "namespace", NAMESPACE)
+    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
+    values = tmp_path / "values.yaml"
+    issuer = install(old, values)
+    configure_ingress()
 
-    with Load(create_issuer(tmp_path)) as load, Prober(NAMESPACE) as prober:
+    with Load(issuer) as load, Prober(NAMESPACE) as prober:
         with load.phase("upgrade", PAUSE_MAX_S):
             helm("upgrade", "chat", ROOT / sources.CHART, "--values", values)
             await_pods()
@@ -104,7 +132,7 @@ def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(tmp_path: Path)
         assert {each["spec"]["containers"][0]["image"] for each in running} == {new_image}
         with load.phase("finalization", PAUSE_MAX_S):
             assert kvctl("upgrade", "finalize").endswith(f" to {LATEST}\n")
-        for name, fault in FAULTS.items():
+        for name, fault in faults.items():
             with load.phase(name, PAUSE_MAX_S):
                 fault()
                 await_pods()
