@@ -251,8 +251,6 @@ metadata:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
 spec:
-  # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
-  strategy: {rollingUpdate: {maxUnavailable: 0}}
   selector:
     matchLabels: {kvraft/gateway: "chat"}
   template:
@@ -274,8 +272,6 @@ spec:
         env:
         - name: KVRAFT_ENDPOINTS
           value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
-        - name: KVRAFT_REQUIRE_LEADER
-          value: "true"
         image: registry.example.org/kvraft:0.9.0
         lifecycle:
           preStop:

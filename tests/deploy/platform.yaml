@@ -1,6 +1,7 @@
 # With full.values.yaml and the manual's files, this sets every value of the chart.
 defaults: 0.8
 image: {tag: 0.8.1, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", pullPolicy: Always}
+strictChecks: true
 founders: 5
 replicas: 5
 cells: 2

@@ -25,7 +25,10 @@ def template(*words: str, release: str = "chat", chart: Path = CHART) -> subproc
 
 
 def rendered(*words: str, release: str = "chat", chart: Path = CHART) -> Objects:
-    result = template(*words, release=release, chart=chart)
+    return objects_of(template(*words, release=release, chart=chart))
+
+
+def objects_of(result: subprocess.CompletedProcess[str]) -> Objects:
     assert result.returncode == 0, result.stderr
     found = [each for each in yaml.load_all(result.stdout, yaml.CSafeLoader) if each]
     objects = {f"{each['kind']}/{each['metadata']['name']}": each for each in found}

@@ -598,14 +598,6 @@ def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
 
 
 @pytest.mark.needs("helm")
-def test_a_gateway_that_is_not_ready_replaces_none() -> None:
-    gateways = rendered_with("gateway.replicas=8")["Deployment/chat-gateway"]["spec"]
-    assert gateways["strategy"]["rollingUpdate"]["maxUnavailable"] == 0
-    (container,) = gateways["template"]["spec"]["containers"]
-    assert {"name": "KVRAFT_REQUIRE_LEADER", "value": "true"} in container["env"]
-
-
-@pytest.mark.needs("helm")
 @pytest.mark.parametrize("values", ["defaults=0.8", "config.require_auth=true"])
 def test_the_ingress_reaches_only_gateways_that_require_auth(values: str) -> None:
     before = rendered_with("gateway.replicas=1")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -15,11 +14,11 @@ import pytest
 
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import Release
-from tests.deploy.rendering import CHART, rendered, template
+from tests.deploy.rendering import rendered
+from tests.deploy.upgrades import READY, checked
 
 pytestmark = pytest.mark.needs("helm")
 
-READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
 BACKUPS = "defaults=0.8,backups.archive=saved"
 AFTER_A_DRY_RUN = f"{BACKUPS},restore.until=latest,restore.dryRun=true,stopped=true"
 RECOVERY = "recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7"
@@ -57,7 +56,13 @@ def job(name: str, state: str) -> dict[str, Any]:
             "cells=2,replicas=1",
             "chat-cell1-2 is still a member",
         ),
-        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "cells=1", "chat-cell1 is still serving"),
+        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "strictChecks=true", "chat-cell1 is still serving"),
+        (
+            nodes(3, 3) | nodes(3, 0, name="chat-cell1") | nodes(3, 3, name="chat-cell2"),
+            "strictChecks=true",
+            "chat-cell2 is still serving",
+        ),
+        (nodes(4, 4, tls=True), "defaults=0.8,strictChecks=false", None),
         (nodes(3, 2), "recover.pod=2", "has a quorum"),
         (nodes(3, 0), "recover.pod=2", None),
         (nodes(0, 0) | CLAIMS, RECOVERY, "data-chat-1 must be deleted"),
@@ -79,17 +84,9 @@ def job(name: str, state: str) -> dict[str, Any]:
     ],
 )
 def test_an_upgrade_is_compared_with_the_running_release(
-    installed: dict[str, Any], values: str, problem: str | None, tmp_path: Path
+    installed: dict[str, Any], values: str, problem: str | None
 ) -> None:
-    chart = shutil.copytree(CHART, tmp_path / "chart")
-    for each in (chart / "templates").glob("*.yaml"):  # Helm would need the schemas of their objects
-        if each.name == "nodes.yaml":
-            each.write_text(each.read_text().partition("\n")[2])  # only its definitions
-        elif each.name != "checks.yaml":
-            each.unlink()
-    with api_server(installed, tmp_path):
-        server = f"--kubeconfig={tmp_path}/kubeconfig"
-        result = template("--dry-run=server", "--is-upgrade", server, f"--set={values}", chart=chart)
+    result = checked(installed, values)
     assert (result.returncode == 0, (problem or "") in result.stderr) == (problem is None, True), (
         result.stderr
     )

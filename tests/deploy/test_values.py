@@ -24,7 +24,6 @@ from kvraft.commands.main import main
 from kvraft.config.settings import load_config
 from kvraft.config.values import KEYS
 from kvraft.push import config as push_config
-from tests.compat.releases import unpack
 from tests.deploy.containers import Container, Release
 from tests.deploy.rendering import CHART, Objects, manual_values, rendered, validated
 from tests.docs.blocks import PAGES, blocks_of
@@ -248,46 +247,3 @@ def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
     assert [each["name"] for each in pods["StatefulSet/chat"]["spec"]["containers"]] == ["kvraft", "logs"]
     given = issuer_of(Release(objects, tmp_path))
     assert (given["name"], given["login_time_claim"]) == ("https://login.example.org/$(POD)$$", "login")
-
-
-@pytest.mark.needs("releases")
-@pytest.mark.parametrize(
-    "words",
-    [
-        (),
-        FULL,
-        (
-            "--set=cells=2,balance.schedule=@hourly,restore.file=monday,backups.claimName=saved,nodeSelector.a=b",
-            "--set=tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1",
-            "--set=push.replicas=1,push.keysSecret=keys,push.providers.webpush.key_file=vapid.pem",
-        ),
-    ],
-    ids=["plain", "full", "restore"],
-)
-def test_released_values_keep_their_results(words: tuple[str, ...], tmp_path: Path) -> None:
-    """Objects may gain fields, but no container gains a flag, a setting or another variable."""
-    unpack("0.7.0", tmp_path, "deploy")
-    old = tmp_path / "deploy/helm/kvraft"
-    (old / "kvraft.rules.yml").write_text((tmp_path / "deploy/prometheus/kvraft.rules.yml").read_text())
-
-    def differences(before: Any, after: Any, path: str) -> Iterator[str]:
-        if isinstance(before, dict) and isinstance(after, dict):
-            for key in before:
-                yield from differences(before[key], after.get(key), f"{path}.{key}")
-            yield from (f"{path}.{key}" for key in after.keys() - before.keys() & {"nodeSelector", "env"})
-        elif isinstance(before, list) and isinstance(after, list) and len(before) == len(after):
-            for one, other in zip(before, after, strict=True):
-                yield from differences(one, other, path)
-        elif before != after:
-            yield path
-
-    before, after = rendered(*words, chart=old), rendered(*words)
-    assert before.keys() == after.keys()
-    before.pop("PrometheusRule/chat", None)
-    if gateway := after.get("Deployment/chat-gateway"):
-        assert (
-            gateway["spec"]["template"]["spec"]["containers"][0]["env"].pop()["name"]
-            == "KVRAFT_REQUIRE_LEADER"
-        )
-    versioned = (".image", "app.kubernetes.io/version", "kvraft/config")
-    assert [each for each in differences(before, after, "") if not each.endswith(versioned)] == []

@@ -150,12 +150,27 @@ def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
             reader.follow(KUBERNETES, "Uninstalling")
             assert get("secrets", "chat-backup-key", "chat-signing-key")
             restore_after_losing_the_namespace(reader, load)
+            reader.follow(KUBERNETES, "Removing a cell")
+            load.verify_stored()
         prober.verify()
     reader.follow(KUBERNETES, "Further values")  # test_argo.py uses these files
     elsewhere = [str(block) for each in OF_AN_EARLIER_RELEASE for block in blocks_under(KUBERNETES, each)]
     assert reader.skipped(KUBERNETES) == elsewhere
     assert [block for each in PROCEDURES for block in reader.skipped(RECOVERY, each)] == []
     print(f"{load.ledger.acknowledged} messages were acknowledged; the longest pauses: {load.pauses}")
+
+
+def add_and_remove_a_cell_without_defaults() -> None:
+    """Follows the manual of 0.7.0, which does not delete the StatefulSet."""
+    helm("upgrade", "chat", CHART, "--reuse-values", "--set=cells=2", "--wait")
+    kvctl("cell", "add", "1", f"chat-cell1-1.chat-cell1-nodes.{NAMESPACE}.svc:7002")
+    kvctl("shard", "move", "0", "--to=1")
+    assert "pre-upgrade hooks failed" in refusal("cells=1")
+    assert "chat-cell1 is still serving" in kubectl("logs", "job/chat-check")
+    kvctl("cell", "drain", "1")
+    kvctl("cell", "remove", "1", "--audit-file=/run/kvraft/audit-cell1.jsonl")
+    helm("upgrade", "chat", CHART, "--reuse-values", "--set=cells=1", "--wait")
+    assert [each["metadata"]["name"] for each in get("statefulsets")] == ["chat"]
 
 
 def test_an_open_release_of_the_last_version_is_upgraded_and_secured(reader: Reader) -> None:
@@ -171,6 +186,7 @@ def test_an_open_release_of_the_last_version_is_upgraded_and_secured(reader: Rea
     assert "gives anonymous callers full access" in reader.follow(KUBERNETES, "Upgrade")
     assert f"level {LATEST}" in kvctl("upgrade", "finalize")
     assert "all must restart together" in refusal("tls.enabled=true")
+    add_and_remove_a_cell_without_defaults()
     lacking = reader.follow(KUBERNETES, "Securing an existing release")
     assert "--absent-after" in lacking, "a policy that deletes data is only named"
     assert "hello" in kvctl("get", "greeting")

@@ -20,9 +20,11 @@ invitations: {}
 #  4: kvraft1-...
 # Stops the nodes and any restore, and keeps the volumes: true, or a list of cells such as [1].
 stopped: false
+# Also refuses upgrades that may be harmless, such as the deletion of any cell or member whose pods are ready. `defaults` sets it.
+strictChecks: null
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
-# is a StatefulSet of `founders` pods. Drain and remove a cell with kvctl before you lower this.
+# is a StatefulSet of `founders` pods. Before you lower this, remove the cell (docs/operating/kubernetes.md).
 cells: 1
 # Overrides for one cell other than 0: founders, replicas, invitations, config, storage, resources, affinity,
 # nodeSelector and tolerations.

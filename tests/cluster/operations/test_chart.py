@@ -8,15 +8,16 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from tests.cluster.support.harness import PATIENCE_S, until
-from tests.deploy.containers import Container, Release
-from tests.deploy.rendering import rendered
+from tests.deploy.containers import Container, Release, script
+from tests.deploy.rendering import objects_of, rendered
+from tests.deploy.upgrades import checked, running
 
 pytestmark = pytest.mark.needs("helm")
 
@@ -123,6 +124,42 @@ def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> No
     assert [
         json.loads(each)["name"] for each in pods.kvctl(1, "issuer", "list", "-o", "json").splitlines()
     ] == ["other"]
+
+
+def check_job(pods: Pods, values: str) -> Callable[[], list[str]]:
+    """Adds the hook of an upgrade to the release, and returns a function that lists its objections."""
+    pods.release.objects |= objects_of(checked(running(pods.release.objects), values))
+    leaving = json.loads(pods.release.container("Job/chat-check").environment["LEAVING"])
+    return lambda: script("check_removal.py")["problems"](leaving, patience_s=0)
+
+
+def test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready(pods: Pods) -> None:
+    pods.release.objects = rendered("--set=cells=2,replicas=1,config.segment_bytes=4MiB")
+    for name in ("chat", "chat-cell1"):
+        pods.start(f"StatefulSet/{name}", 1)
+    node = "chat-cell1-1.chat-cell1-nodes.messages.svc"
+    objections = check_job(pods, "cells=1,replicas=1")
+    pods.kvctl(1, "cell", "add", "1", pods.release.address(f"{node}:7002"))
+    pods.kvctl(1, "shard", "move", "0", "--to=1")
+    until(lambda: "chat-cell1 is still serving" in "".join(objections()), "the Job objects")
+
+    pods.kvctl(1, "cell", "drain", "1")
+    pods.kvctl(1, "cell", "remove", "1", "--audit-file=audit.jsonl")
+    pods.run("Job/chat-check")
+    readiness = script("check_removal.py")["get"](pods.release.address(f"{node}:9601"), "/readyz")
+    assert readiness is not None, "tests/deploy/test_releases.py assumes that a removed cell stays ready"
+
+
+@pytest.mark.release(covered_by="test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready")
+def test_the_second_of_two_members_is_deleted_only_after_its_removal(pods: Pods) -> None:
+    pods.release.objects = rendered("--set=replicas=2,config.segment_bytes=4MiB")
+    pods.start("StatefulSet/chat", 1, 2)
+    objections = check_job(pods, "replicas=1")
+    until(lambda: "chat-2 is still a member" in "".join(objections()), "the Job objects")
+    with pytest.raises(AssertionError, match="chat-2 is still a member"):
+        pods.run("Job/chat-check")
+    pods.kvctl(1, "member", "remove", "2")
+    pods.run("Job/chat-check")
 
 
 def test_an_open_release_is_secured_recovered_and_restored(pods: Pods) -> None:

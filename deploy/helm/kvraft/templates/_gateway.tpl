@@ -69,6 +69,11 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- end }}
 {{- end }}
 
+{{/* Not empty if the values select the gateway's `require_leader`, by its name or with `defaults`. */}}
+{{- define "kvraft.selectsRequireLeader" -}}
+{{ if or .Values.defaults (.Values.gateway.config).defaults (.Values.gateway.config).require_leader }}true{{ end }}
+{{- end }}
+
 {{- define "kvraft.gatewayPod" }}
 {{- $labels := dict "kvraft/gateway" .Release.Name }}
 {{- $files := include "kvraft.gatewayFiles" . }}
@@ -87,8 +92,6 @@ spec:
       args: {{ toJson $args }}
       env:
         - {name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.endpoints" . | quote }}}
-        # Not a flag, which the images of earlier releases would refuse.
-        - {name: KVRAFT_REQUIRE_LEADER, value: {{ dig "require_leader" true (.Values.gateway.config | default dict) | quote }}}
       ports: [{name: http, containerPort: 8080}, {name: metrics, containerPort: 9601}]
       # The metrics port stays reachable while clients hold every connection. A busy gateway can need over a second.
       startupProbe: {httpGet: {path: /livez, port: metrics}, periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 150}

@@ -30,20 +30,92 @@
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkMembers") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkNodes") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkVolumes") }}
-{{- $next := include "kvraft.name" (dict "Release" .Release "cell" (int ($values.cells | default 1))) }}
-{{- if dig "status" "readyReplicas" 0 (lookup "apps/v1" "StatefulSet" .Release.Namespace $next) }}
-{{- fail (printf "%s is still serving. Before you lower cells, run `kvctl cell drain` and `kvctl cell remove`, and then `kubectl delete statefulset %s`" $next $next) }}
+{{- $members := include "kvraft.eachCell" (list . "kvraft.leavingMembers") | replace "\n---\n" "\n" }}
+{{- with print $members (include "kvraft.leavingCells" .) | fromYamlArray }}
+{{- /* Readiness does not show whether these pods were removed with kvctl, so a Job asks them before the upgrade. */}}
+{{- $context := merge (dict "leaving" .) (pick $ "Values" "Release" "Chart" "Files") }}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ include "kvraft.name" $ }}-check
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template: {{- include "kvraft.podOf" (list $context (include "kvraft.jobValues" $ | fromYaml) "kvraft.checkPod") | nindent 4 }}
 {{- end }}
 
-{{- /* `helm template` cannot see the cluster, so with `defaults`, the values must show that a member was removed. */}}
+{{- define "kvraft.checkPod" }}
+metadata:
+  labels: {kvraft/check: {{ .Release.Name | quote }}}
+  # A service mesh's sidecar would keep the Job, and with it the upgrade, from finishing.
+  annotations: {sidecar.istio.io/inject: "false", linkerd.io/inject: disabled}
+spec:
+  restartPolicy: Never
+  containers:
+    - name: check
+      command: [python, -c, {{ .Files.Get "scripts/check_removal.py" | include "kvraft.literal" }}]
+      env: [{name: LEAVING, value: {{ toJson .leaving | include "kvraft.literal" }}}]
+      resources: {{ include "kvraft.jobResources" . }}
+{{- end }}
+
+{{- /* The pods of the ready cells that the upgrade deletes, as a YAML list for the Job. A removed cell stays ready. */}}
+{{- define "kvraft.leavingCells" }}
+{{- range $cell := untilStep (int (.Values.cells | default 1)) 1024 1 }}
+{{- $context := dict "Release" $.Release "cell" $cell }}
+{{- $name := include "kvraft.name" $context }}
+{{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name }}
+{{- if not $installed }}{{ break }}{{ end }}
+{{- if dig "status" "readyReplicas" 0 $installed }}
+{{- $problem := printf "%s is still serving. Before you lower cells, run `kvctl cell drain` and `kvctl cell remove`" $name }}
+{{- if $.Values.strictChecks }}
+{{- fail (printf "%s, and then `kubectl delete statefulset %s`" $problem $name) }}
+{{- end }}
+{{- $_ := set $context "Values" (dict "replicas" $installed.spec.replicas) }}
+{{- range include "kvraft.nodeAddresses" (list $context (include "kvraft.opsPort" $)) | splitList "," }}
+- {{ toJson (dict "kind" "cell" "address" . "problem" $problem) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- /* The same for the ready members that a cell loses. A pod stays ready for a moment after `kvctl member remove`. */}}
+{{- define "kvraft.leavingMembers" }}
+{{- $name := include "kvraft.name" . }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $losesQuorum := le (mul 2 .Values.replicas) (dig "status" "readyReplicas" 0 $installed | int) }}
+{{- $leaving := list }}
+{{- if include "kvraft.runsNodes" . }}
+{{- range $ordinal := untilStep (int (add1 .Values.replicas)) (int (add1 (dig "spec" "replicas" 0 $installed))) 1 }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $pod) }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $leaving = append $leaving $pod }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- if and $leaving (or .Values.strictChecks $losesQuorum) }}
+{{- $pod := first $leaving }}
+{{- $problem := printf "%s is still a member. Run `kvctl member remove %s`, and lower replicas when that pod is no longer ready" $pod $pod }}
+{{- if or .Values.strictChecks (gt (len $leaving) 1) }}
+{{- fail $problem }}
+{{- end }}
+{{- $address := printf "%s.%s:%s" $pod (include "kvraft.domain" .) (include "kvraft.opsPort" .) }}
+- {{ toJson (dict "kind" "member" "address" $address "problem" $problem) }}
+{{- end }}
+{{- end }}
+
+{{- /* `helm template` cannot see the cluster, so with `strictChecks`, the values must show that a member was removed. */}}
 {{- define "kvraft.checkMembers" }}
 {{- $prefix := include "kvraft.valuesPrefix" . }}
 {{- $remove := "Before you lower replicas, run `kvctl member remove` for each pod that leaves, and then" }}
-{{- if and .Values.defaults (lt (int .Values.replicas) (int .Values.founders)) }}
+{{- if and .Values.strictChecks (lt (int .Values.replicas) (int .Values.founders)) }}
 {{- fail (printf "%sreplicas is less than %sfounders. %s set both. For a new release, only set both" $prefix $prefix $remove) }}
 {{- end }}
 {{- range $pod, $_ := .Values.invitations }}
-{{- if and $.Values.defaults (gt (int $pod) (int $.Values.replicas)) }}
+{{- if and $.Values.strictChecks (gt (int $pod) (int $.Values.replicas)) }}
 {{- fail (printf "%sinvitations.%s is set, but replicas is %v. %s remove its invitation" $prefix $pod $.Values.replicas $remove) }}
 {{- end }}
 {{- end }}
@@ -65,15 +137,8 @@
 {{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes.md)" }}
 {{- end }}
 {{- $isChanged := ne (dig "metadata" "annotations" "kvraft/template" "" $installed) (include "kvraft.nodeTemplate" . | sha256sum) }}
-{{- if and .Values.defaults $isChanged (gt $before 1) (not $ready) }}
+{{- if and .Values.strictChecks $isChanged (gt $before 1) (not $ready) }}
 {{- fail (printf "no node of %s is ready, so a rolling restart cannot finish. Upgrade with these values and stopped=true, and then without stopped" $name) }}
-{{- end }}
-{{- range $pod := untilStep (int (add1 .Values.replicas)) (int (add1 $before)) 1 }}
-{{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $pod)) }}
-{{- if and (eq .type "Ready") (eq .status "True") (or $.Values.defaults (le (mul 2 $.Values.replicas) $ready)) }}
-{{- fail (printf "%s-%d is still a member. Run `kvctl member remove %s-%d`, and lower replicas when that pod is no longer ready" $name $pod $name $pod) }}
-{{- end }}
-{{- end }}
 {{- end }}
 {{- end }}
 {{- end }}

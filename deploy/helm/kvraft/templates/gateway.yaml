@@ -23,8 +23,10 @@ spec:
   {{- if not (.Values.gateway.autoscaling).maxReplicas }}
   replicas: {{ .Values.gateway.replicas }}
   {{- end }}
+  {{- if include "kvraft.selectsRequireLeader" . }}
   # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
   strategy: {rollingUpdate: {maxUnavailable: 0}}
+  {{- end }}
   selector:
     matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
   template: {{- include "kvraft.podOf" (list . $own "kvraft.gatewayPod") | nindent 4 }}
