@@ -160,7 +160,7 @@ def test_a_submodule_can_be_imported_while_another_thread_loads_the_package(inst
     program = """
 import site, sys, threading
 site.addsitedir(".")
-thread = threading.Thread(target=__import__, args=["kvraft.version"])
+thread = threading.Thread(target=__import__, args=["kvraft.limits"])
 
 def import_before_the_package_runs(event, _):
     if event == "exec" and "kvraft" in sys.modules and thread.ident is None:

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from kvraft.api.limits import DEVICE_READERS_MAX, MULTIPLEX_OPENING_MAX
+from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.accounts import sessions
 from kvraft.rpc.admission import calls, sending
 from kvraft.rpc.devices.sessions import lease_of
@@ -85,9 +86,10 @@ def test_a_device_has_a_limited_number_of_readers_on_all_streams() -> None:
         async with secured_port() as port:
             first, second = await Stream.to(port), await Stream.to(port, b"l")
             assert {await first.open(n + 1) for n in range(DEVICE_READERS_MAX)} == {""}
-            entries = len(port.node.log)
+            port.node.log.clear()
             assert (await first.open(100), await second.open(100)) == ("RATE_LIMITED", "RATE_LIMITED")
-            assert len(port.node.log) == entries
+            # The streams may renew their leases meanwhile.
+            assert not any(Command.FromString(each).HasField("user_data") for each, _ in port.node.log)
             assert await second.open(101, "laptop") == ""
             await first.ask(1, close={})
             assert (await second.open(102), await second.open(103)) == ("", "RATE_LIMITED")
