@@ -21,6 +21,9 @@ from importlib.machinery import EXTENSION_SUFFIXES, ExtensionFileLoader, ModuleS
 MANIFEST = "manifest.txt"
 """One line per extension: module name, file name, and `path=SHA-256` for each source."""
 
+GAIN = "compiled modules carry about twice as many messages"
+"""As measured in docs/reference/benchmarks.md."""
+
 _PACKAGE = os.path.dirname(os.path.abspath(__file__))
 
 
@@ -32,6 +35,20 @@ def directory() -> str:
 def in_use() -> bool:
     """Returns whether this process runs the compiled state machine and storage modules."""
     return _FINDER.uses_modules()
+
+
+def advice() -> str | None:
+    """Returns one line on what the compiled modules gain and how to get them, or None if they are in use."""
+    if in_use():
+        return None
+    source = os.path.dirname(_PACKAGE)
+    if not _is_allowed():
+        remedy = "unset KVRAFT_PURE_PYTHON"
+    elif os.path.exists(os.path.join(source, "tools", "packaging", "extensions.py")):
+        remedy = f"run `make extensions` in {source}, with a C compiler"
+    else:
+        remedy = "install a manylinux wheel, or reinstall kvraft with a C compiler"
+    return f"kvraft runs interpreted; {GAIN}: {remedy}"
 
 
 def disable() -> None:
@@ -56,8 +73,7 @@ class _Finder:
 
     def uses_modules(self) -> bool:
         if self.choice is None:
-            is_allowed = os.environ.get("KVRAFT_PURE_PYTHON", "") in ("", "0")
-            self.choice = is_allowed and bool(_modules()) and all(map(_is_current, _modules()))
+            self.choice = _is_allowed() and bool(_modules()) and all(map(_is_current, _modules()))
         return self.choice
 
     def find_spec(self, name: str, _path: Sequence[str] | None, _target: object = None) -> ModuleSpec | None:
@@ -72,6 +88,10 @@ class _Finder:
 
 
 _FINDER = _Finder()
+
+
+def _is_allowed() -> bool:
+    return os.environ.get("KVRAFT_PURE_PYTHON", "") in ("", "0")
 
 
 @cache

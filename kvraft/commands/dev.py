@@ -19,6 +19,7 @@ from shlex import quote
 
 import click
 
+from kvraft import compiled
 from kvraft.api.addresses import AddressError, MemberAddresses, check_address
 from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, TlsFiles, Unavailable
 from kvraft.etcd.server import EtcdServer
@@ -100,6 +101,8 @@ def run(
         refuse(
             f"the data directory {data_directory} cannot be used: {error}", exit_codes.DATA_DIRECTORY_REFUSED
         )
+    if advice := compiled.advice():
+        click.echo(advice, err=True)
     with closing(LocalDefaults(defaults, has_auth=auth, is_new=is_new)) as recommended:
         return asyncio.run(
             _run(
@@ -137,7 +140,7 @@ def _check_gateway(address: str) -> None:
         module for module in ("h2corn", "starlette", "websockets", "yaml") if find_spec(module) is None
     ]:
         refuse(
-            f"the gateway needs {', '.join(missing)}; in the kvraft source directory, run make install "
+            f"the gateway needs {', '.join(missing)}; in the kvraft source directory, run make quickstart "
             "or pip install '.[gateway]'"
         )
     _check_address(address, "the gateway")

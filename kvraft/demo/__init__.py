@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from kvraft import compiled
 from kvraft.client import Client, KvraftError
 from kvraft.demo.growth import Growth
 from kvraft.demo.nodes import PATIENCE_S, Nodes, NodesError
@@ -31,6 +32,8 @@ from kvraft.process import signals
 def main(data_directory: Path, *, cells: bool = False) -> int:
     """Runs the demo, or with `cells` the sharding demo; the exit code."""
     screen = Screen()
+    if advice := compiled.advice():
+        screen.note(advice)
     nodes = Growth(screen, data_directory) if cells else Nodes(data_directory)
     try:
         asyncio.run(_play(screen, nodes))

@@ -30,6 +30,9 @@ class Screen:
     def narrate(self, text: str) -> None:
         self._line(escape(text), indent=_INDENT)
 
+    def note(self, text: str) -> None:
+        self._line(f"[dim]{escape(text)}[/]")
+
     def promise(self, what: str, *, kept: bool) -> None:
         """Something that must hold, and whether it did."""
         if kept:

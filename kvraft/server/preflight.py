@@ -47,6 +47,8 @@ def log_build(config: ServerConfig) -> None:
     if transport == "grpcio" and config.transport == "auto":
         cause = transports.why_unavailable()
         logger.warning("the nghttp2 transport is unavailable; using the slower grpcio", cause=cause)
+    if advice := compiled.advice():
+        logger.warning(advice)
     logger.info("starting", transport=transport, compiled=compiled.in_use())
 
 
