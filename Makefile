@@ -8,8 +8,8 @@ IS_SUITABLE := sys.version_info >= (3, 11)
 IS_PREFERRED := $(IS_SUITABLE) and __import__("ensurepip") and os.path.exists(sysconfig.get_path("include") + "/Python.h") \
 	and (sys.base_prefix == "/usr" or "--enable-optimizations" in sysconfig.get_config_var("CONFIG_ARGS"))
 PYTHON ?= $(shell for condition in '$(IS_PREFERRED)' '$(IS_SUITABLE)'; do \
-	for p in $$(type -aP python3.14 python3.13 python3.12 python3.11 python3); do \
-		$$p -c "import os, sys, sysconfig; sys.exit(not ($$condition))" 2> /dev/null && echo $$p && exit; \
+	IFS=$$'\n'; for p in $$(type -aP python3.14 python3.13 python3.12 python3.11 python3); do \
+		"$$p" -c "import os, sys, sysconfig; sys.exit(not ($$condition))" 2> /dev/null && printf %q "$$p" && exit; \
 	done; done)
 # Protos: the public API, the peer and storage formats, and etcd's API.
 PUBLIC_PROTOS := $(wildcard protos/kvraft/v1/*.proto)
@@ -20,7 +20,10 @@ LOCK := tools/packaging/constraints.txt
 LOCKED := PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK)
 # `install` builds the C extensions itself, so that warnings are visible. Python compiles the few modules that it imports.
 PIP := $(LOCKED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
-PIP_INSTALL := KVRAFT_COMPILE=0 $(PIP) --editable
+# Installs the checkout with the extras $(1). pip records its absolute path, with which Python cannot start if the locale
+# lacks one of the path's characters, so the path is made relative.
+install-kvraft = KVRAFT_COMPILE=0 $(PIP) --editable $(1) && \
+	for file in $(VENV)/lib/python*/site-packages/*kvraft.pth; do printf '%s\n' ../../../.. ../../../../cli > $$file; done
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
@@ -29,47 +32,65 @@ PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 # Cached bytecode halves a node's startup time.
 unexport PYTHONDONTWRITEBYTECODE
+# The sources and the checkout's path are in UTF-8, whatever the locale.
+export PYTHONUTF8 := 1
 
 .PHONY: help
 help: ## List the targets
 	@grep -hE '^[a-zA-Z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*##/\t/' | expand -t 16
 
 .PHONY: install
-install: $(VENV)/.installed ## Install kvraft and the development tools into .venv, and update the C extensions
+install: $(VENV)/.installed extensions ## Install kvraft and the development tools into .venv, and compile all C extensions
+
+.PHONY: extensions
+extensions: $(VENV)/.installed-cython ## Compile all C extensions, which takes a few minutes the first time
 	@$(BIN)/python tools/packaging/extensions.py
+
+.PHONY: transport
+transport: $(VENV)/.installed-cython
+	@$(BIN)/python tools/packaging/extensions.py --transport
+
+# These install only what their command uses, and compile only the transport. The compiler runs while pip downloads.
+QUICK_INSTALLS := install-demo install-quickstart install-test
+.PHONY: $(QUICK_INSTALLS)
+$(QUICK_INSTALLS): install-%:
+	@$(MAKE) --silent --no-print-directory $(if $(filter -j%,$(MAKEFLAGS)),,--jobs=2) $(VENV)/.installed-$* transport
+
+.PHONY: quickstart
+quickstart: install-quickstart ## Install what the quickstart and the tutorial use into .venv
 
 $(BIN)/python:
 	@test -n "$(PYTHON)" || { echo "kvraft needs Python 3.11 or newer (set PYTHON=...)" >&2; exit 1; }
 	@echo "creating $(VENV) ..."
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.installed: $(VENV)/.installed-cython
-	@echo "installing the development tools into $(VENV) ..."
-	@$(PIP_INSTALL) '.[dev]'
-	@touch $(VENV)/.installed-demo $@
-
 $(VENV)/.installed-cython: pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "installing kvraft into $(VENV) ..."
 	@$(PIP) cython
 	@touch $@
 
+# Each of the following installations includes those before it.
 $(VENV)/.installed-demo: $(VENV)/.installed-cython
-	@$(PIP_INSTALL) .
+	@$(call install-kvraft,.)
 	@touch $@
 
-.PHONY: extensions
-extensions: $(VENV)/.installed-cython
-	@$(BIN)/python tools/packaging/extensions.py
+$(VENV)/.installed-quickstart: $(VENV)/.installed-cython
+	@$(call install-kvraft,'.[quickstart]')
+	@touch $(VENV)/.installed-demo $@
 
-# Only kvraft and Cython. The compiler runs while pip downloads.
-.PHONY: install-demo
-install-demo:
-	@$(MAKE) --silent --no-print-directory --jobs=2 $(VENV)/.installed-demo extensions
+$(VENV)/.installed-test: $(VENV)/.installed-cython
+	@$(call install-kvraft,'.[test]')
+	@touch $(VENV)/.installed-{demo,quickstart} $@
 
-# Large dependencies needed only by the tests and the documentation.
+$(VENV)/.installed: $(VENV)/.installed-cython
+	@echo "installing the development tools into $(VENV) ..."
+	@$(call install-kvraft,'.[dev]')
+	@touch $(VENV)/.installed-{demo,quickstart,test} $@
+
+# Large dependencies needed only by the acceptance tests and the documentation.
 $(VENV)/.installed-tools: $(VENV)/.installed
 	@echo "installing test and documentation tools ..."
-	@$(PIP_INSTALL) '.[tools]'
+	@$(call install-kvraft,'.[tools]')
 	@touch $@
 
 .PHONY: tools
@@ -129,7 +150,7 @@ SITE = README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md LICENSE docs deploy pr
 site: install tools
 	@rm -rf dist/docs && mkdir -p dist/docs/source && cp docs/site.toml dist/docs/zensical.toml
 	@cp -rL --parents $(SITE) dist/docs/source
-	@cd dist/docs && $(abspath $(BIN))/zensical build --strict
+	@cd dist/docs && ../../$(BIN)/zensical build --strict
 
 .PHONY: docs-check
 docs-check: site ## Check that all links resolve; `make test` checks that generated pages are current
@@ -151,16 +172,17 @@ types: install tools ## Check types with mypy in strict mode
 	$(BIN)/mypy
 
 # tests/suites.py assigns each test to a suite. Tests on real processes often wait, so there are more workers than cores.
-CORES = $$(getconf _NPROCESSORS_ONLN)
-MAIN := -m pytest --suite=main --numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope --no-loadscope-reorder
+CORES = $$($(BIN)/python tools/packaging/cores.py)
+IN_PROCESS := -m pytest --numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope --no-loadscope-reorder
+UNMARKED := $(IN_PROCESS) -m 'not (nightly or release or acceptance or needs)'
 REAL_PROCESSES := -m pytest --numprocesses=$$((2 * $(CORES))) --dist=loadscope --no-loadscope-reorder
 
 .PHONY: test
-test: install ## Run most in-process tests, and the real-process tests of the main features; needs only Python and make
-	$(BIN)/python $(MAIN)
+test: install-test ## Run the main suite, on interpreted modules unless you have compiled them; needs only Python and make
+	$(BIN)/python $(IN_PROCESS) --suite=main
 
 .PHONY: test-acceptance
-test-acceptance: install tools ## Run the other short real-process tests, simulated scenarios across cells, and those that need programs such as git, Go or Chromium
+test-acceptance: install tools ## Run the other short tests, on compiled nodes; some need programs such as git, Go or Chromium
 	$(BIN)/python $(REAL_PROCESSES) --suite=acceptance
 
 # Their results do not depend on real time, so they can run beside any load.
@@ -188,7 +210,7 @@ test-fallback: install ## Run the contract, limit and security tests on nodes as
 # Sets the shell variable `python` to the interpreter of version $(1): the installed one, conda-forge's, or none.
 FIND_PYTHON = python=python$(1); \
 	if ! $$python -c '' 2> /dev/null; then \
-		prefix=$(abspath $(VENV))/conda-python$(1); python=$$prefix/bin/python; \
+		prefix=./$(VENV)/conda-python$(1); python=$$prefix/bin/python; \
 		if command -v micromamba > /dev/null; then \
 			test -x $$python || micromamba create --yes --quiet --prefix $$prefix --channel conda-forge python=$(1) pip; \
 		else \
@@ -214,8 +236,8 @@ install-newest: $(VENV)/.installed-newest
 
 .PHONY: test-newest
 test-newest: install-newest ## Run the unit and gateway tests on the newest dependencies and Python (from conda-forge if not installed)
-	KVRAFT_TEST_COMPILED=1 $(VENV)/newest/bin/python $(MAIN) $(COMPILED)
-	$(VENV)/newest/bin/python $(MAIN) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py \
+	KVRAFT_TEST_COMPILED=1 $(VENV)/newest/bin/python $(UNMARKED) $(COMPILED)
+	$(VENV)/newest/bin/python $(UNMARKED) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py \
 		tests/cluster/gateway/test_gateway.py tests/cluster/gateway/test_devices.py $(COMPILED:%=--ignore=%)
 
 .PHONY: coverage
@@ -223,6 +245,10 @@ coverage: install-newest ## Measure the branch coverage of both gates' tests, an
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/newest/bin/python --editable '.[tools]'
 	@mkdir -p dist && export KVRAFT_PURE_PYTHON=1 python=$(VENV)/newest/bin/python && \
 	$$python -m tests.branches dist/missed-branches.txt $$python -m pytest -m 'not nightly' --numprocesses=$$((2 * $(CORES))) --dist=loadscope
+
+.PHONY: select-tests
+select-tests: install-newest ## Choose the files of `make test` by their line coverage and CPU time
+	$(VENV)/newest/bin/python -m tests.selection --numprocesses=$(CORES) --dist=loadfile
 
 # Not in the pass above: the oldest dependencies cannot be built for the newest Python.
 .PHONY: test-oldest
@@ -297,7 +323,7 @@ fault-drill: install ## Measure failover from partitions, stalled disks and hang
 	@$(BIN)/python -m tests.cluster.drills.faults $(FAULTS) $(OPTIONS)
 
 .PHONY: kube-drill
-kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root and cgroup v1)
+kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root)
 	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/kube
 
 .PHONY: expo-drill
@@ -311,7 +337,7 @@ region-drill: install tools ## Measure logins and chats in a region far from cel
 	@$(BIN)/python -m tests.cluster.drills.region_drill $(ROUND_TRIP_MS)
 
 $(VENV)/.installed-fuzz: $(VENV)/.installed
-	@$(PIP_INSTALL) '.[fuzz]'
+	@$(call install-kvraft,'.[fuzz]')
 	@touch $@
 
 .PHONY: fuzz
@@ -341,7 +367,7 @@ PYTHONS ?= 3.11 3.12 3.13 $(NEWEST)
 .PHONY: release
 release: install ## Reproducibly build the wheels, source archive, protobuf descriptors and client packages in dist/ (PYTHONS="3.11 3.12 3.13 3.14")
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
-	@cd clients/python && $(abspath $(BIN))/python -m hatchling build --directory ../../dist
+	@cd clients/python && ../../$(BIN)/python -m hatchling build --directory ../../dist
 	@set -e; for version in $(PYTHONS); do \
 		$(call FIND_PYTHON,$$version); \
 		test -z "$$python" || $(LOCKED) $(BIN)/python tools/packaging/manylinux.py dist $$python; \
@@ -363,17 +389,19 @@ demo-cells: install-demo ## Grow a secured cluster from 1 cell to 4 while users 
 	$(BIN)/kvraft demo --cells
 
 # Go builds the load generator, etcd and nats-server at the versions in go.mod.
-PEERS := $(abspath $(VENV))/peers
+PEERS := $(VENV)/peers
+# For recipes only: make would split a target at the spaces in the checkout's path.
+PEERS_PATH = "$(abspath $(PEERS))"
 GENERATOR := bench/generator
 
 $(PEERS)/.installed: $(GENERATOR)/go.mod
 	@command -v go > /dev/null || { echo "the load generator needs Go: https://go.dev/dl" >&2; exit 1; }
 	@echo "building etcd and nats-server ..."
-	@GOBIN=$(PEERS) go -C $(GENERATOR) install tool && mv $(PEERS)/server $(PEERS)/etcd
+	@GOBIN=$(PEERS_PATH) go -C $(GENERATOR) install tool && mv $(PEERS)/server $(PEERS)/etcd
 	@touch $@
 
 $(PEERS)/generator: $(PEERS)/.installed $(wildcard $(GENERATOR)/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
-	@go -C $(GENERATOR) build -o $@ .
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) .
 
 # `python -m bench.peers --help` describes the variables and lists the contenders. Examples:
 #   make bench-peers SUITE=core BEFORE=path/to/older/kvraft
@@ -385,7 +413,7 @@ CALLERS ?= 1 64 256 1000
 
 .PHONY: bench-peers
 bench-peers: install $(PEERS)/generator ## Compare with etcd and JetStream (SUITE=core, or e.g. CONTENDERS="etcd unary" OPERATIONS=put CALLERS=64 RUNS=5 SECONDS_EACH=2 BEFORE=path/to/older/kvraft)
-	@PATH=$(PEERS):$$PATH $(BIN)/python -m bench.peers \
+	@PATH=$(PEERS_PATH):$$PATH $(BIN)/python -m bench.peers \
 		--runs=$(RUNS) --seconds=$(SECONDS_EACH) $(OPERATIONS:%=--operation=%) $(CALLERS:%=--callers=%) $(BEFORE:%=--before=%) \
 		$(SUITE:%=--suite=%) $(CONTENDERS:%=--contender=%) $(CONNECTIONS:%=--connections=%)
 
@@ -394,9 +422,9 @@ CENTRIFUGO := github.com/centrifugal/centrifugo/v6@v6.9.1
 
 $(PEERS)/.installed-chat: $(GENERATOR)/go.mod
 	@echo "building Centrifugo, and installing Redis ..."
-	@GOBIN=$(PEERS) go install $(CENTRIFUGO)
+	@GOBIN=$(PEERS_PATH) go install $(CENTRIFUGO)
 	@! command -v micromamba > /dev/null || \
-		micromamba create --yes --quiet --prefix $(PEERS)/redis --channel conda-forge redis-server
+		micromamba create --yes --quiet --prefix $(PEERS_PATH)/redis --channel conda-forge redis-server
 	@touch $@
 
 $(PEERS)/.installed-ejabberd: | $(VENV)/.installed
@@ -405,7 +433,7 @@ $(PEERS)/.installed-ejabberd: | $(VENV)/.installed
 	@touch $@
 
 $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/kvraft/v1/*.go)
-	@go -C $(GENERATOR) build -o $@ ./chat
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) ./chat
 
 # `python -m bench.chat --help` describes the options. The peers are installed only if they take part. Examples:
 #   make bench-chat SCENARIOS=reconnect CONTENDERS=device
@@ -413,12 +441,12 @@ $(PEERS)/chat: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/chat/*.go clients/go/
 #   make bench-chat SCENARIOS=saturation CONTENDERS=device OPTIONS="--rounds=1 --seconds=30 --pids"
 .PHONY: bench-chat
 bench-chat: install $(PEERS)/chat $(if $(filter centrifugo,$(or $(CONTENDERS),centrifugo)),$(PEERS)/.installed-chat) $(if $(filter ejabberd,$(or $(CONTENDERS),ejabberd)),$(PEERS)/.installed-ejabberd) ## Compare chat through a gateway with Centrifugo and ejabberd (SCENARIOS="saturation fan-out idle" CONTENDERS="device rest centrifugo ejabberd" OPTIONS=--help)
-	@PATH=$(PEERS):$(PEERS)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS)/chat \
+	@PATH=$(PEERS_PATH):$(PEERS_PATH)/redis/bin:$$PATH $(BIN)/python -m bench.chat --generator=$(PEERS_PATH)/chat \
 		$(SCENARIOS:%=--scenario=%) $(CONTENDERS:%=--contender=%) $(BEFORE:%=--before=%) $(OPTIONS)
 
 .PHONY: bench-replay
 bench-replay: install $(PEERS)/chat ## Count a replica's instructions per chat message, and fail above the budget (needs Go and Valgrind; BEFORE=path/to/older/kvraft)
-	$(BIN)/python -m bench.replay --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
+	$(BIN)/python -m bench.replay --generator=$(PEERS_PATH)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
 .PHONY: build-sdk
 build-sdk:
@@ -428,14 +456,14 @@ build-sdk:
 
 .PHONY: bench-hub
 bench-hub: install $(PEERS)/chat $(if $(findstring sdk,$(OPTIONS)),build-sdk) ## Measure a leader's work per message as one of many cells (needs Go, GCC and Valgrind; BEFORE=path/to/older/kvraft OPTIONS=--help)
-	$(BIN)/python -m bench.hub --generator=$(PEERS)/chat $(BEFORE:%=--before=%) $(OPTIONS)
+	$(BIN)/python -m bench.hub --generator=$(PEERS_PATH)/chat $(BEFORE:%=--before=%) $(OPTIONS)
 
 $(PEERS)/overload: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/overload/*.go clients/go/kvraft/*.go clients/go/kvraft/v1/*.go)
-	@go -C $(GENERATOR) build -o $@ ./overload
+	@go -C $(GENERATOR) build -o $(PEERS_PATH)/$(@F) ./overload
 
 .PHONY: bench-overload
 bench-overload: install $(PEERS)/overload ## Measure the goodput at 6 times the capacity, and the recovery (needs Go; OPTIONS=--help)
-	$(BIN)/python -m bench.overload --generator=$(PEERS)/overload $(BEFORE:%=--before=%) $(OPTIONS)
+	$(BIN)/python -m bench.overload --generator=$(PEERS_PATH)/overload $(BEFORE:%=--before=%) $(OPTIONS)
 
 BENCHMARKS := $(addprefix bench-,failover history_import push restore year)
 
@@ -446,7 +474,7 @@ $(BENCHMARKS): bench-%: install
 
 .PHONY: bench-large-state
 bench-large-state: install $(PEERS)/chat ## Measure chat, restart and member replacement with a state 10 times the memory limit (needs cgroups; OPTIONS=--help)
-	$(BIN)/python -m bench.large_state --generator=$(PEERS)/chat $(OPTIONS)
+	$(BIN)/python -m bench.large_state --generator=$(PEERS_PATH)/chat $(OPTIONS)
 
 USERS ?= 10000 100000
 

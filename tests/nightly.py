@@ -26,6 +26,8 @@ from multiprocessing.pool import ThreadPool
 from rich.console import Console
 from rich.table import Table
 
+from tools.packaging.cores import cores
+
 MINUTES = 60
 SEEDS_MIN, SEEDS_MAX = 50, 500
 """Of one round of a simulator."""
@@ -71,7 +73,7 @@ def seed_count(minutes: int) -> int:
 
 def steps(minutes: int) -> list[Step]:
     """Returns the steps. Those of each kind run in this order."""
-    parallel = f"python -m pytest -q --numprocesses={2 * (os.cpu_count() or 1)} --dist=loadscope"
+    parallel = f"python -m pytest -q --numprocesses={2 * cores()} --dist=loadscope"
     properties = "-m hypothesis --hypothesis-profile=fresh --hypothesis-seed={seed}"
     drill = "python -m tests.cluster.drills"
     suites = "test test-acceptance test-release test-simulated" if minutes >= MINUTES else "test"

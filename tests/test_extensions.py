@@ -21,6 +21,7 @@ COPIED = (
         "README.md",
         "LICENSE",
         "tools/packaging/build_hook.py",
+        "tools/packaging/cores.py",
         "tools/packaging/extensions.py",
     ),
     *("kvraft/__init__.py", "kvraft/compiled.py", "kvraft/version.py"),
@@ -76,6 +77,44 @@ def test_an_edited_source_is_never_shadowed(tree: Path) -> None:
 
     (tree / "kvraft/binding.pyx").write_text("NAME = 'edited'\n")
     assert python(tree, "-c", PROBE) == "4 True False"
+
+
+@pytest.mark.needs("cc")
+def test_the_transport_is_built_alone_and_keeps_the_current_modules(tree: Path) -> None:
+    transport = ("tools/packaging/extensions.py", "--transport")
+    assert python(tree, *transport) == "compiling the gRPC transport ..."
+    assert python(tree, "-c", PROBE) == "2 False True"
+    assert python(tree, "tools/packaging/extensions.py") == "compiling 2 of 3 C extensions ..."
+    assert python(tree, *transport) == ""
+    assert python(tree, "-c", PROBE) == "2 True True"
+
+    (tree / "kvraft/lower.py").write_text("def value():\n    return 2\n")
+    assert python(tree, *transport) == ""
+    assert python(tree, "-c", PROBE) == "4 False True"
+
+
+@pytest.mark.needs("cc")
+def test_the_advice_names_the_step_that_is_missing(tree: Path) -> None:
+    advice = ("-c", "from kvraft import compiled; print(compiled.advice())")
+    assert f"run `make extensions` in {tree}" in python(tree, *advice)
+    python(tree, "tools/packaging/extensions.py")
+    assert python(tree, *advice) == "None"
+    assert python(tree, *advice, KVRAFT_PURE_PYTHON="1").endswith("unset KVRAFT_PURE_PYTHON")
+    shutil.rmtree(tree / "tools")
+    shutil.rmtree(tree / "kvraft/_extensions")
+    assert "install a manylinux wheel" in python(tree, *advice)
+
+
+@pytest.mark.needs("cc")
+def test_a_missing_library_is_named_before_anything_is_compiled(tree: Path) -> None:
+    (tree / "kvraft/transport").mkdir()
+    (tree / "kvraft/binding.pyx").rename(tree / "kvraft/transport/nghttp2.pyx")
+    (compiler := tree / "cc").write_text(
+        '#!/bin/sh\ncase "$*" in *libnghttp2*) exit 1;; esac\nexec cc "$@"\n'
+    )
+    compiler.chmod(0o755)
+    output = python(tree, "tools/packaging/extensions.py", "--transport", CC=str(compiler))
+    assert output == "note: kvraft.transport.nghttp2 is omitted: cannot link libnghttp2.so.14"
 
 
 @pytest.mark.needs("cc")

@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 import tomllib
 from contextlib import suppress
 from importlib import metadata
-from itertools import chain
+from itertools import chain, product
 
+import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from tests.requirements import LOCK, ROOT
 
 PINS = [Requirement(line) for line in LOCK.read_text().splitlines() if not line.startswith("#")]
+PLATFORMS = ("x86_64-apple-darwin", "aarch64-apple-darwin", "x86_64-manylinux_2_28", "aarch64-manylinux_2_28")
 
 
 def applies(requirement: Requirement, extras=()) -> bool:
@@ -56,3 +61,23 @@ def test_a_new_dependency_and_a_raised_floor_are_detected() -> None:
 def test_the_lock_has_exact_versions_and_names_no_registry() -> None:
     assert {tuple(each.operator for each in pin.specifier) for pin in PINS} == {("==",)}
     assert "://" not in LOCK.read_text()
+
+
+@pytest.mark.acceptance
+@pytest.mark.parametrize(
+    ("platform", "python"),
+    [
+        pytest.param(platform, python, marks=() if rank == 0 else pytest.mark.release)
+        for rank, (platform, python) in enumerate(product(PLATFORMS, ("3.11", "3.14")))
+    ],
+)
+def test_the_lock_installs_without_a_compiler(platform: str, python: str) -> None:
+    """http-ece has only a source archive, but is pure Python."""
+    command = [
+        *(sys.executable, "-m", "uv", "pip", "compile", "pyproject.toml", "--extra=dev"),
+        *(f"--constraints={LOCK.relative_to(ROOT)}", "--only-binary=:all:", "--no-binary=http-ece"),
+        *(f"--python-platform={platform}", f"--python-version={python}"),
+    ]
+    variables = os.environ | {"MACOSX_DEPLOYMENT_TARGET": "13.0"}
+    ran = subprocess.run(command, cwd=ROOT, env=variables, capture_output=True, text=True, check=False)
+    assert ran.returncode == 0, ran.stderr

@@ -16,14 +16,20 @@ ROOT = Path(__file__).parents[1]
 LOCK = "tools/packaging/constraints.txt"
 PYTHON = """#!/bin/sh
 case "$*" in
-    *"-m venv"*) step=venv; mkdir -p .venv/bin; ln -sf ../../python .venv/bin/python ;;
+    *"-m venv"*) step=venv; mkdir -p .venv/bin .venv/lib/python3/site-packages
+        ln -sf ../../python .venv/bin/python ;;
     *cython*) step=cython ;;
     *"[dev]"*) step=tools ;;
+    *"[test]"*) step=test-tools ;;
+    *"[quickstart]"*) step=quickstart ;;
     *--editable*) step=kvraft ;;
+    *--transport*) step=transport ;;
     *extensions.py*) step=extensions ;;
+    *cores.py*) echo 2; exit 0 ;;
     *) exit 0 ;;
 esac
 case "$*" in *"-m pip"*) test -f "$PIP_CONSTRAINT" -a -f "$PIP_BUILD_CONSTRAINT" || exit 1; esac
+case "$*" in *--editable*) pwd > .venv/lib/python3/site-packages/_kvraft.pth; esac
 echo "step $step"
 if [ "$step" = "$HANG" ]; then echo hanging > log; exec tail -f log; fi
 test "$step" != "$FAIL"
@@ -32,34 +38,60 @@ test "$step" != "$FAIL"
 
 @pytest.fixture(autouse=True)
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / LOCK).parent.mkdir(parents=True)
+    copy = tmp_path / "Zoë's projects" / "kvraft"
+    (copy / LOCK).parent.mkdir(parents=True)
     for name in ("Makefile", "pyproject.toml", LOCK):
-        shutil.copy(ROOT / name, tmp_path / name)
-    (tmp_path / "python").write_text(PYTHON)
-    (tmp_path / "python").chmod(0o755)
+        shutil.copy(ROOT / name, copy / name)
+    (copy / "python").write_text(PYTHON)
+    (copy / "python").chmod(0o755)
     for name in [name for name in os.environ if name.startswith("MAKE")]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("PYTHON", "./python")
-    monkeypatch.chdir(tmp_path)
+    monkeypatch.chdir(copy)
 
 
-def make(target: str, *, fail: str = "") -> list[str]:
+def make(*arguments: str, fail: str = "") -> list[str]:
     """Returns the steps that ran, sorted."""
     variables = os.environ | {"FAIL": fail}
-    ran = subprocess.run(["make", target], env=variables, capture_output=True, text=True, check=False)
+    ran = subprocess.run(["make", *arguments], env=variables, capture_output=True, text=True, check=False)
     assert bool(ran.returncode) == bool(fail), ran.stderr
+    assert "warning" not in ran.stderr.lower()
     return sorted(line.split()[1] for line in ran.stdout.splitlines() if line.startswith("step "))
 
 
+@pytest.mark.parametrize("options", [[], ["--jobs=4"]], ids=["serial", "parallel"])
+@pytest.mark.parametrize(
+    ("target", "packages"), [("install-demo", "kvraft"), ("quickstart", "quickstart"), ("test", "test-tools")]
+)
+def test_a_first_run_compiles_only_the_transport(target: str, packages: str, options: list[str]) -> None:
+    assert make(*options, target) == sorted(["venv", "cython", packages, "transport"])
+    assert make(*options, target) == ["transport"]
+
+
 def test_install_completes_the_installation_of_the_demo() -> None:
-    assert make("install-demo") == ["cython", "extensions", "kvraft", "venv"]
-    assert make("install-demo") == ["extensions"]
+    make("install-demo")
     assert make("install") == ["extensions", "tools"]
 
 
-def test_the_demo_installs_nothing_after_install() -> None:
-    make("install")
-    assert make("install-demo") == ["extensions"]
+@pytest.mark.parametrize(
+    ("first", "later"),
+    [
+        ("install", ["install-demo", "quickstart", "test"]),
+        ("test", ["install-demo", "quickstart"]),
+        ("quickstart", ["install-demo"]),
+    ],
+)
+def test_an_installation_includes_the_smaller_ones(first: str, later: list[str]) -> None:
+    make(first)
+    assert {step for target in later for step in make(target)} == {"transport"}
+
+
+def test_python_finds_the_checkout_in_any_locale() -> None:
+    """Python reads a .pth file in the locale's encoding, and does not start if that fails."""
+    make("install-demo")
+    (file,) = Path(".venv").rglob("*.pth")
+    paths = [(file.parent / line).resolve() for line in file.read_text("ascii").splitlines()]
+    assert paths == [Path.cwd(), Path.cwd() / "cli"]
 
 
 @pytest.mark.parametrize("step", ["venv", "cython", "kvraft"])
@@ -82,10 +114,9 @@ def gate(*command: str, failing: str = "", slow: str = "") -> tuple[int, dict[st
     shutil.copytree(ROOT / ".ci", ".ci")
     stubs = {
         Path(".ci/tools"): "",
-        Path("bin/git"): "",
+        Path(".ci/as-user"): 'test "$1" = make || shift; exec "$@"',
         Path("bin/make"): f'test "$1" = "{slow}" && sleep 0.3\n'
         'test "$KVRAFT_TEST_STRICT" = 1 && test "$1" != "$FAIL"',
-        Path(".venv/bin/python"): 'shift 2; exec "$@"',
     }
     for file, script in stubs.items():
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -100,8 +131,8 @@ def gate(*command: str, failing: str = "", slow: str = "") -> tuple[int, dict[st
 
 TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
-    ".ci/release": "extensions test-release test-fallback test-newest test-oldest test-client mutants "
-    "test-simulated year-drill expo-drill fault-drill kube-drill bench-replay bench-hub",
+    ".ci/release": "extensions test-release demo test test-fallback test-newest test-oldest test-client "
+    "mutants test-simulated year-drill expo-drill fault-drill kube-drill bench-replay bench-hub",
 }
 
 

@@ -1,6 +1,6 @@
 """Builds the optional C extensions with Cython. `kvraft/compiled.py` describes and loads them.
 
-    python tools/packaging/extensions.py [DIRECTORY]
+    python tools/packaging/extensions.py [--transport] [DIRECTORY]
 
 The default directory is the one in the checkout. A failure is reported as a warning, because kvraft also runs
 without extensions. `KVRAFT_COMPILE=0` skips the build; `CC`, `CFLAGS` and `LDFLAGS` have their usual meaning.
@@ -34,9 +34,10 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 LOADER = runpy.run_path(str(ROOT / "kvraft" / "compiled.py"))
+cores = runpy.run_path(str(Path(__file__).with_name("cores.py")))["cores"]
 
-LIBRARIES = {"kvraft.transport.nghttp2": ["-l:libnghttp2.so.14"]}
-"""Linker arguments of the bindings. The versioned name needs only the library's runtime package."""
+LIBRARIES = {"kvraft.transport.nghttp2": ["libnghttp2.so.14"]}
+"""The libraries of the bindings. The versioned name needs only the library's runtime package."""
 MODULE_DIRECTIVES = (
     "annotation_typing=False",  # C types come only from the .pxd files
     "infer_types=True",  # a local variable has the C type of the values that it is assigned
@@ -121,7 +122,8 @@ class Extension:
 
     def linker(self) -> list[str]:
         """Returns the linker's arguments."""
-        return [*shlex.split(os.environ.get("LDFLAGS", "")), *LIBRARIES.get(self.name, [])]
+        libraries = (f"-l:{each}" for each in LIBRARIES.get(self.name, []))
+        return [*shlex.split(os.environ.get("LDFLAGS", "")), *libraries]
 
     def binary(self) -> str:
         """Returns the file name of the shared library."""
@@ -305,7 +307,7 @@ def _build_all(missing: list[Extension], store: Path, target: Path) -> None:
     """Builds in parallel and reports progress: in place on a terminal, otherwise every 10 extensions."""
     is_terminal = sys.stdout.isatty()
     with (
-        ProcessPoolExecutor(min(os.cpu_count() or 1, 8, len(missing)), initializer=_EXIT_ON_CTRL_C) as pool,
+        ProcessPoolExecutor(min(cores(), len(missing)), initializer=_EXIT_ON_CTRL_C) as pool,
         # In the cache, which expires what an interrupted build leaves behind.
         tempfile.TemporaryDirectory(prefix="kvraft.", dir=store) as scratch,
     ):
@@ -313,27 +315,40 @@ def _build_all(missing: list[Extension], store: Path, target: Path) -> None:
         for done, (extension, error) in enumerate(zip(missing, errors, strict=True), 1):
             if error is not None:
                 _warn(f"{extension.name} was not compiled: {error}")
-            if is_terminal or done % 10 == 0:
+            if (is_terminal and len(missing) > 1) or done % 10 == 0:
                 end = "\r" if is_terminal and done < len(missing) else "\n"
                 print(f"  {done}/{len(missing)}", end=end, flush=True)
 
 
-def build(target: Path, store: Path) -> None:
-    """Brings the extensions and the manifest in `target` up to date."""
-    if reason := obstacle():
-        raise BuildError(reason)
-    wanted = extensions()
-    lines = {each: f"{each.name} {each.binary()} {' '.join(each.hashes())}\n" for each in wanted}
-    missing = [each for each in wanted if not (target / each.binary()).exists()]
+def _can_link(extension: Extension) -> bool:
+    """Returns whether the libraries of an extension are installed, and says so if not."""
+    if extension.name in LIBRARIES:
+        try:
+            _run(*extension.compiler(), "-xc", os.devnull, "-o", os.devnull, *extension.linker())
+        except BuildError:
+            _note(f"{extension.name} is omitted: cannot link {', '.join(LIBRARIES[extension.name])}")
+            return False
+    return True
+
+
+def build(target: Path, store: Path, *, modules: bool) -> None:
+    """Brings the extensions and the manifest in `target` up to date. Without `modules`, it compiles only the
+    bindings, and keeps the modules of an earlier build if they are current."""
+    known = extensions()
+    lines = {each: f"{each.name} {each.binary()} {' '.join(each.hashes())}\n" for each in known}
+    wanted = [each for each in known if modules or each.is_binding]
+    missing = [each for each in wanted if not (target / each.binary()).exists() and _can_link(each)]
     target.mkdir(parents=True, exist_ok=True)
     if missing:
-        print(f"compiling {len(missing)} of {len(wanted)} C extensions ...", flush=True)
+        what = f"{len(missing)} of {len(known)} C extensions" if modules else "the gRPC transport"
+        print(f"compiling {what} ...", flush=True)
         _build_all(missing, store, target)
-    built = [each for each in wanted if (target / each.binary()).exists()]
+    built = [each for each in known if (target / each.binary()).exists()]
     for file in {*target.glob("*.so")} - {target / each.binary() for each in built}:
         file.unlink(missing_ok=True)
-    if any(not each.is_binding for each in {*wanted} - {*built}):
-        _warn("the state machine will run interpreted")
+    if any(not each.is_binding for each in {*known} - {*built}):
+        if modules:
+            _warn("the state machine will run interpreted")
         built = [each for each in built if each.is_binding]
     _write(target / LOADER["MANIFEST"], "".join(lines[each] for each in built).encode())
 
@@ -342,15 +357,24 @@ def _warn(message: str) -> None:
     sys.stderr.write(f"warning: {message}\n")
 
 
+def _note(message: str) -> None:
+    sys.stderr.write(f"note: {message}\n")
+
+
 def main() -> None:
     """Runs the command line."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("directory", nargs="?", type=Path, default=LOADER["directory"]())
+    parser.add_argument("--transport", action="store_true", help="compile only the gRPC transport")
     arguments = parser.parse_args()
     _EXIT_ON_CTRL_C()
+    if reason := obstacle():
+        _note(f"kvraft will run without C extensions, which is slower: {reason}")
+        return
     try:
         with tempfile.TemporaryDirectory() as scratch:
-            build(arguments.directory.resolve(), _cache_directory(Path(scratch)))
+            store = _cache_directory(Path(scratch))
+            build(arguments.directory.resolve(), store, modules=not arguments.transport)
     except (BuildError, BrokenExecutor, OSError) as problem:
         _warn(f"kvraft will run without C extensions, which is slower: {problem}")
 
