@@ -24,7 +24,7 @@ from hypothesis import HealthCheck, settings
 
 import tests.tar_filter  # noqa: F401
 from kvraft import compiled
-from tests import launcher, requirements, runtimes, slowest, suites
+from tests import environment, launcher, requirements, runtimes, slowest, suites
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()
@@ -54,6 +54,7 @@ os.environ["PIP_CONSTRAINT"] = os.environ["PIP_BUILD_CONSTRAINT"] = requirements
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(environment.Plugin())
     config.pluginmanager.register(requirements.Plugin(config))
     launcher.install()
 
