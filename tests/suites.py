@@ -1,15 +1,17 @@
 """The pytest plugin behind `--suite`. Every test is in exactly one suite:
 
-    main         `make test`: most in-process tests, and the real-process tests of kvraft's main job
-    acceptance   `make test-acceptance`: other real-process tests, `CELL_SCENARIOS`, and those marked
-                 `acceptance` or `needs`
+    main         `make test`: the in-process tests that cover the most for their time, and the real-process
+                 tests of kvraft's main job
+    acceptance   `make test-acceptance`: the other short tests, and those marked `acceptance` or `needs`
     release      `make test-release test-simulated`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
     kubernetes   `make kube-drill`: the directory `kube`
 
-The landing gate runs the first two, and the release gate `release` and `kubernetes`. `release` and `nightly`
-only add cases to what the earlier suites check. A function without a case there names a test that has one:
-`release(covered_by="test_x")`, or `nightly(covered_by="folder/test_file.py::test_x")`.
+`make test` does not compile the nodes, so `--suite=acceptance` also repeats the main suite's `ON_NODES`.
+
+The landing gate runs the first two suites, and the release gate `release` and `kubernetes`. `release` and
+`nightly` only add cases to what the earlier suites check. A function without a case there names a test that
+has one: `release(covered_by="test_x")`, or `nightly(covered_by="folder/test_file.py::test_x")`.
 
 Each worker imports every file that it collects, so a suite skips the files that cannot have its tests.
 """
@@ -32,7 +34,7 @@ REAL_PROCESSES = ("clients", "cluster", "compat", "crashpoints", "docs", "golden
 """The directories whose tests may start nodes. They are in the acceptance suite, apart from `MAIN`."""
 CELL_SCENARIOS = "sim/test_cell_"
 """The prefix of the simulated scenarios of each feature across cells. `make test` has `sim/test_cells.py`."""
-MAIN = (
+ON_NODES = (
     # Failover, sessions, contacts and queues.
     "cluster/faults/test_crashes.py",
     "cluster/faults/test_exactly_once.py",
@@ -45,6 +47,9 @@ MAIN = (
     "cluster/gateway/test_gateway.py",
     "cluster/gateway/test_devices.py",
     "docs/test_docs.py",
+)
+MAIN = (
+    *ON_NODES,
     # These start no node.
     "clients/test_conformance_kit.py",
     "clients/test_conformance_reference.py",
@@ -56,6 +61,23 @@ MAIN = (
     "powerloss/test_disk.py",
     "powerloss/test_strace.py",
 )
+DEVELOPMENT_TOOLS = ("deploy/", "typing/", "test_client_distribution.py", "test_release.py")
+"""The tests that need a package that `make test` does not install."""
+OMITTED_FILE = TESTS / "selection" / "omitted.txt"
+OMITTED = frozenset(OMITTED_FILE.read_text().split())
+"""The files that add the least coverage for their time. `make select-tests` chooses them."""
+ALWAYS_MAIN = (
+    "cluster/faults/test_crashes.py",
+    "cluster/faults/test_exactly_once.py",
+    "cluster/api/test_contract.py",
+    "cluster/gateway/test_gateway.py",
+    "docs/test_docs.py",
+    "cli/test_scripts.py",
+    "sim/test_simulation.py",
+    "sim/test_cells.py",
+    "property/test_raft_cluster.py",
+)
+"""Never omitted: with them, `make test` has every kind of test."""
 LONGEST = (
     "compat/test_rolling_upgrade.py",
     "clients/test_clients.py",
@@ -107,7 +129,14 @@ def _needs_kubernetes(file: Path) -> bool:
 @cache
 def _starts_in_acceptance(file: Path) -> bool:
     name = _name(file)
-    return name.startswith(CELL_SCENARIOS) or (name.partition("/")[0] in REAL_PROCESSES and name not in MAIN)
+    if name.startswith((CELL_SCENARIOS, *DEVELOPMENT_TOOLS)) or name in OMITTED:
+        return True
+    return name.partition("/")[0] in REAL_PROCESSES and name not in MAIN
+
+
+def _is_repeated(suite: str, file: Path) -> bool:
+    """Returns whether a suite also runs the main suite's tests of a file."""
+    return suite == "acceptance" and _name(file) in ON_NODES
 
 
 def _is_collected(suite: str | None, file: Path) -> bool:
@@ -116,7 +145,8 @@ def _is_collected(suite: str | None, file: Path) -> bool:
     if suite == "main":
         return not _starts_in_acceptance(file)
     if suite in _MARKS:
-        return _starts_in_acceptance(file) or _MARKS[suite].search(file.read_text()) is not None
+        is_marked = _MARKS[suite].search(file.read_text()) is not None
+        return is_marked or _starts_in_acceptance(file) or _is_repeated(suite, file)
     return True
 
 
@@ -187,6 +217,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         _check_covered("release", suites)
         _check_covered("nightly", suites)
         omitted = {item for item in items if suites[item] != config.option.suite}
+        omitted -= {x for x in omitted if suites[x] == "main" and _is_repeated(config.option.suite, x.path)}
         omitted |= _beyond_share(items, config.option.seed_share)
         config.hook.pytest_deselected(items=list(omitted))
         items[:] = [item for item in items if item not in omitted]

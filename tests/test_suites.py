@@ -1,4 +1,4 @@
-"""Each test runs in exactly one suite, and each suite reports its slowest files."""
+"""Each test is in exactly one suite, and each suite reports its slowest files."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests import slowest, suites
+from tests.selection.__main__ import Measured, choose
 
 CONFTEST = """
 from slowest import *
@@ -42,7 +43,11 @@ def pytest_in(
 ) -> subprocess.CompletedProcess[str]:
     shutil.copy(suites.__file__, directory)
     shutil.copy(slowest.__file__, directory)
-    for name, text in {"conftest.py": CONFTEST, **files}.items():
+    for name, text in {
+        "conftest.py": CONFTEST,
+        "selection/omitted.txt": "unit/test_omitted.py",
+        **files,
+    }.items():
         (directory / name).parent.mkdir(parents=True, exist_ok=True)
         (directory / name).write_text(text)
     return subprocess.run(
@@ -59,7 +64,11 @@ def pytest_in(
     ("suite", "expected"),
     [
         ("main", {"unit plain", "crashes plain"}),
-        ("acceptance", {"unit long", "unit with_git", "crashes long", "crashes with_git", "other plain"}),
+        (
+            "acceptance",
+            {"unit long", "unit with_git", "other plain", "omitted plain"}
+            | {"crashes plain", "crashes long", "crashes with_git"},  # the first again, on compiled nodes
+        ),
         ("release", {"unit story", "crashes story"}),
         ("nightly", {"unit longer", "crashes longer"}),
         ("kubernetes", {"chart plain"}),
@@ -67,7 +76,8 @@ def pytest_in(
 )
 def test_each_suite_selects_its_own_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
     files = dict.fromkeys(("unit/test_unit.py", "cluster/faults/test_crashes.py"), MARKED)
-    files |= dict.fromkeys(("cluster/test_other.py", "kube/test_chart.py"), "def test_plain(): pass")
+    plain = ("cluster/test_other.py", "unit/test_omitted.py", "kube/test_chart.py")
+    files |= dict.fromkeys(plain, "def test_plain(): pass")
     ran = pytest_in(tmp_path, files, suite)
     assert set(map(" ".join, re.findall(r"test_(\w+)\.py::test_(\w+)", ran.stdout))) == expected
 
@@ -138,7 +148,20 @@ def test_a_mark_that_its_suite_would_miss_is_an_error(tmp_path: Path) -> None:
 
 
 def test_files_listed_in_the_suites_exist() -> None:
-    assert [name for name in (*suites.MAIN, *suites.LONGEST) if not (suites.TESTS / name).exists()] == []
+    listed = (*suites.MAIN, *suites.LONGEST, *suites.OMITTED, *suites.ALWAYS_MAIN, *suites.DEVELOPMENT_TOOLS)
+    assert [name for name in listed if not (suites.TESTS / name).exists()] == []
+
+
+def test_the_selection_omits_the_slowest_redundant_file_but_no_kind_of_test() -> None:
+    files = {
+        "unit/test_unique.py": Measured(40, {1, 2, 3, 4, 5, 6, 7, 8}),
+        "unit/test_slow_twin.py": Measured(30, {9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}),
+        "unit/test_fast_twin.py": Measured(20, {9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20}),
+        "docs/test_docs.py": Measured(110, {1}),
+    }
+    assert choose(files, time_share=0.9) == {"unit/test_slow_twin.py"}
+    assert choose(files, time_share=0.7) == {"unit/test_slow_twin.py", "unit/test_unique.py"}
+    assert not suites.OMITTED & set(suites.ALWAYS_MAIN)
 
 
 @pytest.mark.acceptance

@@ -31,6 +31,7 @@ def replay_in_child(*, pure_python: str) -> list[str]:
     return ran.stdout.split()
 
 
+@pytest.mark.acceptance
 def test_compiled_and_interpreted_digests_are_identical() -> None:
     is_compiled, *digests = replay_in_child(pure_python=str(int(compiled.in_use())))
     if is_compiled == str(compiled.in_use()):
