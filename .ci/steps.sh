@@ -18,7 +18,3 @@ step() {
     "$@" || result=FAILED status=1
     printf '%6s s  %s: %s\n' "$((SECONDS - started))" "$*" "$result" >> "$scratch/results"
 }
-
-without_optional_programs() {
-    .venv/bin/python -m tests.requirements "$@"
-}

@@ -1,4 +1,4 @@
-"""python -m tests.requirements COMMAND...    runs a command as on a machine with only Python and make
+"""python -m tests.requirements DIRECTORY    creates the PATH of a machine with only Python and make
 
 This module is also the pytest plugin behind `@pytest.mark.needs("helm", ...)`. A test without that mark has
 only `UTILITIES` on its PATH, so it fails on every machine if it runs another program. A marked test has all
@@ -221,17 +221,11 @@ class Plugin:
                 report.outcome, report.longrepr = "failed", f"KVRAFT_TEST_STRICT forbids this skip: {reason}"
 
 
-def main(command: list[str]) -> int:
-    """Runs the command with only Python and `UTILITIES` on PATH, and returns its exit code."""
-    if not command:
-        print(__doc__, file=sys.stderr)
-        return 2
+def main(directory: str) -> None:
+    """Creates a directory with links to Python and `UTILITIES`."""
     programs = _installed() | {"python3": Path(sys.executable).resolve()}
-    with tempfile.TemporaryDirectory(prefix="kvraft-path-") as directory:
-        path = _link(Path(directory, "bin"), [*UTILITIES, "python3"], programs)
-        environment = {name: value for name, value in os.environ.items() if name != "CC"} | {"PATH": path}
-        return subprocess.run(command, env=environment, check=False).returncode
+    _link(Path(directory), [*UTILITIES, "python3"], programs)
 
 
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1:]))
+    sys.exit(main(sys.argv[1]) if len(sys.argv) == 2 else __doc__)

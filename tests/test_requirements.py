@@ -93,10 +93,10 @@ def test_a_skipped_module_fails_in_ci(tmp_path: Path, environment: dict[str, str
     assert "forbids this skip: could not import 'absent'" in ran.stdout
 
 
-def test_a_command_runs_without_optional_programs(tmp_path: Path, environment: dict[str, str]) -> None:
-    ran = python(tmp_path, environment, "-m", "tests.requirements", "sh", "-c", 'ls "$PATH"; exit 3')
-    assert ran.returncode == 3
-    assert {"make", "python3"} <= set(ran.stdout.split()) <= {*UTILITIES, "python3"}
+def test_a_bare_path_has_no_optional_programs(tmp_path: Path, environment: dict[str, str]) -> None:
+    ran = python(tmp_path, environment, "-m", "tests.requirements", "bare")
+    assert ran.returncode == 0, ran.stderr
+    assert {"make", "python3"} <= set(os.listdir(tmp_path / "bare")) <= {*UTILITIES, "python3"}
 
 
 def test_no_test_searches_for_programs() -> None:
