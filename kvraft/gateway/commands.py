@@ -91,8 +91,9 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
 )
 @click.option(
     "--keep-removed-out/--no-keep-removed-out",
-    help="Refuse a removed device until its user logs in again, even if its hello lacks stay_removed, as "
-    "with a chat SDK before 0.8. Default: false.",
+    help="Refuse a removed device until its user logs in again, even if it has refreshed its token or its "
+    "hello lacks stay_removed. If tokens have no login time, the app must log out before that login. "
+    "Default: false.",
 )
 @click.option(
     "--policy-file",

@@ -27,7 +27,7 @@ class GatewaySettings(WebSettings):
     require_leader: bool = False
     """Whether a new gateway is ready only after it has reached a node that has a leader."""
     keep_removed_out: bool = False
-    """Whether every hello gets `stay_removed`."""
+    """Whether every hello gets `stay_removed`, and a refreshed token never counts as a new login."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

@@ -408,6 +408,7 @@ class Connection(Handle):
         command.hello.MergeFromString(self._hello)
         command.hello.token = self.token
         command.hello.stay_removed |= self._shared.keeps_removed_out
+        command.admits_later_tokens = not self._shared.keeps_removed_out
         if not self.is_new:
             command.hello.processed_through_seq = self._acknowledged_seq
         with suppress(PermissionDenied):

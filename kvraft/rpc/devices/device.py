@@ -250,6 +250,7 @@ class Device:
                 is_unreachable=hello.background,
                 user=self.call.permissions if isinstance(self.call.permissions, EndUser) else None,
                 kept_out_id=hello.registration_id if hello.stay_removed else None,
+                admits_later_tokens=request.admits_later_tokens,
             )
         except RequestError as error:
             if error.reason is not Reason.SESSION_OPEN:

@@ -61,6 +61,7 @@ async def connect(
     is_unreachable: bool = False,
     user: EndUser | None = None,
     kept_out_id: int | None = None,
+    admits_later_tokens: bool = False,
 ) -> session_pb2.Session:
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
@@ -82,11 +83,17 @@ async def connect(
         if previous_epoch is not None:
             request.previous_epoch = previous_epoch
     if user is not None and node.feature_level >= features.REMOVED_DEVICES:
-        add_login(request, user, kept_out_id)
+        add_login(request, user, kept_out_id, admits_later_tokens=admits_later_tokens)
     try:
         check_fields(request)
     except RequestError as error:
         raise within("hello", error) from None
+    return await _register_and_open(node, command, may_register=may_register)
+
+
+async def _register_and_open(node: Serving, command: Command, *, may_register: bool) -> session_pb2.Session:
+    """Proposes a connect command, which registers the device if that is allowed and possible."""
+    request = command.user_data.connect_device
     # If registration is refused, the device may exist already. The refusal is reported only if it does not.
     refusal = _invalid_new_id(node, request) if may_register else None
     if may_register and refusal is None:
@@ -103,15 +110,28 @@ async def connect(
         raise (refusal if refusal and error.reason is Reason.DEVICE_NOT_FOUND else error) from None
 
 
-def add_login(request: user_data_pb2.ConnectDeviceCommand, user: EndUser, kept_out_id: int | None) -> None:
-    """`kept_out_id` is the hello's `registration_id`, if it has `stay_removed`. A new token may have been
-    refreshed, so its issue time counts as a login only if the device has also discarded its registration."""
+def add_login(
+    request: user_data_pb2.ConnectDeviceCommand,
+    user: EndUser,
+    kept_out_id: int | None,
+    *,
+    admits_later_tokens: bool,
+) -> None:
+    """Sets the time of the user's login, with which the state machine compares the device's removal.
+
+    `kept_out_id` is the hello's `registration_id`, if it has `stay_removed`. For a token without a login
+    time, the issue time stands in. The token may only have been refreshed, so without `admits_later_tokens`
+    the device must also have discarded its registration."""
     request.login_time_ms = user.login_ms
-    if kept_out_id is not None and not user.device_id:  # a removal revokes the tokens with a `dev` claim
-        request.registration_id = kept_out_id
-        request.unless_removed_since_ms = user.login_ms or (
-            UNKNOWN_LOGIN_MS if kept_out_id else user.issue_ms
-        )
+    if kept_out_id is None or user.device_id:  # a removal revokes the tokens with a `dev` claim
+        return
+    request.registration_id = kept_out_id
+    if user.login_ms:
+        request.unless_removed_since_ms = user.login_ms
+    elif admits_later_tokens or not kept_out_id:
+        request.unless_removed_since_ms = user.issue_ms
+    else:
+        request.unless_removed_since_ms = UNKNOWN_LOGIN_MS
 
 
 def _invalid_new_id(node: Serving, request: user_data_pb2.ConnectDeviceCommand) -> RequestError | None:

@@ -8,7 +8,8 @@ import re
 import shlex
 import shutil
 import time
-from contextlib import AsyncExitStack
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import jwt
@@ -21,7 +22,7 @@ from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.fronts import bearer, front
 from tests.cluster.support.harness import eventually, tls_flags
-from tests.compat.releases import ROOT, unpack
+from tests.compat.releases import ROOT, extract
 from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, SECRET
 
 pytestmark = pytest.mark.needs("node", "releases")
@@ -36,9 +37,11 @@ class Login:
 
     def __init__(self, time_s: int | None) -> None:
         self.claims = {"auth_time": time_s} if time_s else {}
+        self.issue_s = 0
+        """If it is set, the provider returns the token of that time instead of a new one."""
 
     def __call__(self, user_id: str, **_: object) -> str:
-        now_s = int(time.time())
+        now_s = self.issue_s or int(time.time())
         claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": user_id, "iat": now_s, "exp": now_s + 3_600}
         return jwt.encode(claims | self.claims, SECRET, algorithm="ES256", headers={"kid": "1"})
 
@@ -76,17 +79,34 @@ class Story:
         await self.admin.messages.send("support", to=device.user_id, text=text, keep_history=True)
         await eventually(is_shown, f"{device} shows {text}")
 
-    async def removal(self, user_id: str, login_s: int | None, **app: object) -> tuple[Device, Login]:
-        login = Login(login_s)
+    async def remove_offline_phone(self, user_id: str, login: Login, **app: object) -> Device:
         phone = await self.install(user_id, "phone", login, **app)
         await self.admin.sessions.register_device(user_id, "laptop")
         await phone.network.go_down()
         path = f"/v1/users/{user_id}/devices/{(await self.device_ids(user_id))[0]}"
         assert await asyncio.to_thread(self.status_of, login(user_id), "DELETE", path) == 200
         await self.admin.messages.send("support", to=user_id, text="secret", keep_history=True)
+        return phone
+
+    async def removal(self, user_id: str, login_s: int | None, **app: object) -> tuple[Device, Login]:
+        login = Login(login_s)
+        phone = await self.remove_offline_phone(user_id, login, **app)
         phone.network.repair()
         await stops(phone, phone.do("reconnect"))
         return phone, login
+
+    async def return_with_new_token(self, user_id: str, **app: object) -> None:
+        """An app for 0.7.0: its tokens have no login time, and it logs in again without calling `logout`."""
+        login = Login(None)
+        login.issue_s = int(time.time())
+        phone = await self.remove_offline_phone(user_id, login, **app)
+        phone.network.repair()
+        await stops(phone, phone.do("reconnect"))
+        await stops(phone, restart(phone))
+        login.issue_s = 0
+        await phone.do("reconnect")
+        await phone.has_status("online")
+        await self.receives(phone, "welcome back")
 
     async def return_after_login(self, phone: Device, login: Login) -> None:
         await stops(phone, phone.do("reconnect"))
@@ -144,19 +164,29 @@ async def stops(device: Device, cause) -> None:
     assert device.statuses[-1] == REMOVED
 
 
-async def play(directory: Path) -> None:
-    unpack("0.7.0", directory, BUNDLE)
-    cells = Cells(directory / "cluster", cells=2, nodes=1, auth=True)
+def released_bundle(version: str) -> Path:
+    return extract(version).path / BUNDLE
+
+
+@asynccontextmanager
+async def started(directory: Path, cell_count: int) -> AsyncIterator[Story]:
+    cells = Cells(directory / "cluster", cells=cell_count, nodes=1, auth=True)
     async with cells, cells.admin() as admin, AsyncExitStack() as stack:
         keys = json.dumps({"keys": [PUBLIC]})
         await admin.auth.update_issuer(ISSUER, keys, audience=AUDIENCE, login_time_claim="auth_time")
+        yield Story(cells, admin, directory, stack)
+
+
+async def play(directory: Path) -> None:
+    async with started(directory, cell_count=2) as story:
+        cells, login_s = story.cells, int(time.time()) - 3_600
         await cells.move("dan", 1)
-        story, login_s = Story(cells, admin, directory, stack), int(time.time()) - 3_600
-        strict = story.start_gateway("--keep-removed-out")
-        removed = await asyncio.gather(
+        strict = story.start_gateway("--defaults=0.8")
+        *removed, _ = await asyncio.gather(
             story.removal("ann", login_s),
-            story.removal("bob", None),
-            story.removal("cyd", None, bundle=directory / BUNDLE, port=strict.port),
+            story.removal("bob", None, bundle=released_bundle("0.8.0"), port=strict.port),
+            story.removal("cyd", None, bundle=released_bundle("0.7.0"), port=strict.port),
+            story.return_with_new_token("fay"),
         )
         await story.theft("dan", login_s)
         await story.theft("eve", None)
@@ -168,3 +198,33 @@ async def play(directory: Path) -> None:
 
 def test_removed_and_stolen_phones_stay_out(tmp_path: Path) -> None:
     asyncio.run(play(tmp_path))
+
+
+@pytest.mark.release(covered_by="test_removed_and_stolen_phones_stay_out")
+def test_released_sdks_and_gateways_keep_their_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def oldest_sdk_registers_again(story: Story) -> None:
+        phone = await story.remove_offline_phone("eve", Login(None), bundle=released_bundle("0.7.0"))
+        phone.network.repair()
+        await restart(phone)
+        await phone.has_status("online")
+        await story.receives(phone, "welcome back")
+
+    async def scenario() -> None:
+        async with started(tmp_path, cell_count=1) as story:
+            strict = story.start_gateway("--keep-removed-out")
+            with monkeypatch.context() as patch:
+                for name, value in extract("0.8.0").environment.items():
+                    patch.setenv(name, value)
+                released = story.start_gateway("--keep-removed-out")
+            removed = await asyncio.gather(
+                story.removal("ann", int(time.time()) - 3_600, bundle=released_bundle("0.8.0")),
+                story.removal("bob", None, port=strict.port),
+                story.removal("cyd", None, port=released.port),
+            )
+            await asyncio.gather(
+                *(story.return_after_login(*each) for each in removed),
+                story.return_with_new_token("dan", bundle=released_bundle("0.8.0")),
+                oldest_sdk_registers_again(story),
+            )
+
+    asyncio.run(scenario())

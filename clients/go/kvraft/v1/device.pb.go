@@ -446,9 +446,10 @@ type ConnectDeviceRequest_Hello struct {
 	// Needs `ephemeral_read_receipts`.
 	AdvanceCursor bool `protobuf:"varint,19,opt,name=advance_cursor,json=advanceCursor,proto3" json:"advance_cursor,omitempty"`
 	// Whether a removed device is refused with DEVICE_NOT_FOUND instead of being registered again,
-	// until its token is from a later login. Without a login time claim, that is a later token in a
-	// hello without `registration_id`, which also applies after an erasure. It affects only JWTs
-	// without a `dev` claim, because the removal revokes those with one, and no replaced device.
+	// until its token is from a later login. Without a login time claim, a token that was issued after
+	// the removal counts as one. If the gateway has `keep_removed_out`, such a token counts only in a
+	// hello without `registration_id`, also after an erasure. The option affects no replaced device,
+	// and only JWTs without a `dev` claim, because the removal revokes those with one.
 	StayRemoved   bool `protobuf:"varint,20,opt,name=stay_removed,json=stayRemoved,proto3" json:"stay_removed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -25,10 +25,10 @@ def token(issue_ms, login_ms=0, dev=""):
     return SimpleNamespace(issue_ms=issue_ms, login_ms=login_ms, device_id=dev)
 
 
-def hello(store, user, registration_id=START_MS, device_id="phone"):
+def hello(store, user, registration_id=START_MS, device_id="phone", *, admits_later_tokens=False):
     request = ConnectDeviceCommand(**USER, device_id=device_id, lease_id=9, take_over=True)
     request.may_register = request.may_replace = True
-    add_login(request, user, registration_id)
+    add_login(request, user, registration_id, admits_later_tokens=admits_later_tokens)
     return store.run(connect_device=request)
 
 
@@ -67,6 +67,28 @@ def test_only_a_new_login_registers_a_removed_device(store, user, registration_i
     assert hello(store, user, registration_id) == is_accepted
     assert ("phone" in device_ids(store)) == is_accepted
     assert store.run(set_push_token=PHONE | {"token": {"provider": "apns", "token": "t"}}) == is_accepted
+
+
+@pytest.mark.parametrize("registration_id", [0, START_MS])
+@pytest.mark.parametrize(
+    ("user", "is_accepted"),
+    [
+        pytest.param(token(BEFORE), False, id="old token"),
+        pytest.param(token(AFTER), True, id="new token"),
+        pytest.param(token(AFTER, BEFORE), False, id="old login"),
+        pytest.param(token(AFTER, AFTER), True, id="new login"),
+    ],
+)
+def test_by_default_a_new_token_without_a_login_time_is_a_login(store, user, registration_id, is_accepted):
+    assert hello(store, user, registration_id, admits_later_tokens=True) == is_accepted
+
+
+def test_by_default_an_erased_user_can_log_in_again_on_the_same_device():
+    store = Store()
+    store.now_ms = REMOVED_MS
+    assert store.run(erase_user=USER)
+    store.now_ms = AFTER
+    assert hello(store, token(AFTER), admits_later_tokens=True)
 
 
 def test_a_hello_without_the_option_registers_again(store):
