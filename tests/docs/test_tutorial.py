@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import re
 import shlex
@@ -65,10 +66,19 @@ class Reader:
             await eventually(serves, f"{command} serves")
         return process
 
-    async def has_anns_subscription(self) -> bool:
+    async def ask_gateway(self, verb: str, path: str) -> bytes:
+        """Calls the gateway as the back end, and returns the response's body."""
         gateway = Front(self.ports["7007"], None)
         gateway.token = (self._directory / "data" / "auth" / "service.token").read_text()
-        return b"p256dh" in (await asyncio.to_thread(gateway.ask, "GET", "/v1/users/ann/pushTokens")).body
+        return (await asyncio.to_thread(gateway.ask, verb, path)).body
+
+    async def has_anns_subscription(self) -> bool:
+        return b"p256dh" in await self.ask_gateway("GET", "/v1/users/ann/pushTokens")
+
+    async def remove_bobs_device(self) -> None:
+        (device,) = json.loads(await self.ask_gateway("GET", "/v1/users/bob/devices"))["devices"]
+        await self.ask_gateway("PUT", "/v1/users/bob/devices/other")  # a user's last device cannot be removed
+        await self.ask_gateway("DELETE", f"/v1/users/bob/devices/{device['deviceId']}")
 
     async def log_in(self, browser: Browser, user: str, password: str) -> Any:
         """Playwright's own `http_credentials` would disable the cache, which an offline reload needs."""
@@ -155,6 +165,13 @@ def test_the_tutorial_works(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> 
         await say(bob, "Are you there?")
         await service.deliver(ann, await service.received())
         await service.shows(ann, ["bob", "Are you there?"])
+
+        await reader.remove_bobs_device()
+        await have_status("stopped", bob)
+        await bob.reload()  # with a refreshed token
+        await have_status("stopped", bob)
+        await bob.context.clear_cookies()  # as when the browser is closed
+        await reload(bob)
         assert browser.faults == []
 
     async def main() -> None:
