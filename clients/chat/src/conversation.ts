@@ -64,8 +64,10 @@ export function createConversation(
       const given = parts.file ? (local?.describe(parts.file) ?? (parts.file as Blob)) : undefined;
       const body = bodyOf(id, { ...parts, file: given }, sendFileNames);
       typingTime = -Infinity;
-      const file = given && retained(given);
       const cipher = encrypts() ? encryption : undefined;
+      // Only the hook reads a file that is to be encrypted. It may do so by the file's URI, which a slice lacks.
+      const isForHook = cipher && given && !("close" in given);
+      const file = isForHook ? given : given && retained(given);
       if (cipher || local || !sendUnstored) {
         const enqueued = lastEnqueued.then(async () => {
           if (local && file) await local.add(id, { body, file }, Boolean(cipher), (draft) => enqueue(id, draft));

@@ -403,6 +403,46 @@ test("a file is encrypted in the outbox, keeps its place, and cannot choose an a
   assert.notEqual(await (await chat.download({ ...file, key: undefined })).text(), "<script>");
 });
 
+/** Like a `File` of expo-file-system, whose `slice` fails because React Native's `Blob` takes no bytes. */
+const FILE_ON_DISK = {
+  uri: "file:///photo.jpg",
+  type: "image/jpeg",
+  size: 5,
+  slice() {
+    throw new Error("Creating blobs from 'ArrayBuffer' and 'ArrayBufferView' are not supported");
+  },
+};
+
+test("the hook gets the app's own file, which it may read by its URI", async (t) => {
+  const disk = new Map([[FILE_ON_DISK.uri, "photo"]]);
+  const { gateway, open } = setUp(t, (hooks) => ({
+    encryptFile: ({ uri }) => hooks.encryptFile(new Blob([disk.get(uri)])),
+  }));
+  gateway.network = "down";
+  const { chat, bob } = await open();
+  await bob.send({ file: FILE_ON_DISK });
+  assert.equal(await (await chat.download(last(bob).file)).text(), "photo");
+});
+
+test("without encryption, a file that only its URI can read is refused", async (t) => {
+  const { bob } = await setUp(t, { encrypts: () => false }).open();
+  await assert.rejects(bob.send({ file: FILE_ON_DISK }), { reason: "FILE_UNAVAILABLE", message: /kvraft-chat\/expo/ });
+});
+
+test("the app may close a React Native blob while it is being encrypted", async (t) => {
+  const { gateway, open } = setUp(t);
+  gateway.network = "down";
+  const { chat, bob } = await open();
+  const file = new Blob(["photo"]);
+  file.close = () => {
+    file.arrayBuffer = () => assert.fail("the blob has been closed");
+  };
+  const sending = bob.send({ file });
+  file.close();
+  await sending;
+  assert.equal(await (await chat.download(last(bob).file)).text(), "photo");
+});
+
 test("tabs share one state", async (t) => {
   const { gateway, calls, open } = setUp(t);
   installBrowser(t);
