@@ -66,11 +66,16 @@ export function connect(options: ConnectOptions = {}): Promise<Chat> {
   return assemble(options);
 }
 
+/** A `Chat` of this SDK, as opposed to an application's own implementation. */
+export interface AssembledChat extends Chat {
+  retryNow(options?: { newNetwork?: boolean }): void;
+}
+
 /** `createLocal` receives the name of the chat's database. */
 export async function assemble(
   options: ConnectOptions,
   createLocal?: (name: string, store: Store, files: Files) => LocalFiles,
-): Promise<Chat> {
+): Promise<AssembledChat> {
   const url = baseUrl(options.url);
   const WebSocket = options.WebSocket ?? findWebSocket();
   check(!options.getToken || typeof options.getToken === "function", "`getToken` must be a function.");

@@ -10,7 +10,7 @@ import { type Draft, FILES, idOf, OUTBOX } from "./records.js";
 import { nextOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Tabs } from "./tabs.js";
-import type { Conversation } from "./types.js";
+import type { Content, Conversation, FileUri } from "./types.js";
 import type { Views } from "./views.js";
 import { bodyOf, utf8 } from "./wire.js";
 
@@ -58,7 +58,7 @@ export function createConversation(
     state: views.state(key),
     timeline: views.timeline(key),
     members: views.members(key),
-    async send(content) {
+    async send(content: string | Content<Blob | FileUri>) {
       const id = randomId();
       const parts = typeof content === "string" ? { text: content } : (content ?? {});
       const given = parts.file ? (local?.describe(parts.file) ?? (parts.file as Blob)) : undefined;

@@ -14,6 +14,14 @@ import type { Chat } from "./types.js";
 
 export type { ExpoOptions, OutboxReport };
 
+// Only this entry point can read a URI, so the files of other programs remain blobs.
+declare module "./types.js" {
+  interface FileSources {
+    /** A file on the phone. */
+    uri: FileUri;
+  }
+}
+
 const app = new App({ AppState, Directory, File, Paths, addNetworkStateListener, openDatabaseAsync });
 
 /**

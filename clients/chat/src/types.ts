@@ -176,8 +176,11 @@ export interface Chat {
   /**
    * Reports that the network is back, which ends the backoff but never resumes after `stopped`. With `newNetwork`, the
    * connection and the uploads also start again. Browsers and `kvraft-chat/expo` do this automatically.
+   *
+   * Every chat of the SDK has it, as `(options?: { newNetwork?: boolean }) => void`. Your own `Chat` may omit it.
    */
-  retryNow(options?: { newNetwork?: boolean }): void;
+  // biome-ignore lint/suspicious/noExplicitAny: no other type lets implementations omit a method that callers need not test for
+  retryNow?: any;
   /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
   close(): Promise<void>;
   /**
@@ -234,7 +237,7 @@ export interface Conversation {
    * it is in the stored outbox. A failure to send appears as the message's `status`. While the storage fails,
    * the message is sent from memory, and would not survive a reload; see `sendUnstored`.
    */
-  send(content: string | Content): Promise<string>;
+  send<F>(content: string | Content<Sendable<F>>): Promise<string>;
   /** Sends a `failed` message again, after the pending ones. */
   retry(messageId: string): Promise<void>;
   /**
@@ -328,12 +331,12 @@ export interface Timeline {
   readonly loading: boolean;
 }
 
-/** What to send. */
-export interface Content {
+/** What to send. The type of its file, `F`, is `FileSource` by default. */
+export interface Content<F = FileSource> {
   /** The text, or a file's caption. At most 64 KiB in UTF-8. */
   text?: string;
   /** A file to upload. It is kept in the storage until it is sent. A `File` keeps its name (see `sendFileNames`). */
-  file?: Blob | FileUri;
+  file?: F;
   /** A location, instead of `text`. */
   location?: Coordinates;
   /** Application-defined bytes, instead of `text`. */
@@ -341,6 +344,22 @@ export interface Content {
   /** The message of this conversation to reply to. It may be pending; if it then fails, so does the reply. */
   replyTo?: MessageRef;
 }
+
+/** The types of `Content.file`. `kvraft-chat/expo` adds `FileUri`. */
+export interface FileSources {
+  /** A `Blob` or a `File`. */
+  blob: Blob;
+}
+
+/** `Blob`, or `Blob | FileUri` in a program that imports `kvraft-chat/expo`. */
+export type FileSource = FileSources[keyof FileSources];
+
+/**
+ * The file of `send`. A caller can pass a `Blob` or a `FileUri` in any program. An implementation of `send` receives a
+ * `FileSource`, because TypeScript ignores the `any` branch while `F` is generic.
+ */
+// biome-ignore lint/suspicious/noExplicitAny: see above
+export type Sendable<F> = F extends FileUri ? any : F & FileSource;
 
 /** A file on a phone, for `kvraft-chat/expo`. A picker's asset and a `File` of expo-file-system are also one. */
 export interface FileUri {

@@ -137,7 +137,7 @@ export function named(original: string | undefined): { name?: string } {
 /** Returns the body of a new message. */
 export function bodyOf(
   messageId: string,
-  { text, file, location, data, replyTo }: Content & { file?: Blob },
+  { text, file, location, data, replyTo }: Content<Blob>,
   withFileName: boolean,
 ): Body {
   check(isString(text ?? ""), "`text` must be a string. To send a Blob, pass `{ file }`.");

@@ -24,6 +24,9 @@ pytestmark = pytest.mark.needs("node", "releases")
 
 INPUTS = {"Config", "Device", "TlsFiles", "WatchKeys"}
 """Types that programs pass to the library. They receive all others from it."""
+BOTH_WAYS_SINCE = VERSIONS.index("0.7.0")
+"""From this release on, every type must also fit in the opposite direction: a program may read the options
+that it passes, and implement or construct what it receives, as a test's fake does."""
 COMPARISONS = """
 import type * as Old from "./old/index.js";
 import type * as New from "./new/index.js";
@@ -73,7 +76,7 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     for file in [*directory.glob("old/*.d.ts"), *directory.glob("new/*.d.ts")]:
         # A class with private members is compatible only with itself.
         file.write_text(re.sub(r"(?m)^ *(#private;|private (?!constructor).*)\n", "", file.read_text()))
-    checks = [*_export_checks(directory / "old"), *_generated_name_checks(version)]
+    checks = [*_export_checks(directory / "old", version), *_generated_name_checks(version)]
     (directory / "check.ts").write_text(COMPARISONS + PRELUDE + "\n".join(checks))
     config = {
         "extends": str(package / "tsconfig.json"),
@@ -83,7 +86,7 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     (directory / "tsconfig.json").write_text(json.dumps(config))
 
 
-def _export_checks(old: Path) -> Iterator[str]:
+def _export_checks(old: Path, version: str) -> Iterator[str]:
     index, declarations = (old / "index.d.ts").read_text(), "".join(map(Path.read_text, old.glob("*.d.ts")))
     for is_type, names in re.findall(r"export (type )?\{(.*?)\}", index, re.DOTALL):
         for is_own_type, name in re.findall(r"(type )?(\w+)", names):
@@ -92,6 +95,11 @@ def _export_checks(old: Path) -> Iterator[str]:
                 continue
             source, target = ("Old", "New") if name in INPUTS or name == "Reason" else ("New", "Old")
             yield f"const {name}_type: Strict<{target}.{name}> = value<Expanded<Strict<{source}.{name}>>>();"
+            # Only the library creates the instances of its classes, and `Reason` may grow.
+            is_open = name != "Reason" and f"export declare class {name} " not in declarations
+            if is_open and VERSIONS.index(version) >= BOTH_WAYS_SINCE:
+                opposite = f"Strict<{source}.{name}> = value<Expanded<Strict<{target}.{name}>>>()"
+                yield f"const {name}_opposite: {opposite};"
             yield f"const {name}_names: Names<New.{name}> = value<Names<Old.{name}>>();"
             if not (is_type or is_own_type):
                 yield f"type {name}_value = typeof New.{name};"
@@ -140,7 +148,12 @@ def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: P
     }
 
 
-def test_a_changed_function_is_detected(package: Path, tmp_path: Path) -> None:
-    _prepare(package, "0.4.0", tmp_path)
-    replace(tmp_path / "new/regions.d.ts", "function shardOf(", "function shardOf(shards: number, ")
-    assert set(failed_checks(tmp_path)) == {"shardOf_function"}
+def test_a_changed_function_and_changes_in_the_opposite_direction_are_detected(
+    package: Path, tmp_path: Path
+) -> None:
+    _prepare(package, "0.7.0", tmp_path)
+    new = tmp_path / "new"
+    replace(new / "regions.d.ts", "function shardOf(", "function shardOf(shards: number, ")
+    replace(new / "client.d.ts", "timeoutMs?: number", "timeoutMs?: string | number")
+    replace(new / "watch.d.ts", "interface Revision {", "interface Revision { isLast: boolean;")
+    assert set(failed_checks(tmp_path)) == {"shardOf_function", "Config_opposite", "Revision_opposite"}

@@ -1,7 +1,7 @@
 // The chats of one Expo app. Its screens and background tasks share a JavaScript runtime, and so must share each chat.
 import { check, isString } from "../arguments.js";
 import { Alarm } from "../async.js";
-import { assemble, baseUrl, resumeLogouts } from "../chat.js";
+import { type AssembledChat, assemble, baseUrl, resumeLogouts } from "../chat.js";
 import type { EncryptionModule } from "../cipher.js";
 import { databasesOf } from "../databases.js";
 import type { ChatError } from "../errors.js";
@@ -37,7 +37,7 @@ export interface OutboxReport {
 }
 
 interface Shared {
-  chat: Chat;
+  chat: AssembledChat;
   store: Store;
   getToken: ConnectOptions["getToken"];
   hasEncryption: boolean;
@@ -168,7 +168,7 @@ function reportOf(store: Store): OutboxReport {
   return { pending: tables.reduce((sum, table) => sum + store.rows<unknown>(table).size, -failed), failed };
 }
 
-function watchNetwork(modules: Modules, chat: Chat): void {
+function watchNetwork(modules: Modules, chat: AssembledChat): void {
   let last: NetworkState | undefined;
   const subscription = modules.addNetworkStateListener((state) => {
     const previous = last;
