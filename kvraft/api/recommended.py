@@ -14,7 +14,7 @@ from typing import Literal
 Component = Literal["node", "gateway", "push", "cluster", "issuer", "chart"]
 Value = bool | int | str
 
-RELEASES = ("0.8",)
+RELEASES = ("0.8", "0.9")
 """The valid values of `defaults`, oldest first."""
 LATEST = RELEASES[-1]
 

@@ -6,6 +6,7 @@ import tomllib
 import pytest
 from click.testing import CliRunner
 
+from kvraft.api import recommended
 from kvraft.client.errors import ResourceExhausted
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
@@ -65,7 +66,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
 def test_a_check_names_what_is_missing_with_and_without_defaults(run, component, selected, manual):
     plain = run(component, "")
     assert named(plain) == {*selected, *manual}
-    assert DEFAULTS.strip() in plain.stderr
+    assert f'defaults = "{recommended.LATEST}"' in plain.stderr
     for result in (
         run(component, DEFAULTS),
         run(component, "defaults = 0.8"),
