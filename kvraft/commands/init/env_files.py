@@ -10,8 +10,16 @@ from pathlib import Path
 from kvraft.api import text_files
 from kvraft.tls.authority import replace_file
 
-_ASSIGNMENT = re.compile(r"(?m)^[^#\n]*?\bKVRAFT_ENDPOINTS\+?=")
-_LITERAL = re.compile(r"""('[^']*'|"[^"$`\\]*"|[\w.:,/\[\]%-]*)(?=[ \t]*(?:[;\n]|\Z)|[ \t]+#)""")
+_ASSIGNMENTS = (
+    re.compile(r"(?m)^(?:export[ \t]+KVRAFT_ENDPOINTS=|KVRAFT_ENDPOINTS=(?!\S*[^\s,;][ \t]+[\w/]))"),
+    re.compile(r"(?m)^[^#\n]*?\bexport[ \t]+KVRAFT_ENDPOINTS="),
+    re.compile(r"(?m)^[^#\n]*?\bKVRAFT_ENDPOINTS\+?="),
+)
+"""The first pattern that occurs finds the file's own value: an unindented statement, else any export, else
+any assignment. An alias, a function or a single command may set another value."""
+_LITERAL = re.compile(
+    r"""('[^']*'|"[^"$`\\]*"|[\w.:,/\[\]%-]*)(?=[ \t]*(?:[;&|\n]|\Z)|[ \t]+(?:#|[A-Za-z_]\w*=))"""
+)
 
 
 def update(file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]) -> str:
@@ -21,7 +29,7 @@ def update(file: Path, current: Collection[str], wanted: Sequence[str], former: 
         text_files.read_text(file) if file.exists() else "",
         f"Skipped {file}: it lists no known node.",
     )
-    values = [_LITERAL.match(text, each.end()) for each in _ASSIGNMENT.finditer(text)]
+    values = [_LITERAL.match(text, start) for start in _value_starts(text, current)]
     if len(values) != 1 or (value := values[0]) is None:
         if values and any(each in text for each in current):
             raise ValueError(f"{file} does not set KVRAFT_ENDPOINTS once and to plain text; edit it by hand")
@@ -38,6 +46,15 @@ def update(file: Path, current: Collection[str], wanted: Sequence[str], former: 
     return f"Updated {file}." + (
         f" It still lists {others}; delete any that is a former node." if others else ""
     )
+
+
+def _value_starts(text: str, current: Collection[str]) -> list[int]:
+    """Returns the positions of the variable's values. Of several, only those that name a node count."""
+    for pattern in _ASSIGNMENTS:
+        if starts := [each.end() for each in pattern.finditer(text)]:
+            lines = {start: text[start:].partition("\n")[0] for start in starts}
+            return [at for at in starts if len(starts) == 1 or any(node in lines[at] for node in current)]
+    return []
 
 
 def _address(endpoint: str) -> str:

@@ -124,6 +124,28 @@ def test_update_env_writes_a_right_file_or_refuses(after_loss: Path, line: str, 
     assert ("still lists lb.test:7001" in result.stdout) == ("lb.test" in line)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "export KVRAFT_ENDPOINTS={nodes}\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
+        "alias second='export KVRAFT_ENDPOINTS=localhost:7003'\nexport KVRAFT_ENDPOINTS={nodes}",
+        "export KVRAFT_ENDPOINTS={nodes}\nsecond() {{\n  export KVRAFT_ENDPOINTS=localhost:7003\n}}",
+        "export KVRAFT_ENDPOINTS={nodes}\nKVRAFT_ENDPOINTS=localhost:7003 kvctl health",
+        'export KVRAFT_ENDPOINTS={nodes}\necho "using KVRAFT_ENDPOINTS=$KVRAFT_ENDPOINTS"',
+        'export KVRAFT_ENDPOINTS={nodes}\nexport KVRAFT_ENDPOINTS="$KVRAFT_ENDPOINTS,lb.test:7001"',
+        "export KVRAFT_ENDPOINTS={nodes} KVRAFT_TIMEOUT=30",
+        "export KVRAFT_ENDPOINTS={nodes} && echo ready",
+        "test -t 0 && export KVRAFT_ENDPOINTS={nodes}\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
+        "export KVRAFT_ENDPOINTS=lb.test:7001\nalias second='KVRAFT_ENDPOINTS=localhost:7003 kvctl'",
+    ],
+)
+def test_update_env_changes_only_the_files_own_list(after_loss: Path, text: str) -> None:
+    (file := after_loss / "admin/env").write_text(text.format(nodes="localhost:7001,localhost:7003"))
+    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
+    assert result.exit_code == 0, result.output
+    assert file.read_text() == text.format(nodes="localhost:7003,localhost:7005,localhost:7101")
+
+
 def test_update_env_drops_a_node_that_it_has_added(after_loss: Path) -> None:
     for address in ("localhost:7101", "localhost:7201"):
         shutil.rmtree(after_loss / "node4", ignore_errors=True)
