@@ -8,7 +8,7 @@ import math
 import time
 import uuid
 from collections import Counter, OrderedDict
-from collections.abc import Hashable, Sequence
+from collections.abc import Awaitable, Hashable, Sequence
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -21,13 +21,14 @@ from kvraft.api.reasons import Reason
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import Action, action_of, parts_of
 from kvraft.gateway.hook.refused_sends import Refusals
-from kvraft.gateway.hook.webhook import Decision, NoDecision, TimedOut, Unavailable, Webhook
+from kvraft.gateway.hook.webhook import Decision, NoDecision, TimedOut, Unavailable, Webhook, identity_of
 from kvraft.gateway.identity import WHO_AM_I
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.parsing import invalid
 from kvraft.v1.auth_pb2 import WhoAmIRequest
+from kvraft.v1.common_pb2 import RequestId
 from kvraft.v1.message_pb2 import SendMessageRequest
 from kvraft.wire.rate_limit import Pace
 
@@ -118,11 +119,11 @@ class Authorizer:
         self.results["cached"] += hits
         return True
 
-    async def authorize(self, user_id: str, request: Message) -> Refusals:
+    async def authorize(self, user_id: str, request: Any) -> Refusals:
         """Raises RequestError or KvraftError unless a unary request may be forwarded. Refused sends are made
         undeliverable in place, and returned (see `refused_sends`)."""
         parts = parts_of(request)
-        refusals = await self.decide_all(user_id, parts)
+        refusals = await self.decide_all(user_id, parts, request.request_id)
         for position, refusal in refusals.items():
             is_limited = parts[position] is request and refusal.reason is Reason.RATE_LIMITED
             if is_limited or not refused_sends.expire(parts[position]):
@@ -132,22 +133,32 @@ class Authorizer:
             request.ClearField("request_id")  # it stands for the unchanged request; message IDs suffice
         return refusals
 
-    async def decide_all(self, user_id: str, parts: Sequence[Message]) -> Refusals:
+    async def decide_all(
+        self, user_id: str, parts: Sequence[Message], request_id: RequestId | None = None
+    ) -> Refusals:
         """Returns the refusals. If a part has no decision, raises its error, so that none overtakes it."""
+        identity = b"" if request_id is None else identity_of(request_id)
+
+        def decide(position: int, *, is_limited: bool = False) -> Awaitable[RequestError | None]:
+            place = identity and b"%d:%b" % (position, identity)
+            return self._decide(user_id, parts[position], place, is_limited=is_limited)
+
         if len(parts) == 1:  # saves a task
-            refusal = await self._decide(user_id, parts[0])
+            refusal = await decide(0)
             return {} if refusal is None else {0: refusal}
         if len(parts) > _PARTS_MAX:
             raise invalid(f"the batch has {len(parts):,} entries; split it into smaller ones")
         found: list[RequestError | None] = []
         for start in range(0, len(parts), BATCH_CONCURRENCY):
-            chunk = parts[start : start + BATCH_CONCURRENCY]
+            chunk = range(len(parts))[start : start + BATCH_CONCURRENCY]
             # The limit refills meanwhile, but no part may overtake one that it has refused.
             is_limited = any(each and each.reason is Reason.RATE_LIMITED for each in found)
-            found += await asyncio.gather(*(self._decide(user_id, part, is_limited) for part in chunk))
+            found += await asyncio.gather(*(decide(position, is_limited=is_limited) for position in chunk))
         return {position: refusal for position, refusal in enumerate(found) if refusal is not None}
 
-    async def _decide(self, user_id: str, request: Message, is_limited: bool = False) -> RequestError | None:
+    async def _decide(
+        self, user_id: str, request: Message, place: bytes, *, is_limited: bool
+    ) -> RequestError | None:
         action = action_of(user_id, request)
         if action is None or self.is_approved(user_id, request):
             return None
@@ -169,7 +180,7 @@ class Authorizer:
                 raise TimedOut("the last probe has timed out")
             if self.pending >= PENDING_MAX:
                 raise NoDecision(f"{PENDING_MAX:,} decisions are pending")
-            decision = await self._ask(user_id, action, request)
+            decision = await self._ask(user_id, action, request, place)
         except NoDecision as error:
             self.results["failed"] += 1
             # A few accounts can fill all slots, which must not bypass a back end that works.
@@ -198,18 +209,18 @@ class Authorizer:
                 self._probes += 1
                 request = SendMessageRequest(message={"message_id": uuid.uuid4().hex})
                 with suppress(NoDecision):
-                    await self._ask("", Action("probe", (), ""), request)
+                    await self._ask("", Action("probe", (), ""), request, b"")
                 if not self._probes:
                     return
         finally:
             self._prober, self._probes = None, 0
 
-    async def _ask(self, user_id: str, action: Action, request: Message) -> Decision:
+    async def _ask(self, user_id: str, action: Action, request: Message, place: bytes) -> Decision:
         began_s = time.perf_counter()
         self.pending += 1
         self._pending_by_user[user_id] += 1
         try:
-            decision = await self.webhook.ask(user_id, action, request)
+            decision = await self.webhook.ask(user_id, action, request, place)
         except NoDecision as error:
             self._has_last_call_failed = True
             if not isinstance(error, TimedOut):

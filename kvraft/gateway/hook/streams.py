@@ -46,7 +46,7 @@ class PipelineWrites:
         batch.DiscardUnknownFields()  # a newer node might execute them
         parts = [_request_of(command) for command in batch.writes.commands]
         user_id = await self._hook.user_of(self._caller, self._token)
-        if refusals := await self._hook.decide_all(user_id, parts):
+        if refusals := await self._hook.decide_all(user_id, parts, batch.writes.request_id):
             self._refusals[batch.tag] = refusals
             # A retry may be decided differently, and would then conflict with its request ID. Only sends
             # are deduplicated without one.

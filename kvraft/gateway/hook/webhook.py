@@ -7,6 +7,7 @@ import base64
 import hashlib
 import hmac
 import json
+import secrets
 import time
 from contextlib import suppress
 from copy import copy
@@ -24,6 +25,7 @@ from kvraft.gateway.hook.actions import Action
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.writing import text_of
 from kvraft.proxy.parsing import invalid
+from kvraft.v1.common_pb2 import RequestId
 from kvraft.version import __version__
 
 RELOAD_S = 5.0
@@ -86,9 +88,10 @@ class Webhook:
         except ValueError as error:
             _log.error("hook secrets not reloaded", error=str(error))
 
-    async def ask(self, user_id: str, action: Action, request: Any) -> Decision:
-        """Raises NoDecision, or InvalidArgument if the request has no JSON form."""
-        event_id, body = _event(user_id, action, request, has_content=self._settings.hook_content)
+    async def ask(self, user_id: str, action: Action, request: Any, place: bytes = b"") -> Decision:
+        """`place` identifies a part of a batch that has a request ID. Raises NoDecision, or InvalidArgument
+        if the request has no JSON form."""
+        event_id, body = _event(user_id, action, request, place, has_content=self._settings.hook_content)
         headers = self._sign(event_id, body)
         try:
             async with asyncio.timeout(self._settings.hook_timeout_s):
@@ -128,9 +131,21 @@ class Webhook:
         await self._client.close()
 
 
-def _event(user_id: str, action: Action, request: Any, *, has_content: bool) -> tuple[str, bytes]:
-    """Returns the event's ID and body. A retry has the same ID at every gateway. The ID covers the content
-    that the back end sees, so that a decision stored under it cannot approve other content."""
+def identity_of(request_id: RequestId) -> bytes:
+    """Returns the part of a request ID that its retries share. It is empty if the ID is not set."""
+    if not (request_id.sequence or request_id.idempotency_key):
+        return b""
+    return b"%d:%d:%b" % (request_id.client_id, request_id.sequence, request_id.idempotency_key)
+
+
+def _event(
+    user_id: str, action: Action, request: Any, place: bytes, *, has_content: bool
+) -> tuple[str, bytes]:
+    """Returns the event's ID and body. A retry has the same ID at every gateway. As for the nodes, it is a
+    retry only if a message ID or request ID says so, because a user may do the same thing twice.
+
+    The ID covers the content that the back end sees, so that a decision stored under it cannot approve other
+    content."""
     data = {
         "userId": user_id,
         "recipientIds": action.recipient_ids,
@@ -149,7 +164,10 @@ def _event(user_id: str, action: Action, request: Any, *, has_content: bool) -> 
             data["request"] = json.loads(text_of(request))
     except (ValueError, json_format.Error) as error:
         raise invalid(f"the request has an invalid value: {error}") from None
-    if has_content or action.type != "message.send":  # otherwise the message ID identifies it
+    is_deduplicated = action.type == "message.send" and not action.ephemeral
+    if not is_deduplicated:
+        digest.update(identity_of(request.request_id) or place or secrets.token_bytes(16))
+    if has_content or action.type != "message.send":
         stable = copy(request)
         stable.request_id.first_unacknowledged = 0  # it advances between retries
         digest.update(stable.SerializeToString(deterministic=True))

@@ -166,13 +166,14 @@ def test_scheduled_message_is_never_covered_by_a_cached_approval(back_end: BackE
 def test_event_id_is_the_same_only_in_retries(back_end: BackEnd, flags: Any) -> None:
     hooks = [Authorizer(settings(*back_end.flags, *flags)) for _ in range(2)]
     edit, react = message_pb2.EditMessageRequest, message_pb2.SetReactionRequest
+    key = {"idempotency_key": bytes(16)}
     requests: list[Any] = [
         send(),
         send("cyd"),
         send(message_id="m2"),
         *([send(payload=b"other")] if flags else []),
-        *(edit(user_id="bob", message_id="m1", payload=text) for text in (b"a", b"b")),
-        *(react(peer_id="bob", revision=revision, value=b"+") for revision in (7, 8)),
+        *(edit(user_id="bob", message_id="m1", payload=text, request_id=key) for text in (b"a", b"b")),
+        *(react(peer_id="bob", revision=revision, value=b"+", request_id=key) for revision in (7, 8)),
         react(peer_id="bob", revision=8, value=b"+", request_id={"sequence": 5}),
     ]
     for request in requests:
@@ -183,6 +184,33 @@ def test_event_id_is_the_same_only_in_retries(back_end: BackEnd, flags: Any) -> 
     decide(hooks[0], user="eve")
     assert back_end.event_ids[:-1:2] == back_end.event_ids[1::2]
     assert len(set(back_end.event_ids)) == len(requests) + 1
+
+
+@pytest.mark.parametrize("flags", [(), ("--hook-content",)])
+def test_equal_requests_without_a_request_id_are_no_retries(back_end: BackEnd, flags: Any) -> None:
+    hook, typing = Authorizer(settings(*back_end.flags, *flags)), send()
+    typing.ephemeral = True
+    requests = [typing, *(each() for each in COVERED if each is not message_pb2.SendMessageRequest)]
+    requests += [message_pb2.SetReactionRequest(peer_id="bob", value=b"+")]
+    requests += [message_pb2.UpdateConversationSettingsRequest(update_mask={"paths": ["disappear_after"]})]
+    for request in requests * 2:
+        decide(hook, request)
+    assert len(set(back_end.event_ids)) == len(back_end.event_ids) == 2 * len(COVERED)
+
+
+def test_commands_of_a_pipeline_share_event_ids_only_with_the_retry_of_their_batch(back_end: BackEnd) -> None:
+    hook = Authorizer(settings(*back_end.flags))
+    hook.user_of = AsyncMock(return_value="ann")
+    invite = {"user_data": {"add_group_members": {"group_id": "club", "user_ids": ["bob"]}}}
+
+    def ids_of(**request_id: int) -> set[str]:
+        batch = pipeline_pb2.PipelineRequest(writes={"commands": [invite] * 2, "request_id": request_id})
+        asyncio.run(streams.PipelineWrites(hook, Mock(), "").authorize(batch.SerializeToString()))
+        return set(back_end.event_ids[-2:])
+
+    first = ids_of(client_id=9, sequence=1)
+    assert ids_of(client_id=9, sequence=1, first_unacknowledged=1) == first
+    assert len(first | ids_of(client_id=9, sequence=2) | ids_of() | ids_of()) == 8
 
 
 def test_refused_send_keeps_its_fingerprint_and_loses_its_content() -> None:
@@ -256,7 +284,7 @@ class Moderator:
         self.hook.webhook.ask = self._ask
         self.delay_s, self.asked = 0.3, 0
 
-    async def _ask(self, _user_id: str, _action: Action, request: Any) -> webhook.Decision:
+    async def _ask(self, _user_id: str, _action: Action, request: Any, _place: bytes) -> webhook.Decision:
         self.asked += 1
         delay_s = self.HANGS_S if request.message.message_id == "slow" else self.delay_s
         await asyncio.sleep(min(delay_s, 2))
