@@ -26,6 +26,12 @@ def states(component: Component, given: Mapping[str, object]) -> dict[str, State
     }
 
 
+def has_policy(reported: Mapping[str, str], key: str) -> bool:
+    """Returns whether a node has a policy that 0.8.0 applied without a setting, given the states in its
+    status. A node of 0.8.0 reports only other keys, and an earlier one reports none."""
+    return bool(reported) and reported.get(key, "set") == "set"
+
+
 def describe(setting: Setting, state: str) -> str:
     """Returns the message for a setting that is not set."""
     if state == "disabled":

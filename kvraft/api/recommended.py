@@ -1,7 +1,8 @@
 """The recommended settings, and the values that `defaults = "RELEASE"` selects from them.
 
 `kvraft init`, the checks, the chart and the manual all read `SETTINGS`. The values that a release selects
-never change: to recommend another value, add a row with the same key and a later release.
+never change: to recommend another value, add a row with the same key and a later release. A release gains a
+row only for a policy that it applied without a setting, so that its `defaults` keep their effect.
 """
 
 from __future__ import annotations
@@ -97,6 +98,55 @@ SETTINGS = (
         release="0.7",
         reason="Without it, each message writes about three times as much to disk.",
         remedy='Set `flush_replay_ms = "5s"`. A restart then takes up to about 5 s longer.',
+    ),
+    Setting(
+        component="node",
+        key="queue_timeout_ms",
+        value="8s",
+        release="0.8",
+        reason="Without it, a flood of writes without deadlines can queue for minutes, and raises no alarm.",
+        remedy='Give patient calls a deadline, and then set `queue_timeout_ms = "8s"`.',
+    ),
+    Setting(
+        component="node",
+        key="fence_damaged_state",
+        value=True,
+        release="0.8",
+        reason="Without it, a node that finds its state damaged exits with code 6, and no longer votes.",
+        remedy="Alert on the alarm `DIVERGED`, and then set `fence_damaged_state = true`.",
+    ),
+    Setting(
+        component="node",
+        key="stay_ready_on_stall",
+        value=True,
+        release="0.8",
+        reason="Without it, a load balancer removes every node when all disks stall, and stale reads fail.",
+        remedy="Set `stay_ready_on_stall = true`.",
+    ),
+    Setting(
+        component="node",
+        key="report_all_members",
+        value=True,
+        release="0.8",
+        reason="Without it, `kvctl status --check` at one node or a load balancer misses the others' alarms.",
+        remedy="Set `report_all_members = true` on all nodes.",
+    ),
+    Setting(
+        component="node",
+        key="silence_unused_tokens",
+        value=True,
+        release="0.8",
+        reason="Without it, a forgotten token that has expired fails `kvctl status --check`.",
+        remedy="Set `silence_unused_tokens = true`.",
+    ),
+    Setting(
+        component="node",
+        key="strict_etcd_compaction",
+        value=True,
+        release="0.8",
+        reason="Without it, an etcd client's `Compact` can succeed and leave earlier revisions readable.",
+        remedy="Grant `write:keys:` to etcd clients that compact, and then set "
+        "`strict_etcd_compaction = true` on all nodes.",
     ),
     Setting(
         component="gateway",

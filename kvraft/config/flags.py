@@ -35,6 +35,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "address).",
         "peer_address": "Listen address for peers (default: the advertised address).",
         "client_connections_max": "Maximum concurrent client connections. The open file limit may lower it.",
+        "queue_timeout_ms": "Maximum time in milliseconds that a write without a deadline waits in the "
+        "node's queue before it fails with OVERLOADED (0: no limit).",
         "transport": "gRPC implementation for clients and peers: nghttp2, grpcio, or auto, which selects the "
         "faster nghttp2 if it was built at installation. Members may differ.",
     },
@@ -53,6 +55,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "write.",
         "initial_auth_file": "JSON file of principals, token digests, JWT issuers and `absent_after`, as "
         "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
+        "strict_etcd_compaction": "Make the etcd proxy refuse a Compact that would have no effect, because "
+        "the caller may not write all keys or the revision is already compacted. Set it on all nodes.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {
@@ -90,6 +94,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "counts from the end of `erasure_delay_ms`, if that is set.",
         "scan_interval_ms": "Interval in milliseconds at which the node scans its state for damage, with a "
         "tenth of a CPU core. The members take turns. 0 disables these scans.",
+        "fence_damaged_state": "If the state is damaged, raise the alarm DIVERGED and keep voting, instead "
+        "of exiting with code 6.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "
@@ -132,6 +138,12 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "media_uploads_max": "Maximum concurrent uploads on this node. Each buffers up to 4 MiB.",
     },
     "Monitoring": {
+        "stay_ready_on_stall": "Stay ready while the disk is stalled, if the disks of all other voters are "
+        "about as slow.",
+        "report_all_members": "Make kvctl's `status --check`, `alarm list` and `user erasure` cover the "
+        "members that are not among its endpoints. Set it on all nodes.",
+        "silence_unused_tokens": "Raise TOKEN_EXPIRING for an expired token only while it is presented, even "
+        "if its principal has no later token.",
         "ops_address": "HTTP listen address for metrics and health probes (default: disabled).",
         "slow_call_ms": "Log calls slower than this many milliseconds, with a latency breakdown.",
         "tracing_endpoint": "URL of an OpenTelemetry collector (OTLP over HTTP) that receives traces "

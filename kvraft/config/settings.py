@@ -139,6 +139,18 @@ class ServerConfig:
     """Off by default, because a paced write can outlast the deadline of an existing program."""
     avoid_slow_nodes: bool = False
     """Off by default, because it overrides leader priorities and takes lagging nodes out of service."""
+    queue_timeout_ms: int = 0
+    """Off by default, because a program may send a burst of writes without deadlines."""
+    fence_damaged_state: bool = False
+    """Off by default, because a supervisor may wait for exit code 6."""
+    stay_ready_on_stall: bool = False
+    """Off by default, because a monitor may detect stalled disks by `/readyz`."""
+    report_all_members: bool = False
+    """kvctl reads it from `recommendations`. Off by default, because a script may check a single node."""
+    silence_unused_tokens: bool = False
+    """Off by default, because an alert may rely on the alarm for a principal without a valid token."""
+    strict_etcd_compaction: bool = False
+    """The etcd proxy reads it from `recommendations`. Off by default, because it makes `Compact` fail."""
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
     recommendations: Mapping[str, advice.State] = field(default_factory=dict, compare=False)

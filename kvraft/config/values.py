@@ -305,6 +305,12 @@ KEYS: Mapping[str, ValueKind] = {
     "require_auth": _BOOLEAN,
     "pace_writes": _BOOLEAN,
     "avoid_slow_nodes": _BOOLEAN,
+    "queue_timeout_ms": _duration(0, 600_000),
+    "fence_damaged_state": _BOOLEAN,
+    "stay_ready_on_stall": _BOOLEAN,
+    "report_all_members": _BOOLEAN,
+    "silence_unused_tokens": _BOOLEAN,
+    "strict_etcd_compaction": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }
 """Every key, and how its value is read."""

@@ -6,8 +6,9 @@ from functools import cache
 
 import structlog
 
+from kvraft.api import advice
 from kvraft.api.operations import operations
-from kvraft.client.errors import KvraftError, ResourceExhausted
+from kvraft.client.errors import Compacted, KvraftError, ResourceExhausted
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.cluster import node_status
 from kvraft.etcd.errors import ErrorKind, EtcdError
@@ -59,7 +60,8 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
 
 
 async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
-    """Serves Compact, which has no effect below its feature level. Raises KvraftError, EtcdError."""
+    """Serves Compact. One that can have no effect succeeds, unless the nodes have `strict_etcd_compaction`
+    and its feature level. Raises KvraftError, EtcdError."""
     result = await call.invoke(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
     if request.revision > result.header.revision:
         raise EtcdError.of(ErrorKind.FUTURE_REVISION)
@@ -68,17 +70,23 @@ async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2
         await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
         await call.invoke(query, kv_pb2.CompactRevisionsResponse)
     except KvraftError as error:
-        # Nodes check permissions before the level, but a call without effect needs no write access.
-        is_early = error.reason in ("FEATURE_LEVEL", "UNIMPLEMENTED", "FORBIDDEN")
-        if not is_early or (await node_status(call)).feature_level >= operations()[type(query)].since:
+        is_repeated = isinstance(error, Compacted)
+        if not is_repeated and error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED", "FORBIDDEN"):
             raise
-        _warn_once()
+        status = await node_status(call)
+        # Nodes check permissions before the level, so the reason does not show the level.
+        if status.feature_level < operations()[type(query)].since:
+            _warn_once("Compact leaves earlier revisions readable until you run 'kvctl upgrade finalize'")
+        elif advice.has_policy(status.recommended_settings, "strict_etcd_compaction"):
+            raise
+        elif not is_repeated:
+            _warn_once("Compact leaves earlier revisions readable unless its caller has write:keys:")
     return rpc_pb2.CompactionResponse(header=header(result.header))
 
 
 @cache
-def _warn_once() -> None:
-    _log.warning("Compact leaves earlier revisions readable until you run 'kvctl upgrade finalize'")
+def _warn_once(message: str) -> None:
+    _log.warning(message)
 
 
 async def _delete_one(

@@ -267,12 +267,16 @@ class _Server:
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
-        self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
+        self._auth_alarms = self._make_auth_alarms()
         self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
         self._watch_client_certificates()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
+
+    def _make_auth_alarms(self) -> AuthAlarms:
+        silences_unused = self._config.silence_unused_tokens
+        return AuthAlarms(self._node, self._client_port.authority, silences_unused=silences_unused)
 
     def _watch_client_certificates(self) -> None:
         if self._config.tls_client_ca_file is None:
@@ -321,7 +325,9 @@ class _Server:
                 flush_replay_ms=config.flush_replay_ms,
                 memory_bytes_max=config.memory_bytes_max,
                 pace_writes=config.pace_writes,
+                queue_timeout_ms=config.queue_timeout_ms,
                 avoid_slow_nodes=config.avoid_slow_nodes,
+                stay_ready_on_stall=config.stay_ready_on_stall,
                 erasure_delay_ms=config.erasure_delay_ms,
                 erasure_deadline_ms=config.erasure_deadline_ms,
                 log_retained_bytes=config.log_retained_bytes,
@@ -512,7 +518,7 @@ class _Server:
 
     async def _watch(self) -> None:
         """Checks for a leader, a usable state and free disk space, at each role change and twice per second.
-        Also releases the memory that a burst has left."""
+        Also releases the memory that a burst has left. Raises CorruptionError."""
         heap = Heap()
         serving: bool | None = None
         was_auth_enabled: bool | None = None
@@ -520,6 +526,8 @@ class _Server:
         while True:
             self._role_changed.clear()
             replica = self._node.replica
+            if replica.fence.damage and not self._config.fence_damaged_state:
+                raise CorruptionError(replica.fence.damage)
             authority = self._client_port.authority
             authority.poll(self._client_port.gate.calls.streams)
             can_serve = is_serving(self._node)

@@ -2,7 +2,7 @@
 
     SCANNED                     its modification time is the start of the last scan that found no damage
     CRASHES                     a traceback for each fatal signal since the last scan
-    state/<generation>/DAMAGED  what was found; the node stays fenced for as long as it has that state
+    state/<generation>/DAMAGED  what was found; the node is fenced, or exits, for as long as it has that state
 
 A damaged page can crash the process inside LMDB, but not a scan. After one crash, the node therefore scans at
 once. After another, it scans before it uses its state.

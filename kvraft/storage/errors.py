@@ -1,8 +1,8 @@
 """The classification of disk errors.
 
 *Fatal*: the disk's contents are unknown or corrupt, as after EIO, a failed fsync or a checksum mismatch. The
-node logs the error and exits, and the other nodes continue. After `DamagedStateError`, it is fenced instead
-(`kvraft.node.health.fence`).
+node logs the error and exits, and the other nodes continue. After `DamagedStateError`, it can be fenced
+instead (`kvraft.node.health.fence`).
 
 *Retriable* (`ExhaustedError`): a resource has run out, and nothing acknowledged depends on the failed call.
 It is raised only where a retry repeats the whole write, never for an fsync alone. After a failed fsync, Linux

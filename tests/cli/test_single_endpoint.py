@@ -1,4 +1,4 @@
-"""With one endpoint, such as a load balancer, reports still cover every member."""
+"""With `report_all_members`, reports cover every member even with one endpoint, such as a load balancer."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ def servers():
     with ExitStack() as stack:
         servers = [stack.enter_context(FakeServer(FakeNode(member_id=n))) for n in (1, 2, 3)]
         for server in servers:
+            server.node.recommended_settings["report_all_members"] = "set"
             server.node.members = [
                 cluster_pb2.Member(id=n, client_address=each.endpoint, active=server is servers[0])
                 for n, each in enumerate(servers, 1)

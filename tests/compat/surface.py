@@ -34,7 +34,7 @@ from kvraft.proxy.policy import Policy
 from kvraft.server.ops.metrics import METRICS as NODE_METRICS
 from tests.compat import device_protocol
 from tests.compat.python_api import exports
-from tests.compat.releases import ROOT
+from tests.compat.releases import KEPT_POLICIES, ROOT
 
 FROZEN = Path(__file__).parent / "frozen"
 CHART_SCHEMA = ROOT / "deploy/helm/kvraft/values.schema.json"
@@ -102,9 +102,12 @@ def _settings() -> Iterator[str]:
 
 
 def _defaults() -> Iterator[str]:
-    """All values of a release are one fact, so that an added one is a change too."""
+    """All values of a release are one fact, so that an added one is a change too. A kept policy is not an
+    addition."""
     for release in recommended.RELEASES:
         selected = {each: recommended.values(each, release) for each in get_args(recommended.Component)}
+        for key in KEPT_POLICIES.get(release, ()):
+            yield f"defaults {release} keep {key} {json.dumps(selected['node'].pop(key))}"
         text = json.dumps({name: values for name, values in selected.items() if values}, sort_keys=True)
         yield f"defaults {release} {text}"
 

@@ -67,6 +67,7 @@ class FakeNode:
     advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     members: list[cluster_pb2.Member] = field(default_factory=list)
     """What its status lists, if not the default."""
+    recommended_settings: dict[str, str] = field(default_factory=dict)
     calls: list[tuple[str, object]] = field(default_factory=list)
     """(method, request) of everything that arrived."""
     failures: defaultdict[str, deque[Failure | None]] = field(default_factory=lambda: defaultdict(deque))
@@ -413,6 +414,7 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             ],
             alarms=self._node.alarms,
             advisory_alarms=self._node.advisory_alarms,
+            recommended_settings=self._node.recommended_settings,
         )
 
 

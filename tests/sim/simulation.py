@@ -166,7 +166,9 @@ class Simulation:
             transfer_cuts=chance.choice((0.0, 0.01, 0.1)),
         )
         self.world.settings = replace(
-            self.world.settings, avoid_slow_nodes=self._stream("slow").random() < 0.5
+            self.world.settings,
+            avoid_slow_nodes=self._stream("slow").random() < 0.5,
+            stay_ready_on_stall=True,
         )
         self.world.work_us = self._stream("work").choice((0, 200, 1_000))
         if kind_of(seed) is Kind.MAIL and seed % 20 != 15:

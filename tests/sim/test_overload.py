@@ -27,7 +27,10 @@ class Cell:
         self.world, self.timeline = simulation.world, simulation.timeline
         simulation._workload.stop()
         self.world.work_us, self.world.agreement = WORK_US, None
-        self.world.settings, self.world.raft_settings = NodeSettings(turn_work_max=5), Settings()
+        self.world.settings, self.world.raft_settings = (
+            NodeSettings(turn_work_max=5, queue_timeout_ms=8_000),
+            Settings(),
+        )
         self.hosts = list(self.world.hosts.values())
         for host in self.hosts:
             host.boot()

@@ -170,6 +170,17 @@ def test_nodes_stay_in_service_and_raise_alarms_while_all_disks_stall(is_idle) -
     assert is_idle or not run.ever_unhealthy
 
 
+def test_by_default_no_node_is_ready_while_all_disks_stall() -> None:
+    run = cluster(stay_ready_on_stall=False)
+    heals = [run.stall_disk(host) for host in run.hosts]
+    run.wait(7)
+    assert [(failed_checks(host), is_serving(host)) for host in run.hosts] == [({"disk"}, False)] * 3
+    for heal in heals:
+        heal()
+    run.wait(2)
+    assert all(map(is_serving, run.hosts))
+
+
 def test_a_single_voter_with_a_stalled_disk_is_not_ready() -> None:
     run = cluster()
     leader = run.leader

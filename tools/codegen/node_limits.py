@@ -48,7 +48,7 @@ def _nodes() -> list[Row]:
         ),
         (
             "A write's [wait to be proposed](../operating/capacity.md#overload)",
-            f"{node.backlog_ms // 1000} s, or its deadline",
+            "Its deadline, or else `queue_timeout_ms`",
             _OVERLOADED,
         ),
         ("Pending commands", f"{node.waiting_commands_max:,}", _OVERLOADED),

@@ -10,10 +10,10 @@ from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
-from kvctl.printing.output import print_note, show
+from kvctl.printing.output import print_note, show, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import alarms_of_cells, cells_of, known_map
-from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
+from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
     from kvraft.client import Alarm, KvraftError
@@ -40,7 +40,8 @@ def list_(settings: Settings) -> None:
     """List active alarms, oldest first.
 
     Queries every member of every cell, merges duplicate alarms, and warns about each node that does not
-    respond. Active alarms do not affect the exit code; use 'kvctl status --check' for monitoring.
+    respond. On an unsharded cluster without report_all_members, JSON output covers only the endpoints.
+    Active alarms do not affect the exit code; use 'kvctl status --check' for monitoring.
 
     \b
     kvctl alarm list
@@ -54,7 +55,11 @@ def list_(settings: Settings) -> None:
             raise cast("KvraftError", next(iter(answers.values())))
         shard_map = known_map(client)
         found = alarms_of_cells(client) if shard_map.is_sharded else []
-    answers |= statuses_at(settings, unlisted(answers, shard_map.live_cells))
+    others = unlisted(answers, shard_map.live_cells)
+    if not settings.as_json or shard_map.is_sharded or reports_all_members(answers):
+        answers |= statuses_at(settings, others)
+    elif others:
+        warn(f"members not queried: {', '.join(others)}; add them to --endpoints, or set report_all_members")
     cells, statuses = cells_of(answers, shard_map), answering(answers)
     for cell_id in dict.fromkeys(cells.values()):
         own = [each for endpoint, each in statuses.items() if cells[endpoint] == cell_id]

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
 
 from kvctl.arguments.parameters import POSITIVE
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import answering, authorized, fencing_alarm
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
@@ -88,7 +89,9 @@ def _scan(settings: Settings, name: str, endpoint: str, status: Status) -> tuple
             return client.cluster.scan_state(on_progress=lambda share: tell(share, "")), ""
         except KvraftError as error:
             if error.reason == "DIVERGED":
-                return 0, fencing_alarm(client.cluster.status()) or str(error)
+                with suppress(KvraftError):  # without `fence_damaged_state`, the node exits
+                    problem = fencing_alarm(client.with_timeout(PROBE_S).cluster.status())
+                return 0, problem or str(error)
             if error.reason == "UNIMPLEMENTED":
                 raise unavailable_error(f"version {status.version} cannot scan; upgrade it") from error
             raise

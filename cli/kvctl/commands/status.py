@@ -22,7 +22,7 @@ from kvctl.sharding.cells import (
     without_other_cells,
 )
 from kvctl.sharding.shard_plan import ids_text
-from kvctl.sharding.unlisted import statuses_at, unlisted, warn_of_missing
+from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted, warn_of_missing
 
 if TYPE_CHECKING:
     from kvraft.client import Cell, KvraftError, ShardMap, Status
@@ -51,8 +51,9 @@ OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEAD
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with code 3 (UNHEALTHY) if any node is unreachable, has no leader or has an alarm. Covers "
-    "all cells, or --cell. Nodes other than the endpoints must be reachable from here only with --all-cells.",
+    help="Exit with code 3 (UNHEALTHY) if a node is unreachable, has no leader or has an alarm. Covers the "
+    "endpoints. On a sharded cluster, or if the nodes have report_all_members, it also covers the other "
+    "members that it can reach.",
 )
 @click.option(
     "--all-cells",
@@ -65,8 +66,8 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     """Show the status, alarms and auth state of each node.
 
     Queries the endpoints and then all other members, and works without a leader. JSON output has only the
-    endpoints, unless you use --check or --all-cells. Exits with code 3 if no endpoint responds. Use 'kvctl
-    health' to check cluster availability.
+    endpoints, and the further nodes that --check or --all-cells covers. Exits with code 3 if no endpoint
+    responds. Use 'kvctl health' to check cluster availability.
 
     Healthy nodes with the same APPLIED index have the same DIGEST. FILE is the size of the state file, and
     STATE is the part in use. A line for each cell shows its data by kind; the rest of STATE is page overhead.
@@ -91,10 +92,12 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     if required:
         with connect(settings, endpoints=required) as client:
             answers |= client.cluster.status_of_all()
-    if check or all_cells or not settings.as_json:
+    reports_all = reports_all_members(answers)
+    includes_unlisted = (reports_all or shard_map.is_sharded) if check else not settings.as_json
+    if all_cells or includes_unlisted:
         further = statuses_at(settings, unlisted(answers, cells))
         # The admin socket's node must reach all others. From elsewhere, a firewall may hide healthy ones.
-        if settings.via or all_cells:
+        if all_cells or (settings.via and (reports_all or not check)):
             answers |= further
         else:
             warn_of_missing(further)

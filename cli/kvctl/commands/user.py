@@ -169,7 +169,8 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
 
     The data becomes unreadable immediately. By default, each node rewrites its files after 30 minutes, or
     within 7 days if its state is large; a node that is down does so after it restarts. With --wait or --now,
-    list all nodes in --endpoints, or use an admin socket. You must delete your own backups separately.
+    list all nodes in --endpoints, or use the admin socket of a node with report_all_members. You must delete
+    your own backups separately.
 
     On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
 
@@ -239,7 +240,7 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
     """Show the progress of an erasure on each node.
 
     Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
-    An admin socket stands for all members.
+    The admin socket of a node with report_all_members stands for all members.
 
     \b
     kvctl user erasure 42

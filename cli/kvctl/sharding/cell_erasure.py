@@ -13,7 +13,7 @@ from kvctl.cluster.endpoints import answering
 from kvctl.printing.output import warn
 from kvctl.settings import Settings
 from kvctl.sharding.cells import connect_cell, find_cell
-from kvctl.sharding.unlisted import statuses_at, unlisted
+from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted
 from kvraft.api import relay
 
 if TYPE_CHECKING:
@@ -28,10 +28,13 @@ def unsharded_erasure(
     settings: Settings, client: SyncClient, erasure_id: int
 ) -> Iterator[Callable[[], dict[str, Erasure | KvraftError]]]:
     """Yields a function that returns the progress of the endpoints, and warns of the other members. The admin
-    socket cannot be listed with further endpoints, so there it covers those that its node relays for."""
-    further, others = unlisted(client.cluster.status_of_all()), []
-    reached = answering(statuses_at(settings, further)) if "unix:" in settings.endpoints else {}
-    if settings.via:  # that query has determined it
+    socket cannot be listed with further endpoints, so with `report_all_members` it covers those that its node
+    relays for."""
+    answers = client.cluster.status_of_all()
+    further, others = unlisted(answers), []
+    relays = "unix:" in settings.endpoints and reports_all_members(answers)
+    reached = answering(statuses_at(settings, further)) if relays else {}
+    if relays and settings.via:  # that query has determined it
         old = [address for address, each in reached.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]
         others = [each for each in further if each not in old]
     if omitted := ", ".join(each for each in further if each not in others):

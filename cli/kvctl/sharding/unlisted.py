@@ -10,6 +10,7 @@ from kvctl.cluster.endpoints import answering, unreachable
 from kvctl.printing.output import warn
 from kvctl.settings import Settings
 from kvctl.sharding.cells import cells_of
+from kvraft.api import advice
 
 if TYPE_CHECKING:
     from kvraft.client import Cell, KvraftError, Status
@@ -32,6 +33,12 @@ def unlisted(answers: Mapping[str, Status | KvraftError], cells: Iterable[Cell] 
     reached = set(cells_of(statuses, shard_map).values())
     addresses += [each for cell in shard_map.cells if cell.cell_id not in reached for each in cell.endpoints]
     return [each for each in dict.fromkeys(addresses) if each and each not in answers]
+
+
+def reports_all_members(answers: Mapping[str, Status | KvraftError]) -> bool:
+    """Returns whether the nodes' configuration lets unlisted members affect exit codes and JSON."""
+    reported = (each.recommended_settings for each in answering(answers).values())
+    return any(advice.has_policy(each, "report_all_members") for each in reported)
 
 
 def statuses_at(

@@ -112,9 +112,14 @@ class Health:
             if peer in self._reports and progress.last_heard_ms > heard_after_ms
         }
 
+    @property
+    def is_write_overdue(self) -> bool:
+        """Whether the disk is stalled, whatever the other voters' disks do."""
+        return self._unfinished_ms >= self._stall_ms
+
     def faults(self) -> dict[NodeId, Fault]:
         """Returns the faults of this node and of its followers, and the stalled disks that they share."""
-        is_stalled = self._unfinished_ms >= self._stall_ms
+        is_stalled = self.is_write_overdue
         found = {
             peer: Fault.DISK_STALLED if is_stalled and report.disk_ms >= self._stall_ms else report.fault
             for peer, report in self.reports().items()
@@ -165,7 +170,7 @@ class Health:
     def _is_disk_stalled(self, waited_ms: int) -> bool:
         """Returns whether a write is overdue, unless the other voters would take as long."""
         latency = self.latency
-        if self._unfinished_ms < self._stall_ms:
+        if not self.is_write_overdue:
             return False
         if len(self._replica.raft.configuration.voters) == 1 and self._replica.leads:
             return True

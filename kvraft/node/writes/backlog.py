@@ -5,9 +5,11 @@ Golestani, 1994), so a put does not wait behind 1,000 sends to a group. The clus
 that was accepted earlier, and get a larger share.
 
 A load that would be served in order of arrival must not be refused. Commands therefore wait for as long as
-they can, until one has waited in vain. Its connection is then *limited*: a command is refused at once unless
-it is expected to take half of its time. That lasts until none has been refused for `CALM_MS`. For `FAIR_MS`,
-each connection also has flows of its own, so that no client waits behind the flood of another.
+their callers do, until one has waited in vain. Its connection is then *limited*: a command is refused at once
+unless it is expected to take half of its time. That lasts until none has been refused for `CALM_MS`.
+
+For `FAIR_MS` after a refusal or a wait of `backlog_ms`, each connection has flows of its own, so that no
+client waits behind the flood of another.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.settings import NodeSettings
-from kvraft.node.writes.waiter import Waiter
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Waiter
 from kvraft.node.writes.window import Window
 
 CALM_MS, FAIR_MS = 1_000, 10_000
@@ -36,7 +38,7 @@ class Backlog:
     """The commands of one node that wait for room in its window."""
 
     def __init__(self, settings: NodeSettings, window: Window) -> None:
-        self._queue_ms = settings.backlog_ms
+        self._queue_ms, self._timeout_ms = settings.backlog_ms, settings.queue_timeout_ms
         self._window = window
         self._heap: list[tuple[int, int, Waiter]] = []
         """By tag and number. A tag is the work that each flow has had when the command finishes."""
@@ -63,7 +65,18 @@ class Backlog:
         if _connection_of(waiter) in self._limited:
             ahead = max(0, self._last_tags.get(self._flow_of(waiter), 0) - self._tag) * len(self._last_tags)
             wait_ms = window.time_ms(min(ahead, self.work))
-        return self.refuse(waiter, now_ms, wait_ms) if 2 * wait_ms > min(self._queue_ms, left_ms) else None
+        return (
+            self.refuse(waiter, now_ms, wait_ms)
+            if 2 * wait_ms > min(self._wait_ms_max(waiter), left_ms)
+            else None
+        )
+
+    def _wait_ms_max(self, waiter: Waiter) -> int:
+        """Returns how long a command may wait, apart from its deadline."""
+        if waiter.requester is None:
+            return self._queue_ms
+        has_deadline = waiter.requester.deadline_ms < NO_DEADLINE_MS
+        return NO_DEADLINE_MS if has_deadline or not self._timeout_ms else self._timeout_ms
 
     def _needed_ms(self, waiter: Waiter, now_ms: int) -> int:
         """Returns the time that a command must have left when it is proposed."""
@@ -124,7 +137,7 @@ class Backlog:
         """Returns whether a queued command should not be proposed any more."""
         return (
             waiter.left_ms(now_ms) <= self._needed_ms(waiter, now_ms)
-            or now_ms - waiter.accepted_ms >= self._queue_ms
+            or now_ms - waiter.accepted_ms >= self._wait_ms_max(waiter)
             or (waiter.requester is not None and waiter.requester.is_cancelled())
         )
 
@@ -149,6 +162,8 @@ class Backlog:
         """Ends the limits of calm connections, and updates `is_overloaded`. `accepted` is cumulative."""
         if self._limited:
             self._limited = {each: until_ms for each, until_ms in self._limited.items() if until_ms > now_ms}
+        if any(now_ms - waiter.accepted_ms >= self._queue_ms for _, _, waiter in self._heap):
+            self._fair_until_ms = now_ms + FAIR_MS
         self._is_fair = now_ms < self._fair_until_ms
         if now_ms >= self._period_end_ms:
             self.is_overloaded = self.refused > OVERLOADED_SHARE * (accepted - self._accepted)

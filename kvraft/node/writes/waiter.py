@@ -36,8 +36,10 @@ def timeout_ms_of(requester: Requester | None, now_ms: int) -> int:
 
 
 def remote_requester(timeout_ms: int, now_ms: int) -> Requester | None:
-    """Returns the requester of a command that another cell has forwarded."""
-    return Requester("another cell", now_ms + timeout_ms) if timeout_ms else None
+    """Returns the requester of a command that another cell has forwarded. The longest timeout stands for a
+    call without a deadline."""
+    deadline_ms = now_ms + timeout_ms if timeout_ms < _TIMEOUT_MS_MAX else NO_DEADLINE_MS
+    return Requester("another cell", deadline_ms) if timeout_ms else None
 
 
 @dataclass

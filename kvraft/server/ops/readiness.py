@@ -11,9 +11,10 @@ def checks(node: Node) -> dict[str, bool]:
     """Returns the result of each check of `/readyz`."""
     health = node.replica.health
     has_leader = node.leader_id is not None or health.has_caught_up
+    is_stalled = health.is_write_overdue and not node.replica.settings.stay_ready_on_stall
     return {
         "leader": has_leader and health.fault is not Fault.LEADER_UNREACHABLE,
-        "disk": health.fault is not Fault.DISK_STALLED,
+        "disk": not is_stalled and health.fault is not Fault.DISK_STALLED,
         "member": node.node_id in node.replica.raft.configuration.voters,
         "state": node.refusal is None,
         "cell": node.cells.identity.refusal is None,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import subprocess
 import sys
@@ -33,7 +34,7 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
 
     async def story() -> None:
         cluster = Cluster(tmp_path, auth=True)
-        cluster.own_flags[1] = [f"--local-socket={socket}"]
+        cluster.own_flags[1] = [f"--local-socket={socket}", "--report-all-members"]
         async with cluster:
             assert (await in_pod("member lead 2 --timeout=30")).exit_code == 0
             assert (await in_pod("alarm list")).stderr == "no active alarms\n"
@@ -58,6 +59,27 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
                 return "member-down" in (await in_pod("alarm list")).stdout
 
             await eventually(shows_the_leaders_alarm, "the follower's pod shows the alarm")
+
+    asyncio.run(story())
+
+
+@pytest.mark.release(covered_by="test_reports_at_the_admin_socket_cover_all_members")
+def test_by_default_exit_codes_at_the_admin_socket_concern_its_node(tmp_path: Path, sockets: str) -> None:
+    def in_pod(line: str):
+        return asyncio.to_thread(run_at, f"unix:{sockets}/0", *line.split())
+
+    async def story() -> None:
+        cluster = Cluster(tmp_path)
+        cluster.own_flags[1] = [f"--local-socket={sockets}/0"]
+        async with cluster:
+            assert (await in_pod("member lead 2 --timeout=30")).exit_code == 0
+            await cluster.kill(3)
+            await in_pod("device add eve phone")
+            erased = await in_pod("user erase eve --yes --now")
+            assert ("1 of 1 nodes" in erased.stderr, "is not checked on" in erased.stderr) == (True, True)
+            for line in (f"user erasure {erased.stdout.split()[-1]}", "status --check"):
+                result = await in_pod(f"{line} -o json")
+                assert (result.exit_code, len(json.loads(result.stdout))) == (0, 1)
 
     asyncio.run(story())
 

@@ -14,6 +14,7 @@ from kvraft.gateway import app
 from kvraft.proxy import web
 from kvraft.push import config as push_config
 from kvraft.push import keys
+from tests.compat.releases import KEPT_POLICIES
 
 DEFAULTS = 'defaults = "0.8"\n'
 BASES = {
@@ -58,7 +59,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
 @pytest.mark.parametrize(
     ("component", "selected", "manual"),
     [
-        ("node", NODE_KEYS, BACKUP_KEYS),
+        ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8"]), BACKUP_KEYS),
         ("gateway", ("require_auth", "require_leader", "streams_max", "keep_removed_out"), ()),
         ("push", PUSH_KEYS, ()),
     ],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 
 import grpc.aio
 import pytest
@@ -12,6 +13,7 @@ from kvraft.client import Client, Grant
 from kvraft.etcd import keys
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.machine import features
+from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.unit.etcd.conftest import Etcd, Tell, refusal
 from tests.unit.etcd.test_ranges import EVERY, Range, put
@@ -19,6 +21,13 @@ from tests.unit.etcd.test_watches import Stream, told
 
 Compact = rpc_pb2.CompactionRequest
 COMPACTED = "OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted"
+
+
+@pytest.fixture
+def strict(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node has `strict_etcd_compaction`."""
+    servicer = partial(ClusterServicer, recommended_settings={"strict_etcd_compaction": "set"})
+    monkeypatch.setattr("tests.fakes.client_port.ClusterServicer", servicer)
 
 
 async def change_password(etcd: Etcd, level: int = features.LATEST) -> tuple[int, int]:
@@ -37,13 +46,15 @@ async def enable_auth(etcd: Etcd) -> dict[str, list[tuple[str, str]]]:
     async with Client(etcd.served.endpoints) as client:
         await client.auth.update_role("tenant", [Grant.parse("write:keys:pass")])
         await client.auth.update_role("reader", [Grant.parse("read:keys:")])
-        for role in ("admin", "service", "tenant", "reader"):
+        await client.auth.update_role("app", [Grant.parse("read:keys:"), Grant.parse("write:keys:pass")])
+        for role in ("admin", "service", "tenant", "reader", "app"):
             await client.auth.update_principal(role, [role])
             tokens[role] = [("token", (await client.auth.create_token(role)).token)]
         await client.auth.enable()
     return tokens
 
 
+@pytest.mark.usefixtures("strict")
 def test_no_read_returns_a_compacted_revision(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd)
@@ -95,13 +106,14 @@ def test_a_native_watch_keeps_its_history(tell: Tell) -> None:
     tell(story)
 
 
+@pytest.mark.usefixtures("strict")
 def test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd)
         tokens = await enable_auth(etcd)
         read = Range(key=b"password", revision=old)
         assert await refusal(etcd.kv.Range(read, metadata=tokens["tenant"])) == COMPACTED
-        for name in ("tenant", "reader"):
+        for name in ("tenant", "reader", "app"):
             refused = await refusal(etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens[name]))
             assert refused[0] == "PERMISSION_DENIED"
         await etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens["service"])
@@ -123,6 +135,7 @@ def test_a_node_refuses_a_future_revision_and_a_part_of_the_keys(tell: Tell, fie
     tell(story)
 
 
+@pytest.mark.usefixtures("strict")
 def test_until_the_upgrade_is_finalized_a_compaction_only_warns_and_needs_no_write_access(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd, level=6)
@@ -135,3 +148,21 @@ def test_until_the_upgrade_is_finalized_a_compaction_only_warns_and_needs_no_wri
     with capture_logs() as logs:
         tell(story)
     assert [each["log_level"] for each in logs if "kvctl upgrade finalize" in each["event"]] == ["warning"]
+
+
+def test_by_default_a_compaction_that_can_have_no_effect_succeeds(tell: Tell) -> None:
+    async def story(etcd: Etcd) -> None:
+        old, new = await change_password(etcd)
+        tokens = await enable_auth(etcd)
+        await etcd.kv.Compact(Compact(revision=new), metadata=tokens["service"])
+        for name in ("app", "reader"):
+            await etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens[name])
+        kept = await etcd.kv.Range(Range(key=b"password", revision=new), metadata=tokens["app"])
+        assert kept.kvs[0].value == b"new", "only a writer of all keys may hide their revisions"
+        hidden = etcd.kv.Range(Range(key=b"password", revision=old), metadata=tokens["app"])
+        assert await refusal(hidden) == COMPACTED
+
+    keys._warn_once.cache_clear()
+    with capture_logs() as logs:
+        tell(story)
+    assert [each["log_level"] for each in logs if "write:keys:" in each["event"]] == ["warning"]

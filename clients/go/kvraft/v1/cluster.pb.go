@@ -120,7 +120,7 @@ const (
 	// Auth is disabled although a JWT issuer is registered or `require_auth` is set. Advisory.
 	AlarmKind_ALARM_KIND_AUTH_DISABLED AlarmKind = 11
 	// A principal's token is in the last 20% of its lifetime and expires within 14 days, or has
-	// expired and is still presented. Advisory.
+	// expired and is still presented or, without `silence_unused_tokens`, has no successor. Advisory.
 	AlarmKind_ALARM_KIND_TOKEN_EXPIRING AlarmKind = 12
 	// This member's last attempt to refresh an issuer's keys from its JWKS URL failed. Advisory.
 	AlarmKind_ALARM_KIND_JWKS_REFRESH_FAILED AlarmKind = 13

@@ -9,7 +9,7 @@ from kvraft.api.errors import RequestError
 from kvraft.machine.results import Answer, DeleteResult
 from kvraft.node.settings import NodeSettings
 from kvraft.node.writes.proposals import Proposals
-from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester, Waiter
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester, Waiter, remote_requester, timeout_ms_of
 from kvraft.raft.types import Term
 
 GROUP_SEND = 16_000
@@ -25,8 +25,8 @@ class Caller(Requester):
 class Node:
     """Its window is full, with the command "first"."""
 
-    def __init__(self) -> None:
-        self.proposals, self.now_ms = Proposals(NodeSettings(), first_group_id=1), 0
+    def __init__(self, **settings: int) -> None:
+        self.proposals, self.now_ms = Proposals(NodeSettings(**settings), first_group_id=1), 0
         self.errors: dict[str, RequestError] = {}
         self.submit("first")
         self.groups = [self.proposals.take_group(Term(1), 0)]
@@ -196,3 +196,34 @@ def test_a_late_result_makes_an_idle_node_refuse_calls_that_are_about_to_expire(
     node.submit("expiring", timeout_ms=200)
     node.submit("fresh", timeout_ms=2_000)
     assert node.drain() == ["fresh"]
+
+
+@pytest.mark.parametrize(
+    ("timeout_ms", "queue_timeout_ms", "is_served"),
+    [(500_000, 0, True), (500_000, 8_000, True), (NO_DEADLINE_MS, 0, True), (NO_DEADLINE_MS, 8_000, False)],
+)
+def test_a_burst_waits_as_long_as_its_caller_unless_it_has_no_deadline_and_the_queue_has_a_timeout(
+    timeout_ms: int, queue_timeout_ms: int, is_served: bool
+) -> None:
+    node = Node(queue_timeout_ms=queue_timeout_ms)
+    for number in range(250):
+        node.submit(str(number), timeout_ms=timeout_ms)
+    served = node.drain()
+    assert (len(served) == 250, node.now_ms > 16_000) == (is_served, is_served)
+    refusals = [(each.reason.name, each.applied) for each in node.errors.values()]
+    assert refusals == [("OVERLOADED", "no")] * (250 - len(served))
+
+
+def test_a_client_does_not_wait_for_all_of_another_clients_patient_burst() -> None:
+    node = Node()
+    for number in range(500):
+        node.submit(str(number), timeout_ms=500_000)
+    node.submit("other", by="other")
+    while "other" not in node.step():
+        assert node.now_ms < 9_000
+    assert not node.errors
+
+
+def test_a_call_without_a_deadline_has_none_in_another_cell() -> None:
+    assert remote_requester(timeout_ms_of(Caller("app"), 5), 70).deadline_ms == NO_DEADLINE_MS
+    assert remote_requester(timeout_ms_of(Caller("app", 500_005), 5), 70).deadline_ms == 500_070
