@@ -16,16 +16,85 @@ class Correction(NamedTuple):
     """Words of its entry in CHANGELOG.md."""
 
 
-CORRECTIONS: dict[str, dict[str, Correction]] = {}
+def _conflict(setting: str) -> Correction:
+    return Correction("0.7.0 had another policy. Today's test has the setting that keeps this one.", setting)
+
+
+_ALL_MEMBERS, _STRICT = _conflict("`report_all_members`"), _conflict("`strict_etcd_compaction`")
+_UNUSED_TOKENS = _conflict("`silence_unused_tokens`")
+
+CORRECTIONS: dict[str, dict[str, Correction]] = {
+    "kvctl": {
+        "cli.test_single_endpoint.test_an_alarm_of_another_member_is_reported": _ALL_MEMBERS,
+        "cli.test_single_endpoint.test_the_json_of_status_lists_other_members_only_on_request": _ALL_MEMBERS,
+    },
+    "services": {
+        "unit.config.test_defaults.test_a_check_names_what_is_missing_with_and_without_defaults": Correction(
+            "The advice is text for people, and names the new settings and release.", '`defaults = "0.9"`'
+        ),
+        "unit.etcd.test_compaction.test_no_read_returns_a_compacted_revision": _STRICT,
+        "unit.etcd.test_compaction."
+        "test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader": _STRICT,
+        "unit.gateway.test_hook.test_event_id_is_the_same_only_in_retries": Correction(
+            "It takes equal requests without a request ID for retries.", "shared a `webhook-id`"
+        ),
+        "unit.rpc.auth.test_auth_alarms."
+        "test_an_expired_token_warns_only_while_it_is_presented": _UNUSED_TOKENS,
+        "unit.rpc.auth.test_auth_alarms.test_a_token_is_announced_before_it_expires": _UNUSED_TOKENS,
+    },
+}
 """By the group and the name that `test_last_release` reports. A Python test that is listed without
 parameters does not run."""
 
-OF_INTERNALS: dict[str, str] = {}
+EARLIER_CORRECTIONS: dict[str, dict[str, dict[str, Correction]]] = {
+    "0.7.0": {
+        "client": {
+            "unit.client.wire.test_method."
+            "test_client_methods_match_the_api_paths_and_response_types": Correction(
+                "It lists the RPCs that the library does not call, and the etcd proxy has a new one.",
+                "(`CompactRevisions`)",
+            ),
+        },
+        "services": {
+            f"unit.commands.test_init.{test}": Correction(
+                "It reads keys from the files of a new deployment, which has the same settings.",
+                "`kvraft init` writes `defaults` instead of separate keys",
+            )
+            for test in (
+                "test_nodes_on_one_machine_have_a_valid_secured_configuration",
+                "test_a_public_gateway_has_limits_and_listens_on_ipv6_too",
+                "test_added_push_worker_is_installed_with_the_same_provider_keys",
+            )
+        },
+    },
+}
+"""The same for an earlier release, whose tests run in the release gate. `CORRECTIONS` applies too."""
+
+CONTRADICTED: dict[str, str] = {}
+"""For words of a "Changed" entry that is not opt-in: the words of the last release's manual that the former
+result contradicted."""
+
+OF_INTERNALS: dict[str, str] = {
+    "unit/config/test_settings.py::test_every_setting_but_the_node_identity_has_a_default": (
+        "ServerConfig without `recommendations`"
+    ),
+} | {
+    f"unit/gateway/test_hook.py::{test}": "Webhook.ask without `place`"
+    for test in (
+        "test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage",
+        "test_recovered_back_end_is_obeyed_without_a_request_to_notice_it",
+        "test_content_that_stalls_the_handler_lets_no_other_content_pass",
+        "test_released_fail_open_waits_for_every_timeout_and_sends_no_probe",
+    )
+}
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 
-REPLACED: dict[str, str] = {}
-"""Replacements in the release's Python tests: private modules that they name in strings, and kvctl's text
+REPLACED: dict[str, str] = {
+    'values["workers"]\n': 'values["workers"], values["check"]\n',
+    '"make install" in ran.stderr': '"make quickstart" in ran.stderr',
+}
+"""Replacements in the release's Python tests: private names that they have in strings, and kvctl's text
 for people. The tests' other assertions still apply."""
 
 

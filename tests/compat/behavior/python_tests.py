@@ -1,4 +1,4 @@
-"""Runs a release's Python tests of the client, `kvraft.testing` and kvctl against this version."""
+"""Runs a release's Python tests of its public behavior against this version."""
 
 from __future__ import annotations
 
@@ -27,8 +27,14 @@ SUITES = {
             *("sessions", "contacts_groups", "messages", "receive", "leases", "watch", "media"),
         )
     ],
+    "services": [
+        *(f"unit/{each}/**/test_*.py" for each in ("etcd", "commands", "config")),
+        *("unit/gateway/test_hook.py", "unit/rpc/auth/test_auth_alarms.py"),
+    ],
+    "servers": ["cluster/**/test_*.py"],
 }
-"""Patterns below `tests`."""
+"""Patterns below `tests`. A file belongs to the first suite that matches it."""
+SLOW_SUITES = ("servers",)
 TRANSCRIPTS = "test_scripts.py"
 """Left to `transcripts`, which compares each command."""
 PACKAGE = "released"
@@ -44,17 +50,24 @@ CONFTEST = """
 import importlib
 globals().update({{n: v for n, v in vars(importlib.import_module("{}")).items() if not n.startswith("__")}})
 """
+ROOT_CONFTEST = """
+import pathlib, tests.suites
+tests.suites.TESTS = pathlib.Path(__file__).parent  # a test's environment depends on its suite
+"""
 
 
 def extract(version: str, directory: Path) -> Path:
     """Writes what the tests of a release read, and the source of its kvctl."""
-    unpack(version, directory, "tests/cli", "tests/unit/client", "tests/cluster", "docs", "kvraft", "cli")
+    unpack(version, directory, "tests/cli", "tests/unit", "tests/cluster", "docs", "kvraft", "cli")
     return directory
 
 
 def _files(root: Path, suite: str) -> list[Path]:
-    found = {file for pattern in SUITES[suite] for file in (root / "tests").glob(pattern)}
-    return sorted(file.relative_to(root / "tests") for file in found if file.name != TRANSCRIPTS)
+    suites: dict[Path, str] = {}
+    for name, patterns in SUITES.items():
+        for file in (file for pattern in patterns for file in (root / "tests").glob(pattern)):
+            suites.setdefault(file.relative_to(root / "tests"), name)
+    return sorted(file for file, name in suites.items() if name == suite and file.name != TRANSCRIPTS)
 
 
 def _successor(today: Path, file: Path) -> Path:
@@ -103,6 +116,7 @@ def differences(
         has_fixtures = (ROOT / "tests" / directory / "conftest.py").exists()
         text = CONFTEST.format(".".join(("tests", *directory.parts, "conftest"))) if has_fixtures else ""
         (tests / directory / "conftest.py").write_text(text)
+    (tests / "conftest.py").write_text(ROOT_CONFTEST)
     report = release / "report.xml"
     report.unlink(missing_ok=True)
     command = [sys.executable, "-m", "pytest", *OPTIONS, *options, f"--junit-xml={report}"]

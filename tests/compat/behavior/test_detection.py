@@ -10,10 +10,10 @@ import kvraft
 from kvraft.machine import features
 from tests.cli.test_scripts import utc  # noqa: F401 - a fixture
 from tests.clients.languages import LANGUAGES
-from tests.compat.behavior import library_tests, python_tests, transcripts
+from tests.compat.behavior import changelog, library_tests, python_tests, transcripts
 from tests.compat.behavior.corrections import Correction, problems
 from tests.compat.behavior.selection import Module
-from tests.compat.releases import ROOT
+from tests.compat.releases import ROOT, unpack
 
 RELEASED = """
 import pytest
@@ -179,3 +179,44 @@ def test_only_complete_entries_for_real_differences_are_accepted() -> None:
     assert problems({"changed": "diff"}, listed, "0.5.0") == [
         "changed needs a reason, and words that the changelog has after 0.5.0"
     ]
+
+
+@pytest.mark.parametrize(
+    ("entry", "promise", "is_accepted"),
+    [
+        ("With `new_key`, a put fails.", None, True),
+        ("Level 8: with [`--new-flag`](docs/a.md), a put fails.", None, True),
+        ("With `old_key`, a put fails.", None, False),
+        ("With `undocumented`, a put fails.", None, False),
+        ("Level 8: a put fails. `new_key` restores it.", None, False),
+        ("Now a put fails.", "A large put is refused", True),
+        ("Now a put fails.", "An invented promise", False),
+        ("Now a get fails.", "A large put is refused", False),
+    ],
+)
+def test_a_change_needs_a_new_setting_or_a_contradicted_promise(
+    entry: str, promise: str | None, is_accepted: bool
+) -> None:
+    released = "A large put is refused. See `old_key`."
+    contradicted = {"a put fails": promise} if promise else {}
+    found = changelog.problems([entry], released, f"{released} `new_key`, `--new-flag`", contradicted)
+    assert (not found) == is_accepted
+
+
+@pytest.mark.needs("releases")
+def test_the_breaks_that_the_changelog_of_0_8_0_announced_are_found(tmp_path: Path) -> None:
+    unpack("0.7.0", tmp_path / "old", "docs")
+    unpack("0.8.0", tmp_path / "new", "docs", "CHANGELOG.md")
+    entries = changelog.changed_entries((tmp_path / "new/CHANGELOG.md").read_text(), "0.8.0")
+    manuals = (changelog.manual_of(tmp_path / each) for each in ("old", "new"))
+    found = "\n".join(changelog.problems(entries, *manuals, {}))
+    for words in ("removed device", "`Compact`", "code 6", "wait for 8 s", "Helm refuses", "status --check"):
+        assert words in found
+
+
+def test_a_server_test_that_was_adjusted_to_a_break_runs_again(tmp_path: Path) -> None:
+    for root, exit_code in (("release", 6), ("today", 0)):
+        text = f"def test_exit_code(): assert 0 == {exit_code}"
+        write(tmp_path / root / "tests/cluster/faults/test_recovery.py", text)
+    found = python_tests.differences(tmp_path / "release", "servers", today=tmp_path / "today")
+    assert list(found) == ["cluster.faults.test_recovery.test_exit_code"]
