@@ -21,8 +21,8 @@ LOCKED := PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK)
 # `install` builds the C extensions itself, so that warnings are visible. Python compiles the few modules that it imports.
 PIP := $(LOCKED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
 # Installs the checkout with the extras $(1). pip records its absolute path, with which Python cannot start if the locale
-# lacks one of the path's characters, so the path is made relative.
-install-kvraft = KVRAFT_COMPILE=0 $(PIP) --editable $(1) && \
+# lacks one of the path's characters, so the path is then made relative. --use-pep517 builds all packages before that.
+install-kvraft = KVRAFT_COMPILE=0 $(PIP) --use-pep517 --editable $(1) && \
 	for file in $(VENV)/lib/python*/site-packages/*kvraft.pth; do printf '%s\n' ../../../.. ../../../../cli > $$file; done
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
