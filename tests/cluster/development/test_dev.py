@@ -16,6 +16,7 @@ import pytest
 
 from kvraft.etcd.v3.rpc_pb2 import PutRequest
 from kvraft.etcd.v3.rpc_pb2_grpc import KVStub
+from kvraft.local.child_nodes import log_path
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 
@@ -88,6 +89,15 @@ def test_dev_cluster_survives_a_node_kill_stops_and_restarts(tmp_path: Path) -> 
 
     with dev(tmp_path / "data") as process:
         read_until(process, rf"^{leader}: started", "elected leader in term")
+
+
+def test_an_interpreted_cluster_says_so_in_one_line(tmp_path: Path, monkeypatch, capfd) -> None:
+    monkeypatch.setenv("KVRAFT_PURE_PYTHON", "1")
+    with dev(tmp_path) as process:
+        read_until(process, "elected leader in term")
+    (line,) = capfd.readouterr().err.splitlines()
+    assert re.fullmatch(r"kvraft runs interpreted; .* as many messages: unset KVRAFT_PURE_PYTHON", line)
+    assert log_path(tmp_path, 1).read_text().count(line) == 1
 
 
 def _pid_of(process: subprocess.Popen[str], node: str) -> int:
