@@ -177,8 +177,9 @@ SETTINGS = (
         key="keep_removed_out",
         value=True,
         release="0.8",
-        reason="Without it, a removed device registers again if its app has a chat SDK before 0.8.",
-        remedy="Set `keep_removed_out = true`.",
+        reason="Without it, a removed device registers again if its token has no login time and is "
+        "refreshed, or if its app has a chat SDK before 0.8.",
+        remedy="Give your tokens a login time, and then set `keep_removed_out = true`.",
     ),
     Setting(
         component="push",
@@ -307,6 +308,14 @@ SETTINGS = (
         release="0.8",
         reason="Without it, the backup key and a restored claim are manifests that some tools prune.",
         remedy="Set `setupJob` to true.",
+    ),
+    Setting(
+        component="chart",
+        key="strictChecks",
+        value=True,
+        release="0.8",
+        reason="Without it, an upgrade deletes a serving cell or member if its check cannot reach the pods.",
+        remedy="Set `strictChecks` to true. Delete a removed cell's StatefulSet before you lower `cells`.",
     ),
 )
 

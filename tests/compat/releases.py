@@ -32,16 +32,18 @@ COMMITS = {
 """Every release, oldest first. Entries are only added."""
 EARLIER = [version for version in COMMITS if version != kvraft.__version__]
 KEPT_POLICIES = {
-    "0.8": (
+    ("0.8", "chart"): ("strictChecks",),
+    ("0.8", "node"): (
         "queue_timeout_ms",
         "fence_damaged_state",
         "stay_ready_on_stall",
         "report_all_members",
         "silence_unused_tokens",
         "strict_etcd_compaction",
-    )
+    ),
 }
-"""The node settings for policies that a release applied to everyone. Its `defaults` select them."""
+"""By release and component, the later settings for policies that it applied without one. Its `defaults`
+select them."""
 NIGHTLY = ("0.1.0", "0.2.0")
 """The releases from which only `make nightly` upgrades."""
 

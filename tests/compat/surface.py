@@ -106,8 +106,9 @@ def _defaults() -> Iterator[str]:
     addition."""
     for release in recommended.RELEASES:
         selected = {each: recommended.values(each, release) for each in get_args(recommended.Component)}
-        for key in KEPT_POLICIES.get(release, ()):
-            yield f"defaults {release} keep {key} {json.dumps(selected['node'].pop(key))}"
+        for component, values in selected.items():
+            for key in KEPT_POLICIES.get((release, component), ()):
+                yield f"defaults {release} keep {key} {json.dumps(values.pop(key))}"
         text = json.dumps({name: values for name, values in selected.items() if values}, sort_keys=True)
         yield f"defaults {release} {text}"
 

@@ -55,7 +55,7 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
             "pod 4 joins an existing cluster: set invitations.4 to what `kvctl member add chat-4.chat",
         ),
         ("tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=a", "tls needs two issuers"),
-        ("defaults=0.9", "has no defaults of release 0.9"),
+        ("defaults=99.0", "has no defaults of release 99.0"),
         ("defaults=0.8,image.tag=0.7.0", "need an image of 0.8.0 or later"),
         ("defaults=0.8,tls.enabled=false", "auth.enabled needs tls.enabled"),
         ("defaults=0.8,tls.clients.callersNeedCertificate=false", "auth.enabled needs tls.enabled"),

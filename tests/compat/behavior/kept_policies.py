@@ -16,5 +16,5 @@ VERSION = os.environ.get("KVRAFT_TEST_RELEASE", EARLIER[-1])
 @pytest.fixture(scope="session", autouse=True)
 def kept_policies() -> None:
     release = VERSION.rpartition(".")[0]
-    for key in KEPT_POLICIES.get(release, ()):
+    for key in KEPT_POLICIES.get((release, "node"), ()):
         os.environ[environment_variable(key)] = str(recommended.values("node", release)[key]).lower()

@@ -59,7 +59,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
 @pytest.mark.parametrize(
     ("component", "selected", "manual"),
     [
-        ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8"]), BACKUP_KEYS),
+        ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8", "node"]), BACKUP_KEYS),
         ("gateway", ("require_auth", "require_leader", "streams_max", "keep_removed_out"), ()),
         ("push", PUSH_KEYS, ()),
     ],

@@ -35,7 +35,6 @@ Completes .Values in place with those that `defaults` selects. Every template ca
 {{- range initial $keys }}{{ $parent = get $parent . | default dict }}{{ end }}
 {{- if has (get $parent (last $keys)) (list nil "") }}{{ $_ := set $parent (last $keys) $value }}{{ end }}
 {{- end }}
-{{- if kindIs "invalid" $values.strictChecks }}{{ $_ := set $values "strictChecks" (not (empty $values.defaults)) }}{{ end }}
 {{- if eq (toString (($values.resources).requests).cpu) "" }}{{ $_ := set $values.resources.requests "cpu" "1" }}{{ end }}
 {{- end }}
 
