@@ -35,7 +35,7 @@ PUBLIC = Path(__file__).with_name("public")
 ENCRYPTED_SDK = Path(__file__).parents[1] / "encrypted" / "dist" / "encrypted.js"
 NODES = 3
 PUSH_CONFIG = """\
-defaults = "0.8"
+defaults = "0.9"
 endpoints = "{endpoints}"
 ca_file = "certs/client/ca.pem"
 cert_file = "certs/client/client.pem"
@@ -154,7 +154,7 @@ def dev_cluster(
     """Runs `kvraft dev --auth` and yields its gateway's origin. If the cluster exits, so does `server`."""
     port = base_port + 2 * NODES
     command = [sys.executable, "-m", "kvraft", "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
-    command += ["--defaults=0.8", f"--base-port={base_port}", f"--allow-origin={origin}"]
+    command += ["--defaults=0.9", f"--base-port={base_port}", f"--allow-origin={origin}"]
     command += [f"--gateway-config={gateway_config}"] if gateway_config else []
     with subprocess.Popen(command) as cluster:  # noqa: S603 - this interpreter, with the user's own flags
         try:
