@@ -56,7 +56,7 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
     `kvraft init --add push` writes its configuration. Relative paths start at the file's directory.
 
     \b
-    defaults = "0.8"                    # the recommended settings; default: none
+    defaults = "0.9"                    # the recommended settings; default: none
     endpoints = "10.0.0.1:7001,10.0.0.2:7001"  # default: $KVRAFT_ENDPOINTS
     ca_file = "ca.pem"                  # for TLS; cert_file and key_file for mTLS
     token_file = "token"                # reloaded when it changes
