@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import signal
 import subprocess
 import sys
@@ -88,7 +89,14 @@ def test_a_command_of_a_watch_gets_the_signal(served: Served, signum: int, tmp_p
     script.write_text(CHILD)
     with served.client() as client:
         written = client.kv.put(b"k", b"v").header.revision
-        arguments = ["watch", "k", "--start-revision", str(written), "--exec", f"{sys.executable} {script}"]
+        arguments = [
+            "watch",
+            "k",
+            "--start-revision",
+            str(written),
+            "--exec",
+            shlex.join([sys.executable, str(script)]),
+        ]
         with served.process(*arguments) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "ready\n"
@@ -181,7 +189,14 @@ def test_a_signal_while_a_command_starts_is_forwarded(
     with served.client() as client:
         written = client.kv.put(b"k", b"v").header.revision
     arguments = {
-        "watch": ["watch", "k", "--start-revision", str(written), "--exec", f"{sys.executable} {script}"],
+        "watch": [
+            "watch",
+            "k",
+            "--start-revision",
+            str(written),
+            "--exec",
+            shlex.join([sys.executable, str(script)]),
+        ],
         "lock": ["lock", "night", "--", sys.executable, str(script)],
     }
     monkeypatch.setattr(subprocess, "Popen", SignalledPopen)

@@ -13,10 +13,11 @@ from tests.fakes.kv_server import FakeNode, FakeServer
 
 
 def shell(server: FakeServer, line: str) -> subprocess.CompletedProcess[str]:
-    """kvctl, as `$K`."""
+    """`$K` runs kvctl. The shell would split the interpreter's path at a space, so it is on PATH."""
+    path = os.pathsep.join([os.path.dirname(sys.executable), os.environ["PATH"]])
     return subprocess.run(
         ["/bin/sh", "-c", line],
-        env={**os.environ, "KVRAFT_ENDPOINTS": server.endpoint, "K": f"{sys.executable} -m kvctl"},
+        env={**os.environ, "KVRAFT_ENDPOINTS": server.endpoint, "PATH": path, "K": "python -m kvctl"},
         capture_output=True,
         text=True,
         timeout=60,
@@ -55,7 +56,7 @@ def test_unexpected_error_exits_6_with_a_debugging_hint(server: FakeServer) -> N
     broken = (
         "import kvctl.commands.get as g; g.connect = lambda _: 1 / 0; from kvctl.__main__ import main; main()"
     )
-    line = f"{sys.executable} -c '{broken}' get k"
+    line = f"python -c '{broken}' get k"
     result = shell(server, line)
     assert result.returncode == ExitCode.INTERNAL
     assert "ZeroDivisionError: division by zero. Set KVRAFT_DEBUG=1" in result.stderr

@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
@@ -101,7 +102,7 @@ def test_a_command_is_run_for_each_change(run: Run, node: FakeNode, tmp_path: Pa
         "found = {k[13:]: v for k, v in sorted(os.environ.items()) if k.startswith('KVRAFT_WATCH_')}\n"
         f"print(sys.argv[1:], found, sys.stdin.read(), file=open({str(tmp_path / 'out')!r}, 'a'))\n"
     )
-    result = run("watch", "a", "--previous", "--exec", f"{sys.executable} {script} 'one two'")
+    result = run("watch", "a", "--previous", "--exec", shlex.join([sys.executable, str(script), "one two"]))
     assert (result.exit_code, result.stdout) == (2, "")
     assert (tmp_path / "out").read_text().splitlines() == [
         "['one two'] {'EVENT_TYPE': 'PUT', 'KEY': 'a', 'PREVIOUS_VALUE': 'old\\\\x0a', 'REVISION': '8', "

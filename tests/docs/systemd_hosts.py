@@ -41,7 +41,9 @@ class Hosts:
         self._root = root
         self.programs = root / "workstation-bin"
         """The directory with `ssh`."""
-        _write_program(self.programs / "ssh", f'exec {sys.executable} {__file__} {root} "$@"')
+        _write_program(
+            self.programs / "ssh", f'exec {shlex.join([sys.executable, __file__, str(root)])} "$@"'
+        )
         for name, code in _PROGRAMS.items():
             _write_program(root / "bin" / name, code)
 
@@ -86,7 +88,7 @@ def _write_program(path: Path, code: str) -> None:
 def _ssh(root: str, destination: str, command: str) -> int:
     machine = Path(root, destination.removeprefix("root@"))
     (machine / "etc/systemd/system").mkdir(parents=True, exist_ok=True)
-    _write_program(machine / "opt/kvraft/bin/kvraft", f'exec {sys.executable} -m kvraft "$@"')
+    _write_program(machine / "opt/kvraft/bin/kvraft", f'exec {shlex.quote(sys.executable)} -m kvraft "$@"')
     moved = io.BytesIO()
     with (
         tarfile.open(fileobj=sys.stdin.buffer, mode="r|") as source,

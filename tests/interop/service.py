@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
+import sys
 from contextlib import asynccontextmanager
+from unittest import mock
 
 import grpc
 
@@ -11,7 +14,9 @@ from kvraft.tls.files import Pem
 from tests.certificates import issue
 from tests.fakes.servers import new_server
 
-messages, services = grpc.protos_and_services("tests/interop/service.proto")
+importlib.import_module("grpc_tools.protoc")
+with mock.patch.object(sys, "path", ["."]):  # protoc's search path, which must be ASCII
+    messages, services = grpc.protos_and_services("tests/interop/service.proto")
 
 ECHO_INITIAL, ECHO_TRAILING = "x-grpc-test-echo-initial", "x-grpc-test-echo-trailing-bin"
 CA = issue(None, ca_name="interop")

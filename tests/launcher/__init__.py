@@ -147,10 +147,10 @@ def _fork_or_execute(*parameters) -> int:
     streams = [standard if given == -1 else given for standard, given in enumerate((stdin, stdout, stderr))]
     if any(map(os.isatty, streams)) or not _has_fixed_sources(directory, variables):
         return _fork_exec(*parameters)
-    request = {
-        "words": words[1:],
-        "variables": variables,
-        "directory": directory,
+    request = {  # in bytes, because the template may have another locale
+        "words": [*map(os.fsencode, words[1:])],
+        "variables": {os.fsencode(name): os.fsencode(value) for name, value in variables.items()},
+        "directory": os.fsencode(directory),
         "umask": umask,
         "new_session": bool(new_session),
         "process_group": process_group,

@@ -76,12 +76,13 @@ def run(request, streams, defaults):
     if request["umask"] >= 0:
         os.umask(request["umask"])
     os.environ.clear()
-    os.environ.update(defaults | request["variables"])
-    is_module = request["words"][0] == "-m"
-    program, *_ = sys.argv[:] = request["words"][is_module:]
-    sys.orig_argv[1:] = request["words"]
+    os.environ.update(defaults)
+    os.environb.update(request["variables"])
+    words = sys.orig_argv[1:] = [*map(os.fsdecode, request["words"])]
+    is_module = words[0] == "-m"
+    program, *_ = sys.argv[:] = words[is_module:]
     if not sys.flags.safe_path:
-        sys.path.insert(0, request["directory"] if is_module else os.path.dirname(program))
+        sys.path.insert(0, os.fsdecode(request["directory"]) if is_module else os.path.dirname(program))
     if is_module:
         runpy.run_module(program, run_name="__main__", alter_sys=True)
     else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import runpy
+import shlex
 import subprocess
 import sys
 import zipfile
@@ -96,11 +97,15 @@ def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path)
 @pytest.mark.needs("git")
 def test_make_demo_installs_no_development_tools(tmp_path: Path) -> None:
     run("git", "clone", ROOT, "clone")
-    assert "C extensions ..." in run("make", "-C", "clone", "demo", f"PYTHON={sys.executable}")
+    output = run("make", "-C", "clone", "demo", f"PYTHON={shlex.quote(sys.executable)}")
+    assert "compiling the gRPC transport ..." in output
+    assert output.count("run `make extensions`") == 1
     programs = tmp_path / "clone" / ".venv" / "bin"
     installed = {
         each["name"]
         for each in json.loads(subprocess.check_output([programs / "pip", "list", "--format=json"]))
     }
     assert installed.isdisjoint({"pytest", "mypy", "grpcio-tools", "starlette"})
+    assert "nghttp2 transport, interpreted modules" in node_of(programs)[0]
+    run("make", "-C", "clone", "extensions")
     assert FAST in node_of(programs)[0]

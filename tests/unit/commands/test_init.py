@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import shutil
 import stat
 import subprocess
@@ -495,7 +496,7 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
 def test_a_bad_addition_writes_nothing(tmp_path: Path, words: str, problem: str) -> None:
     init(tmp_path / "chat", "a")
     before = sorted(tmp_path.rglob("*"))
-    result = init(tmp_path / "chat", *words.split())
+    result = init(tmp_path / "chat", *shlex.split(words))
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
     assert sorted(tmp_path.rglob("*")) == before
 
@@ -553,11 +554,11 @@ def test_init_overwrites_no_existing_file(tmp_path: Path) -> None:
         ("a --metrics-port=65535", "too few ports"),
         ("a --issuer=", "invalid issuer"),
         ("a --issuer=i --jwks-url=http://login/keys", "must use https"),
-        (f"a --issuer=i --jwks-file={__file__}", "invalid issuer"),
+        (f"a --issuer=i --jwks-file={shlex.quote(__file__)}", "invalid issuer"),
     ],
 )
 def test_init_writes_nothing_on_bad_input(tmp_path: Path, words: str, problem: str) -> None:
-    result = init(tmp_path / "chat", *words.split())
+    result = init(tmp_path / "chat", *shlex.split(words))
     assert (result.exit_code, problem in result.output) == (exit_codes.USAGE, True), result.output
     assert list(tmp_path.iterdir()) == []
 

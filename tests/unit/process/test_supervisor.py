@@ -13,7 +13,9 @@ from kvraft.process import exit_codes
 from kvraft.process.supervisor import Supervisor
 from tests.requirements import program
 
-UNIT = Path(__file__).parents[3] / "deploy" / "systemd" / "kvraft.service"
+ROOT = Path(__file__).parents[3]
+UNIT = ROOT / "kvraft" / "commands" / "init" / "kvraft.service"
+"""deploy/systemd has a symbolic link to it, which not every program unpacks from a ZIP archive."""
 
 
 @pytest.mark.parametrize("is_abstract", [False, True])
@@ -38,7 +40,7 @@ def test_systemd_unit_does_not_restart_on_permanent_errors() -> None:
 
 
 @pytest.mark.needs("systemd")
-@pytest.mark.parametrize("source", sorted(UNIT.parent.glob("*.service")), ids=lambda path: path.name)
+@pytest.mark.parametrize("source", sorted(ROOT.glob("deploy/systemd/*.service")), ids=lambda path: path.name)
 def test_systemd_unit_is_valid_and_hardened(source: Path, tmp_path: Path) -> None:
     assert "ProcSubset=" not in source.read_text(), "process metrics need /proc/stat"
     unit = tmp_path / source.name
