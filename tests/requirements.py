@@ -136,6 +136,8 @@ def _installed() -> dict[str, Path]:
     """Returns all programs by name. Debian has servers in /usr/sbin, which is not on a user's PATH."""
     found: dict[str, Path] = {}
     for directory in [*os.get_exec_path(), "/usr/sbin"]:
+        if not os.access(directory, os.R_OK | os.X_OK):  # such as root's, after `su`
+            continue
         for file in Path(directory).absolute().glob("*"):
             if file.name not in found and os.access(file, os.X_OK) and file.is_file():
                 found[file.name] = file

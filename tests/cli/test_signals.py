@@ -30,6 +30,10 @@ while True:  # pause() would miss a signal that arrives just before it
 """
 
 
+def command_of(script: Path) -> str:
+    return shlex.join([sys.executable, str(script)])
+
+
 def test_signal_handlers_are_restored_afterwards() -> None:
     before = [signal.getsignal(signum) for signum in ENDING]
     with signals.raised():
@@ -89,14 +93,7 @@ def test_a_command_of_a_watch_gets_the_signal(served: Served, signum: int, tmp_p
     script.write_text(CHILD)
     with served.client() as client:
         written = client.kv.put(b"k", b"v").header.revision
-        arguments = [
-            "watch",
-            "k",
-            "--start-revision",
-            str(written),
-            "--exec",
-            shlex.join([sys.executable, str(script)]),
-        ]
+        arguments = ["watch", "k", "--start-revision", str(written), "--exec", command_of(script)]
         with served.process(*arguments) as process:
             assert process.stdout is not None
             assert process.stdout.readline() == "ready\n"
@@ -189,14 +186,7 @@ def test_a_signal_while_a_command_starts_is_forwarded(
     with served.client() as client:
         written = client.kv.put(b"k", b"v").header.revision
     arguments = {
-        "watch": [
-            "watch",
-            "k",
-            "--start-revision",
-            str(written),
-            "--exec",
-            shlex.join([sys.executable, str(script)]),
-        ],
+        "watch": ["watch", "k", "--start-revision", str(written), "--exec", command_of(script)],
         "lock": ["lock", "night", "--", sys.executable, str(script)],
     }
     monkeypatch.setattr(subprocess, "Popen", SignalledPopen)
