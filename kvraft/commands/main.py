@@ -261,17 +261,14 @@ def dev(*, data_dir: Path, **options: Any) -> None:
 def dev_token(*, user_id: str, data_dir: Path, device: str, lifetime_s: int) -> None:
     """Print a development JWT for an end user.
 
-    The token is signed by the local issuer of `kvraft dev --auth`. Each call is a new login, whose time is
-    the claim `auth_time`.
+    The token is signed by the local issuer of `kvraft dev --auth`.
     """
     from kvraft.local.issuer import LocalIssuer
 
     if not LocalIssuer.exists(data_dir):
         refuse(f"{data_dir} has no JWT issuer: run `kvraft dev --auth --data-dir {data_dir}` first")
     try:
-        click.echo(
-            LocalIssuer(data_dir).mint(user_id, device_id=device, lifetime_s=lifetime_s, is_login=True)
-        )
+        click.echo(LocalIssuer(data_dir).mint(user_id, device_id=device, lifetime_s=lifetime_s))
     except ValueError as error:
         refuse(str(error))
 

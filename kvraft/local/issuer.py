@@ -59,17 +59,10 @@ class LocalIssuer:
         return jwks_of(self._key, _KEY_ID)
 
     def mint(
-        self,
-        user_id: str,
-        *,
-        device_id: str = "",
-        lifetime_s: float = 3_600,
-        issued_s: float | None = None,
-        is_login: bool = False,
+        self, user_id: str, *, device_id: str = "", lifetime_s: float = 3_600, issued_s: float | None = None
     ) -> str:
         """Returns a JWT for a user, or for one of the user's devices. It is valid for `lifetime_s` from
-        `issued_s` (Unix time; default: now). With `is_login`, that is also its login time; otherwise it has
-        none. Raises ValueError."""
+        `issued_s` (Unix time; default: now). Raises ValueError."""
         if not user_id:
             raise ValueError("the user ID is empty")
         if not 1 <= lifetime_s <= DAY_MS // 1_000:
@@ -84,6 +77,4 @@ class LocalIssuer:
         }
         if device_id:
             claims["dev"] = device_id
-        if is_login:
-            claims["auth_time"] = issued_s
         return jwt.encode(claims, self._key, _ALGORITHM, headers={"kid": _KEY_ID})

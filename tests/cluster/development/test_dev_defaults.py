@@ -7,8 +7,6 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-import jwt
-
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 from tests.cluster.development.test_dev import read_until
@@ -53,8 +51,6 @@ def test_a_secured_sharded_cluster_lacks_only_backups(tmp_path):
     with dev(tmp_path, *flags) as (process, variables):
         ann = kvraft("dev-token", f"--data-dir={tmp_path}", "ann").stdout.strip()
         assert [register(ports[4], "ann", token) for token in (ann, None)] == [200, 401]
-        claims = jwt.decode(ann, options={"verify_signature": False})
-        assert claims["auth_time"] == claims["iat"]
         lacking = {(cell, key, "missing") for cell in (0, 1) for key in BACKUPS}
         socket = {"KVRAFT_ENDPOINTS": f"unix:{first_socket(process)}"}
         assert report(socket) == (lacking, {"gateway", "push"})
