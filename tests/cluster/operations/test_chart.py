@@ -150,6 +150,12 @@ def test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready(pods: 
     assert readiness is not None, "tests/deploy/test_releases.py assumes that a removed cell stays ready"
 
 
+def test_a_ready_cell_whose_metrics_fail_is_not_taken_for_removed() -> None:
+    serves = script("check_removal.py")["serves"]
+    serves.__globals__["get"] = lambda _, path: "ok" if path == "/readyz" else None
+    assert serves({"kind": "cell", "address": "chat-cell1-1:9601"})
+
+
 @pytest.mark.release(covered_by="test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready")
 def test_the_second_of_two_members_is_deleted_only_after_its_removal(pods: Pods) -> None:
     pods.release.objects = rendered("--set=replicas=2,config.segment_bytes=4MiB")

@@ -36,7 +36,9 @@ def serves(pod: dict[str, str]) -> bool:
         return False
     if pod["kind"] == "member":
         return True
-    shards = re.search(r"^kvraft_cell_shards (\S+)", get(pod["address"], "/metrics") or "", re.MULTILINE)
+    if (metrics := get(pod["address"], "/metrics")) is None:
+        return True
+    shards = re.search(r"^kvraft_cell_shards (\S+)", metrics, re.MULTILINE)
     return shards is not None and float(shards[1]) > 0
 
 
