@@ -20,10 +20,13 @@ LOCK := tools/packaging/constraints.txt
 LOCKED := PIP_CONSTRAINT=$(LOCK) PIP_BUILD_CONSTRAINT=$(LOCK)
 # `install` builds the C extensions itself, so that warnings are visible. Python compiles the few modules that it imports.
 PIP := $(LOCKED) $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile
-# Installs the checkout with the extras $(1). pip records its absolute path, with which Python cannot start if the locale
-# lacks one of the path's characters, so the path is then made relative. --use-pep517 builds all packages before that.
+# Installs the checkout with the extras $(1). pip records the checkout's path in a .pth file, and Python cannot start if the
+# locale lacks one of its characters, so a path that is not ASCII is then made relative. With --use-pep517, pip builds every
+# package before it writes that file.
 install-kvraft = KVRAFT_COMPILE=0 $(PIP) --use-pep517 --editable $(1) && \
-	for file in $(VENV)/lib/python*/site-packages/*kvraft.pth; do printf '%s\n' ../../../.. ../../../../cli > $$file; done
+	for file in $$(LC_ALL=C grep -l '[^ -~]' $(VENV)/lib/python*/site-packages/*kvraft.pth); do \
+		printf '%s\n' ../../../.. ../../../../cli > $$file; \
+	done
 PROTOC := $(BIN)/python -m grpc_tools.protoc -I protos
 
 .DEFAULT_GOAL := help
@@ -56,6 +59,11 @@ QUICK_INSTALLS := install-demo install-quickstart install-test
 $(QUICK_INSTALLS): install-%:
 	@$(MAKE) --silent --no-print-directory $(if $(filter -j%,$(MAKEFLAGS)),,--jobs=2) $(VENV)/.installed-$* transport
 
+# Beside another goal, that second make would install into the same environment at the same time.
+ifneq ($(and $(word 2,$(MAKECMDGOALS)),$(filter demo demo-cells quickstart test $(QUICK_INSTALLS),$(MAKECMDGOALS))),)
+.NOTPARALLEL:
+endif
+
 .PHONY: quickstart
 quickstart: install-quickstart ## Install what the quickstart and the tutorial use into .venv
 
@@ -64,10 +72,16 @@ $(BIN)/python:
 	@echo "creating $(VENV) ..."
 	@$(PYTHON) -m venv $(VENV)
 
-$(VENV)/.installed-cython: pyproject.toml $(LOCK) | $(BIN)/python
+$(VENV)/.installed-cython: pyproject.toml $(LOCK) | $(BIN)/python location-check
 	@echo "installing kvraft into $(VENV) ..."
 	@$(PIP) cython
-	@touch $@
+	@pwd -P > $@
+
+# A virtual environment contains absolute paths.
+.PHONY: location-check
+location-check:
+	@test ! -s $(VENV)/.installed-cython || test "$$(< $(VENV)/.installed-cython)" -ef . || \
+		{ echo "the checkout has been moved or copied since $(VENV) was created: run make clean first" >&2; exit 1; }
 
 # Each of the following installations includes those before it.
 $(VENV)/.installed-demo: $(VENV)/.installed-cython

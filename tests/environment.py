@@ -6,9 +6,12 @@ a proxy or a terminal. A test of such a setting makes it itself.
 
 from __future__ import annotations
 
+import locale
 import os
 import re
+import tempfile
 import time
+from contextlib import suppress
 
 import pytest
 
@@ -22,10 +25,17 @@ _FIXED = {"LANG": "C.UTF-8", "TZ": "UTC", "TERM": "xterm"}
 _LOOPBACK = "127.0.0.1,localhost,::1"
 
 
+def _prefer_plain_temporary_directory() -> None:
+    """Tests put temporary paths into command lines and Unix socket addresses, which have about 100 bytes."""
+    if not re.fullmatch(r"[\w/.-]{,20}", tempfile.gettempdir(), re.ASCII) and os.access("/tmp", os.W_OK):
+        os.environ["TMPDIR"] = tempfile.tempdir = "/tmp"
+
+
 class Plugin:
     """Resets the environment of each process that runs tests."""
 
     def __init__(self) -> None:
+        _prefer_plain_temporary_directory()
         self._proxies = {name: value for name, value in os.environ.items() if name.lower().endswith("_proxy")}
         if self._proxies:
             exempt = os.environ.get("no_proxy") or os.environ.get("NO_PROXY")
@@ -44,6 +54,8 @@ class Plugin:
                 del os.environ[name]
             self._remove_proxies()
             os.environ.update(_FIXED)
+            with suppress(locale.Error):  # older macOS lacks it
+                locale.setlocale(locale.LC_CTYPE, _FIXED["LANG"])
             time.tzset()
             os.umask(0o022)
 

@@ -156,7 +156,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    if collection_path.match("test_*.py") and not _is_collected(config.option.suite, collection_path):
+    is_test_file = collection_path.match("test_*.py") and collection_path.is_relative_to(TESTS)
+    if is_test_file and not _is_collected(config.option.suite, collection_path):
         return True
     return None
 

@@ -86,6 +86,27 @@ def test_an_installation_includes_the_smaller_ones(first: str, later: list[str])
     assert {step for target in later for step in make(target)} == {"transport"}
 
 
+@pytest.mark.parametrize("goals", ["lint test", "install-demo test"])
+def test_parallel_goals_install_each_step_once(goals: str) -> None:
+    Path("tool").write_text("#!/bin/sh\n")
+    Path("tool").chmod(0o755)
+    Path(".venv/bin").mkdir(parents=True)
+    for name in ("ruff", "lint-imports"):
+        Path(".venv/bin", name).symlink_to("../../tool")
+    steps = make("--jobs=4", *goals.split())
+    assert (steps.count("venv"), steps.count("cython")) == (1, 1)
+
+
+def test_a_moved_checkout_gets_a_remedy(monkeypatch: pytest.MonkeyPatch) -> None:
+    make("install-demo")
+    monkeypatch.chdir(Path.cwd().rename(Path.cwd().with_name("moved")))
+    ran = subprocess.run(["make", "demo"], capture_output=True, text=True, check=False)
+    assert ran.returncode != 0
+    assert "run make clean" in ran.stderr
+    make("clean")
+    assert "kvraft" in make("install-demo")
+
+
 def test_python_finds_the_checkout_in_any_locale() -> None:
     """Python reads a .pth file in the locale's encoding, and does not start if that fails."""
     make("install-demo")

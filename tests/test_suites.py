@@ -147,6 +147,10 @@ def test_a_mark_that_its_suite_would_miss_is_an_error(tmp_path: Path) -> None:
     assert "--suite=acceptance would miss unit/test_unit.py" in ran.stderr
 
 
+def test_the_quickstarts_test_may_be_saved_in_the_checkout(pytestconfig: pytest.Config) -> None:
+    assert not suites.pytest_ignore_collect(suites.TESTS.parent / "test_failover.py", pytestconfig)
+
+
 def test_files_listed_in_the_suites_exist() -> None:
     listed = (*suites.MAIN, *suites.LONGEST, *suites.OMITTED, *suites.ALWAYS_MAIN, *suites.DEVELOPMENT_TOOLS)
     assert [name for name in listed if not (suites.TESTS / name).exists()] == []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import ssl
 from contextlib import closing, suppress
 from datetime import timedelta
@@ -123,9 +124,10 @@ def test_certs_command_prints_a_loadable_configuration(tmp_path: Path) -> None:
     flags = {"node_id": "1", "data_dir": str(tmp_path)}
     config = load_config(file=file, environment={}, flags=flags)[0]
     assert config.tls_cert_file == tmp_path / "certs" / "node1" / "server.pem"
-    assert "CN=billing" in certs(
-        "show", certs("client", directory, "billing").split("CERT_FILE=")[1].split()[0]
+    certificate, *_ = shlex.split(
+        certs("client", directory, "billing").split("CERT_FILE=")[1].splitlines()[0]
     )
+    assert "CN=billing" in certs("show", certificate)
 
 
 @pytest.mark.parametrize(
