@@ -105,7 +105,7 @@ SETTINGS = (
         value="8s",
         release="0.8",
         reason="Without it, a flood of writes without deadlines can queue for minutes, and raises no alarm.",
-        remedy='Give patient calls a deadline, and then set `queue_timeout_ms = "8s"`.',
+        remedy='Give a deadline to calls that may wait longer, and then set `queue_timeout_ms = "8s"`.',
     ),
     Setting(
         component="node",
@@ -179,7 +179,8 @@ SETTINGS = (
         release="0.8",
         reason="Without it, a removed device registers again if its token has no login time and is "
         "refreshed, or if its app has a chat SDK before 0.8.",
-        remedy="Give your tokens a login time, and then set `keep_removed_out = true`.",
+        remedy="Give your tokens a login time, name it with `kvctl issuer set --login-time-claim`, and then "
+        "set `keep_removed_out = true`.",
     ),
     Setting(
         component="push",
