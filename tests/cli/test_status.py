@@ -47,6 +47,14 @@ def test_the_runtime_is_shown_once_unless_nodes_differ(run: Run, server: FakeSer
         assert f"runtime of {other.endpoint}: nghttp2 transport, interpreted modules" in lines
 
 
+@pytest.mark.parametrize("is_compiled", [False, True])
+def test_interpreted_nodes_get_the_command_that_compiles_them(
+    run: Run, node: FakeNode, is_compiled: bool
+) -> None:
+    node.transport, node.compiled = "nghttp2", is_compiled
+    assert run("status").stdout.count("as many messages: run `make extensions`") == (not is_compiled)
+
+
 def test_an_advisory_alarm_fails_the_check_but_permits_a_restart(
     run: Run, server: FakeServer, node: FakeNode
 ) -> None:

@@ -23,6 +23,7 @@ from kvctl.sharding.cells import (
 )
 from kvctl.sharding.shard_plan import ids_text
 from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted, warn_of_missing
+from kvraft import compiled
 
 if TYPE_CHECKING:
     from kvraft.client import Cell, KvraftError, ShardMap, Status
@@ -177,6 +178,8 @@ def _runtimes(statuses: Mapping[str, Status]) -> Iterator[str]:
     for text, some in endpoints.items():
         is_common = len(some) == len(statuses)
         yield f"runtime: {text}" if is_common else f"runtime of {', '.join(some)}: {text}"
+    if any(each.transport and not each.compiled for each in statuses.values()):
+        yield f"{compiled.GAIN}: run `make extensions` in the nodes' checkout, or install a manylinux wheel"
 
 
 def _notes(statuses: Mapping[str, Status]) -> Iterator[str]:
