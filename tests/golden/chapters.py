@@ -318,7 +318,8 @@ async def push(c: Cast) -> None:
             {field: entry[field] for field in ("user_id", "device_id", "lease_revision")}
             | {"outcome": f"PUSH_OUTCOME_{outcome}"}
             for entry, outcome in zip(leased["entries"], outcomes, strict=False)
-            if outcome
+            # The feed also has the entries of other casts, which need their tokens later.
+            if outcome and (outcome != "TOKEN_INVALID" or entry["user_id"] in c.users)
         ]
         for _ in range(2 if results else 0):
             await c.do("Push.AcknowledgePushEntries", results=results)

@@ -89,8 +89,9 @@ class Messenger:
         """Starts or restarts some or all cells, with their clocks set to a time."""
         cell_ids = cell_ids or tuple(self.cells.clusters)
         await self.stop(signal.SIGTERM, *cell_ids)
+        ahead_s = int(time_s - time.time())  # the same for all, however long a start takes
         for cell_id in cell_ids:
-            self.ahead_s[cell_id] = int(time_s - time.time())
+            self.ahead_s[cell_id] = ahead_s
             self.cells[cell_id].programs[1] = ["wrong_clock.py", str(self.ahead_s[cell_id])]
             self.cells[cell_id].start(1)
         await asyncio.gather(*(self.cells[cell_id].leader() for cell_id in cell_ids))
