@@ -85,7 +85,7 @@ def frames() -> list[Message]:
         rejected_index=Index(8), hint_index=Index(5), hint_term=Term(4), **_BETWEEN
     )
     heartbeat = Heartbeat(
-        commit_index=Index(8), round=3, delay_ms=10, disk_ms=30, fastest_disk_ms=5, **_BETWEEN
+        commit_index=Index(8), round=3, delay_ms=10, disk_ms=30, fastest_disk_ms=5, lag_ms=7, **_BETWEEN
     )
     alive = HeartbeatResponse(
         round=3,

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import contextlib
+import hashlib
 import json
 import signal
 import subprocess
@@ -19,13 +21,17 @@ from typing import Any
 import grpc
 
 import tests.tar_filter  # noqa: F401 - the recorders run without conftest.py
+from kvraft.api.authorization import new_token
+from kvraft.api.shards import shard_of
 from kvraft.tls.credentials import CallerCredentials
-from kvraft.v1.gateway_pb2 import MultiplexRequest
 from kvraft.v1.gateway_pb2_grpc import GatewayServiceStub
+from kvraft.v1.kv_pb2 import StreamRangeRequest, StreamRangeResponse
+from kvraft.v1.kv_pb2_grpc import KvServiceStub
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, eventually
 from tests.golden import record
-from tests.golden.chapters import DEVICES, Cast
+from tests.golden.chapters import DAY_S, DEVICES, Cast
+from tests.golden.connection import Connection
 from tests.golden.story import GOLDEN
 
 ARCHIVES = sorted(GOLDEN.glob("messengers/*/*.tar.xz"))
@@ -72,6 +78,8 @@ class Messenger:
         self.ahead_s = dict.fromkeys(self.cells.clusters, 0)
         """How far each cell's clock is ahead."""
         self._channels: dict[tuple[str, int], grpc.aio.Channel] = {}
+        self._metadata: record.Metadata = ()
+        """The administrator's token, during `requiring_tokens`."""
 
     @contextlib.asynccontextmanager
     async def running(self) -> AsyncIterator[Messenger]:
@@ -127,26 +135,76 @@ class Messenger:
 
     async def call(self, method: str, request: dict[str, Any], user: str = "") -> Any:
         """Calls cell 0 as the administrator, or as an end user if it is secured."""
-        return await record.call(self._channel(user), method, request)
+        return await record.call(self._channel(user), method, request, self._metadata)
 
-    async def visit(self, user: str, device: str) -> None:
-        """Connects a device that synchronizes, as a gateway does, and disconnects it."""
+    async def settle(self) -> None:
+        """Waits until all cross-shard effects are delivered."""
+        if await self._owners():
+            await self.cells.settled()
+
+    async def first_page(self, key: bytes) -> StreamRangeResponse:
+        """Reads one key with StreamRange."""
+        request = StreamRangeRequest(range={"prefix": key})
+        (page,) = [each async for each in KvServiceStub(self._channel("")).StreamRange(request)]
+        return page
+
+    @contextlib.asynccontextmanager
+    async def connect(self, user: str, device: str, **hello: Any) -> AsyncIterator[Connection]:
+        """Connects a device that synchronizes, as a gateway does. `hello` are further fields."""
         named = {"user_id": user, "device_id": device}
         token = "" if self.is_sharded else self.cells[0].user_token(user, issued_s=int(self.time_s()))
-        opening = {"hello": named | {"token": token, "ephemeral_read_receipts": True}, "may_register": True}
-        cell_id = await self.cells.owner(user) if self.is_sharded else 0
-        stream = GatewayServiceStub(self._channel("", cell_id)).Multiplex(timeout=PATIENCE_S)
-        await stream.write(MultiplexRequest(gateway_key=bytes(32), commands=[{"handle": 1, "open": opening}]))
-        while not (events := (await stream.read()).events):
-            pass
-        assert events[0].HasField("opened"), events
-        await stream.write(MultiplexRequest(commands=[{"handle": 1, "close": {}}]))
+        owners = await self._owners()
+        channel = self._channel("", owners[shard_of(user)] if owners else 0)
+        connection = Connection(
+            GatewayServiceStub(channel).Multiplex(timeout=PATIENCE_S, metadata=self._metadata)
+        )
+        await connection.open(named | {"token": token, "ephemeral_read_receipts": True} | hello)
+        yield connection
+        await connection.close()
 
         async def is_closed() -> bool:
             return "session" not in await self.call("Session.GetSession", named)
 
         await eventually(is_closed, "the session has ended")
-        stream.cancel()
+        connection.stream.cancel()
+
+    async def visit(self, user: str, device: str, **hello: Any) -> None:
+        """Connects a device, and disconnects it."""
+        async with self.connect(user, device, **hello) as connection:
+            assert not connection.refusal, connection.refusal
+
+    @contextlib.asynccontextmanager
+    async def requiring_tokens(self) -> AsyncIterator[None]:
+        """Enables auth on the cells without TLS, which otherwise ignore the tokens of devices."""
+        if not self.is_sharded:
+            yield
+            return
+        token, c = new_token(), self.cast("", 0, 0)
+        sha256 = base64.b64encode(hashlib.sha256(token.encode()).digest()).decode()
+        await c.do("Auth.UpdatePrincipal", principal={"name": "operator", "roles": ["admin"]})
+        await c.do("Auth.CreateToken", principal="operator", sha256=sha256, expire_time=c.at(DAY_S))
+        self._metadata = (("authorization", f"Bearer {token}"),)
+        await self._switch_auth("Auth.EnableAuth", is_enabled=True)
+        yield
+        await self._switch_auth("Auth.DisableAuth", is_enabled=False)
+        self._metadata = ()
+        await c.do("Auth.DeletePrincipal", principal="operator")
+
+    async def _switch_auth(self, method: str, *, is_enabled: bool) -> None:
+        channels = [self._channel("", cell_id) for cell_id in {0, *await self._owners()}]
+        assert "error" not in await self.call(method, {})
+
+        async def has_switched() -> bool:
+            responses = [await record.call(each, "Auth.WhoAmI", {}, self._metadata) for each in channels]
+            return all(each.get("enabled") == is_enabled for each in responses)
+
+        await eventually(has_switched, "every cell has the auth configuration")
+
+    async def _owners(self) -> list[int]:
+        """Returns the cell of each shard, or nothing before the cluster is sharded."""
+        response = await self.call("Cell.GetShardMap", {"linearizable": True}) if self.is_sharded else {}
+        assert "error" not in response, response
+        return response.get("shard_map", {}).get("owners", [])
 
     def _channel(self, user: str, cell_id: int = 0) -> grpc.aio.Channel:
         if (user, cell_id) not in self._channels:

@@ -45,9 +45,10 @@ LEASE_READS = ["--lease-reads"] if Version(__version__) >= Version("0.7.0") else
 """With this flag, the logs of followers record the duration of their promises."""
 
 Call = tuple[str, dict[str, Any]]
+Metadata = tuple[tuple[str, str], ...]
 
 
-async def call(channel: grpc.aio.Channel, name: str, request: dict[str, Any]) -> Any:
+async def call(channel: grpc.aio.Channel, name: str, request: dict[str, Any], metadata: Metadata = ()) -> Any:
     """Calls "Service.Method" with JSON, and returns the response or the status code as JSON."""
     service, _, rpc = name.partition(".")
     __import__(f"kvraft.v1.{service.lower()}_pb2")
@@ -56,7 +57,7 @@ async def call(channel: grpc.aio.Channel, name: str, request: dict[str, Any]) ->
     decode = message_factory.GetMessageClass(method.output_type).FromString
     stub = channel.unary_unary(f"/kvraft.v1.{service}Service/{rpc}", response_deserializer=decode)
     try:
-        response = await stub(message.SerializeToString(), timeout=60, wait_for_ready=True)
+        response = await stub(message.SerializeToString(), timeout=60, metadata=metadata, wait_for_ready=True)
     except grpc.aio.AioRpcError as error:
         return {"error": error.code().name}
     return json_format.MessageToDict(

@@ -26,11 +26,13 @@ from tests.cluster.support.harness import eventually
 from tests.golden import archives, chapters
 from tests.golden.archives import KEY, OLD_KEY, STORE, Target
 from tests.golden.chapters import DAY_S, Cast, b64
+from tests.golden.episodes import Run, compaction, imports, logins, receipts
 from tests.golden.messenger import Messenger, pack
 from tests.golden.record import JWKS
 from tests.golden.record_messenger import use_own_host
 
 LATEST = Target("latest")
+RUN = Run("a", 0, 1)
 
 
 class Story:
@@ -156,11 +158,14 @@ async def _record(kind: str, directory: Path, folder: Path) -> None:
         for chapter in (chapters.introduce, chapters.absent_devices, chapters.notifications):
             await chapter(m.absent_cast)
         await chapters.while_absent(m.absent_cast)
+        await RUN.begin(m)
+        await RUN.finish(m, imports, receipts, compaction)
         targets = await STORIES[kind](story) | {"latest": LATEST}
+        await RUN.finish(m, logins)  # no restore to an earlier time undoes a removal or a theft
         await story.mark()
 
     users = [user for cast in (*story.casts, m.absent_cast) for user in cast.users]
-    facts = {"time": int(time.time()) + 60, "users": users, "restores": {}}
+    facts = {"time": int(time.time()) + 60, "users": users, "episodes": [RUN], "restores": {}}
     for name, target in targets.items():
         async with archives.messenger(directory / name, kind).running() as new:
             await archives.restore_all(new, kept, target, facts["time"])

@@ -12,7 +12,8 @@ Each archive holds:
     backup        a backup of the same state
     logs/cellN    the log, continued until those entries were delivered and all data had expired (`logs`)
     states/cellN  the rows with which the log of a restored cell begins
-    facts.json    the time of the kill, the final digests, and what users saw after the delivery
+    facts.json    the time of the kill, the final digests, what users saw after the delivery, and the
+                  runs of the `episodes`
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ from kvraft.version import __version__
 from tests.cluster.support.harness import eventually
 from tests.golden import chapters, logs
 from tests.golden.chapters import DAY_S, Cast
+from tests.golden.episodes import Run, cursors
 from tests.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, pack, unpack
 
 HOST = "127.3.0.1"
@@ -53,21 +55,38 @@ class Story(NamedTuple):
     """Those with too much data for `Messenger.seen_by`."""
     starts: Mapping[int, logs.Start] = {}
     """The first state of each restored cell."""
+    runs: Sequence[Run] = ()
+    """The finished runs of the episodes."""
+    cursors: Mapping[str, str] = {}
+    """By the tag of their cast, whose far members are in cell 1."""
 
 
 def _users(casts: list[Cast]) -> list[str]:
     return [user for cast in casts for user in cast.users]
 
 
-async def _settle(m: Messenger) -> None:
-    if m.is_sharded and (await m.cells.shard_map()).version:
-        await m.cells.settled()
-
-
 async def _run(m: Messenger, cast: Cast, *chosen: Any) -> None:
     for chapter in chosen:
         await chapter(cast)
-        await _settle(m)
+        await m.settle()
+
+
+async def _begin_episodes(m: Messenger, *tags: str) -> list[Run]:
+    """Begins a run for each cell, with its near members there."""
+    runs = [Run(tag, near, 1 - near) for tag, near in zip(tags, m.cells.clusters, strict=False)]
+    for run in runs:
+        await run.begin(m)
+    return runs
+
+
+async def _record_cursor(m: Messenger, tag: str) -> dict[str, str]:
+    return {tag: await cursors.record(m, m.cast(tag, 0, 1))}
+
+
+async def _finish_while_held(m: Messenger, runs: list[Run]) -> None:
+    for run in runs:
+        await _hold(m)
+        await run.finish(m)
 
 
 async def _pass_time(m: Messenger, time_s: float) -> None:
@@ -118,7 +137,7 @@ async def _shard(m: Messenger) -> list[Cast]:
     return casts
 
 
-async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: float) -> None:
+async def _leave_entries_waiting(m: Messenger, casts: list[Cast], runs: list[Run], checked_s: float) -> None:
     """Holds the cells, and causes every effect. Members last asked about their groups at `checked_s`."""
     await m.start(checked_s + WEEK_S - 15)
     await _hold(m)
@@ -132,6 +151,7 @@ async def _leave_entries_waiting(m: Messenger, casts: list[Cast], checked_s: flo
     for cast in casts:
         await _hold(m)
         await chapters.while_held(cast)
+    await _finish_while_held(m, runs)
     await _hold(m)
     await chapters.while_absent(m.absent_cast)
     await _quiet(m)
@@ -146,7 +166,9 @@ async def _tell(m: Messenger) -> Story:
         assert [line async for line in admin.admin.export_user(casts[0].ann, note="an audit entry")]
     await _run(m, m.absent_cast, chapters.introduce, chapters.absent_devices)
     if m.is_sharded:
+        await (moved := Run("a", 0, 1)).begin(m)
         casts += await _shard(m)
+        await moved.finish(m)
     for name in ("archive", "worker", "brief"):  # a flood would triple the size of the recording
         await large.do("Change.UpdateSubscription", subscription=_PAUSED | {"name": name})
     await _run(m, large, chapters.introduce, chapters.history_quotas, chapters.full_queue, chapters.subscribe)
@@ -160,13 +182,15 @@ async def _tell(m: Messenger) -> Story:
     late = [m.cast("d", 0, 1), m.cast("e", 1, 0)][: len(m.ahead_s)]
     for cast in late:
         await _run(m, cast, chapters.introduce, chapters.before_the_hold)
+    runs, advanced = await _begin_episodes(m, "d", "e"), await _record_cursor(m, "cursor-d")
     if m.is_sharded:
-        await _leave_entries_waiting(m, late, checked_s)
+        await _leave_entries_waiting(m, late, runs, checked_s)
     else:
+        await runs[0].finish(m)
         await _run(m, late[0], chapters.while_held)
         await _run(m, m.absent_cast, chapters.while_absent)
         await _quiet(m)
-    return Story(_users([*casts, *late, m.absent_cast]), large.users)
+    return Story(_users([*casts, *late, m.absent_cast]), large.users, runs=runs, cursors=advanced)
 
 
 async def _upgrade(m: Messenger) -> Story:
@@ -179,15 +203,18 @@ async def _upgrade(m: Messenger) -> Story:
     async with m.cells.admin() as admin:
         await admin.cluster.finalize_upgrade()
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
-    await _settle(m)
+    await m.settle()
     cast = m.cast("u", 1, 0)
     await _run(m, cast, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
     await _run(m, m.cast("b", 0, 1), chapters.continue_conversations, chapters.absent_devices)
     await m.cells.move(m.cast("b", 0, 1).bob, 0)
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
+    runs, advanced = await _begin_episodes(m, "u"), await _record_cursor(m, "cursor-u")
+    await _finish_while_held(m, runs)
     await _hold(m)
     # `CHAPTERS` has leased the push entries of the absent cast, so its notifications are no longer known.
-    return Story([user for user in facts["users"] if user not in m.absent_cast.users] + list(cast.users))
+    users = [user for user in facts["users"] if user not in m.absent_cast.users]
+    return Story([*users, *cast.users], runs=runs, cursors=advanced)
 
 
 async def _restore_one_cell(m: Messenger) -> Story:
@@ -201,6 +228,7 @@ async def _restore_one_cell(m: Messenger) -> Story:
         await _run(m, cast, chapters.introduce, chapters.sessions, chapters.messages, chapters.media)
         await _run(m, cast, chapters.queues)
     await _run(m, m.absent_cast, chapters.introduce, chapters.absent_devices, chapters.notifications)
+    runs = await _begin_episodes(m, "d", "e")
     await _hold(m)
     await _back_up(m, backup := m.cells.directory / "earlier")
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
@@ -225,10 +253,11 @@ async def _restore_one_cell(m: Messenger) -> Story:
     for cast in late:
         await _hold(m)
         await chapters.while_held(cast)
+    await _finish_while_held(m, runs)
     await _hold(m)
     await chapters.while_absent(m.absent_cast)
     await _quiet(m)
-    return Story(_users([*casts, *late, m.absent_cast]), starts={1: start})
+    return Story(_users([*casts, *late, m.absent_cast]), starts={1: start}, runs=runs)
 
 
 SCENARIOS = {"single": _tell, "sharded": _tell, "upgraded": _upgrade, "restored": _restore_one_cell}
@@ -266,12 +295,13 @@ async def _record(m: Messenger, kind: str, kept: Path) -> None:
         shutil.copytree(cluster.data_directory(1), kept / f"cell{cell_id}" / "node1")
 
     await _pass_time(m, facts["time"] + 2 * HOLD_S)
-    await _settle(m)
+    await m.settle()
     facts["users"] = {user: await m.seen_by(user) for user in story.users}
     facts["details"] = {user: await m.details_of(user) for user in (*story.users, *story.large_users)}
     facts["annotations"] = {user: await m.annotations_of(user) for user in story.users}
     facts["quotas"] = (await m.call("Admin.GetQuotas", {})).get("quotas")
     facts["changes"] = await m.drain_changes()
+    facts["episodes"], facts["cursors"] = story.runs, story.cursors
     await _pass_time(m, m.time_s() + 400 * DAY_S)  # everything expires
     digests = [(await cluster.status(1)).state_digest for cluster in m.cells]
     await m.stop(signal.SIGKILL)

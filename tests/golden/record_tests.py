@@ -39,6 +39,7 @@ SOURCES = (
     "sim/test_moves.py",
     "sim/test_notifications.py",
     "sim/test_periodic_synchronization.py",
+    "sim/test_receipts.py",
     "sim/test_reused_ids.py",
     "sim/test_rewrites.py",
     "sim/test_unread.py",

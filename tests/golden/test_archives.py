@@ -12,6 +12,7 @@ from tests.compat.releases import unless_last
 from tests.golden import archives
 from tests.golden.archives import LOG_ARCHIVES, Target
 from tests.golden.chapters import b64, name_in
+from tests.golden.episodes import Run
 from tests.golden.messenger import facts_of, kind_of, name_of, unpack
 from tests.golden.recorded import assert_same
 from tests.golden.test_messengers import assert_absence_and_notifications_continue
@@ -93,6 +94,8 @@ def test_released_archive_restores_the_same_data(archive: Path, name: str, tmp_p
             assert_auth(*auth, present, withdrawn)
             if m.absent_cast.ann in facts["users"]:  # recorded from feature level 6
                 await assert_absence_and_notifications_continue(m)
+            for run in facts.get("episodes", ()):  # recorded from feature level 7
+                await Run(*run).check(m)
             for cluster in m.cells:
                 async with cluster.admin() as admin:
                     await assert_consistent(admin)

@@ -12,6 +12,7 @@ import pytest
 from tests.cluster.support.harness import eventually
 from tests.compat.releases import unless_last
 from tests.golden.chapters import ABSENT_AFTER, b64
+from tests.golden.episodes import Run, cursors
 from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.golden.recorded import assert_same
 from tests.golden.test_releases import assert_consistent
@@ -72,6 +73,8 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
         await assert_waiting_messages_arrived_once(m, "e", 1, 0)
     if m.absent_cast.ann in facts["users"]:  # recorded from feature level 6
         await assert_absence_and_notifications_continue(m)
+    for run in facts.get("episodes", ()):  # recorded from feature level 7
+        await Run(*run).check(m)
     for cluster in m.cells:
         async with cluster.admin() as admin:
             await assert_consistent(admin)
@@ -101,6 +104,9 @@ def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_
                 await m.cells.settled()
             if source == "backup":
                 assert "error" not in await m.call("Media.AdoptMediaStore", {})
+            else:  # after a restore, devices reload
+                for tag, cursor in facts.get("cursors", {}).items():
+                    await cursors.check(m.cast(tag, 0, 1), cursor)
             await assert_whole(m, facts)
 
     asyncio.run(scenario())

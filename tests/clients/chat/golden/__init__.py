@@ -2,7 +2,8 @@
 
 At a release, append the checksum of its archive to tests/data/chat/SHA256SUMS. An archive holds:
 
-    USER-DEVICE.sqlite   the storages of five devices, as `record.mjs` left them
+    USER-DEVICE.sqlite   the storages of the devices, as `record.mjs` left them
+    expo                 from 0.8.0: the database and the unsent file of an Expo app (`expo.mjs`)
     node1, media         the node whose queues have their waiting messages
     released.mjs         the release's SDK and MLS example, for the devices that are not upgraded; see NOTICES
     facts.json           the time, what the users wrote, and what each device showed offline

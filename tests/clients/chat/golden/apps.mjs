@@ -7,7 +7,7 @@ import { pathToFileURL } from "node:url";
 export const [directory, gateway, aheadS] = process.argv.slice(2);
 const PATIENCE_MS = 60_000;
 /** The names of the databases contain the URL, so it must not depend on the gateway's port. */
-const URL = "http://gateway.test";
+export const URL = "http://gateway.test";
 const redirect = (url) => String(url).replace("gateway.test", gateway);
 
 const { Date, fetch } = globalThis;
@@ -21,16 +21,18 @@ globalThis.Date = class extends Date {
 globalThis.fetch = (url, options) => fetch(redirect(url), options);
 
 const inPackage = (path) => createRequire(new globalThis.URL(`../../../../${path}/package.json`, import.meta.url));
-const { Database } = inPackage("clients/chat")("node-sqlite3-wasm");
+export const { Database } = inPackage("clients/chat")("node-sqlite3-wasm");
 
 /** The SDK and the example's hooks, as they were when the storages were written. */
 export const released = await import(pathToFileURL(`${directory}/released.mjs`));
 
-/** Returns the same from this tree. */
+/** Imports a module as this tree's example would. */
+export const importExample = (name) => import(pathToFileURL(inPackage("examples/encrypted").resolve(name)));
+
+/** Returns this tree's version of `released`. */
 export async function importCurrent() {
-  const { resolve } = inPackage("examples/encrypted");
   const names = ["kvraft-chat", "kvraft-chat/encryption", "kvraft-chat/sqlite", "./dist/mls.js"];
-  return Object.assign({}, ...(await Promise.all(names.map((name) => import(pathToFileURL(resolve(name)))))));
+  return Object.assign({}, ...(await Promise.all(names.map(importExample))));
 }
 
 /** Repeats a check until it passes, and returns its result. */
@@ -70,16 +72,12 @@ export class App {
 
   async open({ isOnline = true } = {}) {
     const app = this;
-    const { connect, endToEnd, sqliteStorage } = this.sdk;
-    this.database = new Database(`${directory}/${this.name}.sqlite`);
-    this.database.exec("PRAGMA synchronous = OFF");
-    this.chat = await connect({
+    this.chat = await this.connect({
       url: URL,
       userId: this.userId,
       deviceId: this.deviceId,
       getToken: isOnline ? undefined : () => Promise.reject(new Error("offline")),
-      storage: sqliteStorage({ getAllAsync: async (statement, values) => this.database.all(statement, values) }),
-      encryption: endToEnd(this.hooks.mlsHooks()),
+      encryption: this.sdk.endToEnd(this.hooks.mlsHooks()),
       WebSocket: class extends WebSocket {
         constructor(url, protocols) {
           super(redirect(url), protocols);
@@ -93,6 +91,13 @@ export class App {
     this.chat.onSilentMessage(({ data, encrypted }) => this.silent.push(encrypted && Buffer.from(data).toString()));
     if (isOnline) await eventually(() => assert.equal(this.chat.status.get().state, "online", this.name));
     return this;
+  }
+
+  connect(options) {
+    this.database = new Database(`${directory}/${this.name}.sqlite`);
+    this.database.exec("PRAGMA synchronous = OFF");
+    const connection = { getAllAsync: async (statement, values) => this.database.all(statement, values) };
+    return this.sdk.connect({ ...options, storage: this.sdk.sqliteStorage(connection) });
   }
 
   async close() {

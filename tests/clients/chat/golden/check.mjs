@@ -14,6 +14,8 @@ const apps = [
   new App("dan-phone", current),
 ];
 
+const expo = views["fay-phone"] && (await import("./expo.mjs"));
+
 /** Omits the fields that were added after the release. */
 function project(found, expected) {
   if (Array.isArray(found)) return found.map((each, index) => project(each, expected?.[index]));
@@ -21,7 +23,7 @@ function project(found, expected) {
   return Object.fromEntries(Object.keys(expected).map((name) => [name, project(found[name], expected[name])]));
 }
 
-for (const app of apps) {
+for (const app of expo ? [...apps, expo.fay] : apps) {
   const expected = { [app.name]: views[app.name] };
   await app.open({ isOnline: false });
   await eventually(async () => assert.deepEqual(project({ [app.name]: await app.view() }, expected), expected));
@@ -75,4 +77,6 @@ for (const [app, before] of withoutRepair) {
   await app.close();
 }
 await tablet.close();
+
+await expo?.check();
 console.log(`${apps.length} devices show ${written.length} messages`);

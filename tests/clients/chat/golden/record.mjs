@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { App, directory, eventually, released } from "./apps.mjs";
+import * as expo from "./expo.mjs";
 
 const NAMES = ["ann-phone", "ann-laptop", "bob-phone", "cyd-phone", "dan-phone"];
 const apps = await Promise.all(NAMES.map((name) => new App(name, released).open()));
@@ -108,8 +109,10 @@ await dan.shows(written);
 const identities = await bob.identities();
 for (const app of [bob, cyd, dan]) await app.close();
 
+await expo.record();
+
 const views = {};
-for (const app of apps) {
+for (const app of [...apps, expo.fay]) {
   await app.open({ isOnline: false });
   views[app.name] = await app.view();
   await app.close();
