@@ -24,9 +24,11 @@ from tests.golden.recorded import RELEASES, Recorded, assert_same
 from tests.golden.story import GOLDEN
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
-LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5, "0.7.0": 6}
+LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5, "0.7.0": 6, "0.8.0": 7}
 """The feature level of each release's cluster when this version has opened it."""
-DEFAULT_QUOTAS = dict.fromkeys(["0.4.0", "0.5.0", "0.6.0", "0.7.0"], (25, 64 << 20, 64 << 20, 256 << 20))
+DEFAULT_QUOTAS = dict.fromkeys(
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"], (25, 64 << 20, 64 << 20, 256 << 20)
+)
 """Those of a new cluster, for the releases that have quotas."""
 
 

@@ -22,13 +22,14 @@ TO_CELL_0 = {
         *("reaction", "reaction_erasure", "keys_changed", "directory_changed"),
     },
 }
-TO_CELL_0["0.7.0"] = TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
-NEVER_WAITING = {"0.6.0": {"log_floor"}, "0.7.0": {"log_floor"}}
+TO_CELL_0["0.8.0"] = TO_CELL_0["0.7.0"] = TO_CELL_0["0.6.0"] = TO_CELL_0["0.5.0"]
+NEVER_WAITING = {version: {"log_floor"} for version in ("0.6.0", "0.7.0", "0.8.0")}
 """From 0.6.0, a held cell does not send the request to which this effect responds."""
 BOTH_WAYS = {
     *("enqueue", "keep_for_sender", "marker", "change", "joined", "left", "erased"),
     *("media_share", "media_withdrawal", "media_unlink", "media_reader", "log_floor_request"),
 }
+ADDED_BOTH_WAYS = {"0.8.0": {"imported_user", "direct_import", "group_import"}}
 
 
 def commands_of(entry: logs.Entry) -> list[Command]:
@@ -76,9 +77,10 @@ def test_the_modules_that_nodes_run_replay_alike_as_leader_and_as_follower() -> 
 def test_every_kind_of_effect_was_delivered_and_is_waiting(archive: Path) -> None:
     """The cells were held from before the kill until `released_ms`."""
     released_ms = (facts_of(archive)["time"] + HOLD_S) * 1_000
+    both_ways = BOTH_WAYS | ADDED_BOTH_WAYS.get(archive.parent.name, set())
     for name, kinds in (
-        ("logs/cell0", BOTH_WAYS | TO_CELL_0[archive.parent.name]),
-        ("logs/cell1", BOTH_WAYS),
+        ("logs/cell0", both_ways | TO_CELL_0[archive.parent.name]),
+        ("logs/cell1", both_ways),
     ):
         delivered, waiting = set(), set()
         for entry in logs.in_archive(archive)[name].entries:
