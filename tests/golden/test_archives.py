@@ -62,15 +62,19 @@ def without(auth: dict[str, Any], tag: str) -> dict[str, Any]:
     return auth | {name: [x for x in auth[name] if not x["name"].endswith(f"-{tag}")] for name in lists}
 
 
+def marks_of(archive: Path, name: str) -> list[pytest.MarkDecorator]:
+    """The landing gate has a short restore of every release, and all but the slowest of the last one."""
+    if (kind_of(archive), name) == ("plain", "latest"):
+        return []
+    if (kind_of(archive), name) == ("sharded", "earlier"):
+        return [pytest.mark.release]
+    return unless_last(archive.parent.name)
+
+
 @pytest.mark.parametrize(
     ("archive", "name"),
     [
-        pytest.param(
-            archive,
-            name,
-            id=f"{name_of(archive)}-{name}",
-            marks=[] if (kind, name) == ("sharded", "latest") else unless_last(archive.parent.name),
-        )
+        pytest.param(archive, name, id=f"{name_of(archive)}-{name}", marks=marks_of(archive, name))
         for archive in LOG_ARCHIVES
         for kind, name in PERIODS
         if kind == kind_of(archive)

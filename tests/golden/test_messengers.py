@@ -80,14 +80,23 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
             await assert_consistent(admin)
 
 
-@pytest.mark.parametrize("source", ["directories", "backup"])
+def marks_of(archive: Path, source: str) -> list[pytest.MarkDecorator]:
+    """The landing gate opens the sharded directories of every release. Of the last one, it also opens the
+    other directories, and restores one backup of each layout."""
+    if (kind_of(archive), source) == ("sharded", "directories"):
+        return []
+    if source == "backup" and kind_of(archive) not in ("single", "sharded"):
+        return [pytest.mark.release]
+    return unless_last(archive.parent.name)
+
+
 @pytest.mark.parametrize(
-    "archive",
+    ("archive", "source"),
     [
-        pytest.param(each, marks=[] if kind_of(each) == "sharded" else unless_last(each.parent.name))
-        for each in OF_NODES
+        pytest.param(archive, source, id=f"{name_of(archive)}-{source}", marks=marks_of(archive, source))
+        for archive in OF_NODES
+        for source in ("directories", "backup")
     ],
-    ids=name_of,
 )
 def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_path: Path) -> None:
     facts, m = facts_of(archive), Messenger(tmp_path, kind_of(archive))

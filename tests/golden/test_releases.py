@@ -19,6 +19,7 @@ from kvraft.storage.log.segmented_log import SegmentedLog
 from kvraft.version import __version__
 from tests.cluster.programs.changed_layout import LAYOUTS
 from tests.cluster.support.harness import Cluster, eventually
+from tests.compat.releases import unless_last
 from tests.golden import record
 from tests.golden.recorded import RELEASES, Recorded, assert_same
 from tests.golden.story import GOLDEN
@@ -249,7 +250,7 @@ async def assert_quotas_are_kept(client: Client, version: str) -> None:
         assert not any(astuple(found.quotas))
 
 
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", [pytest.param(each, marks=unless_last(each)) for each in RELEASES])
 def test_an_upgrade_neither_adds_nor_changes_quotas(version: str, tmp_path: Path) -> None:
     async def scenario() -> None:
         golden = Recorded(version)
