@@ -8,6 +8,7 @@ Modules:
     files         writes the directories
     additions     reads an existing deployment, and adds a cell, node, gateway or push worker
     env_files     updates the endpoints in the env files
+    shell_file    finds the assignments in such a file
     new_site      a new deployment from the log archive of another
     restoring     restores the nodes of a deployment, with the script restore.sh
     instructions  the printed summary and commands
