@@ -1,4 +1,4 @@
-"""Delivery receipts. Ann's phone has chosen markers and times, and her tablet has its receipts queued."""
+"""Delivery receipts. Ann's phone has `receipt_markers` and `receipt_times`; her tablet's are queued."""
 
 from __future__ import annotations
 

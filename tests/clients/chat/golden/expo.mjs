@@ -25,7 +25,7 @@ class ExpoApp extends App {
 }
 
 const eve = new ExpoApp("eve-phone", current);
-/** An app that repairs for new devices would have every receipt queued. */
+/** With `repair.newDevices`, the SDK would ask for queued receipts instead of markers. */
 export const fay = new App("fay-phone", current, { mlsHooks: () => current.mlsHooks({ newDevices: false }) });
 
 async function importMessage(text) {
