@@ -145,6 +145,7 @@ def test_every_value_that_the_manual_names_exists() -> None:
     known = set(paths(yaml.safe_load((CHART / "values.yaml").read_text()))) | {
         f"config.{key}" for key in KEYS
     }
+    known |= {f"gateway.config.{each.key}" for each in recommended.settings("gateway")}
     groups = "|".join(each for each in known if "." not in each)
     pages = [page for page in PAGES if page.parent.name == "operating"]
     named = {each for page in pages for each in re.findall(rf"`((?:{groups})\.[\w.]+)[`=]", page.read_text())}
