@@ -587,11 +587,11 @@ class _Server:
         replica = self._node.replica
         replica.stopping = True
         deadline = time.monotonic() + min(DRAIN_TIMEOUT_S + self._node.slack_s, DRAIN_TIMEOUT_S_MAX)
-        if replica.leads and len(replica.raft.configuration.voters) > 1:
+        if _needs_successor(replica):
             replica.transfer_leadership()
         self._node.wake()
         while time.monotonic() < deadline and not owner.done():
-            handed_over = not replica.leads or len(replica.raft.configuration.voters) == 1
+            handed_over = not _needs_successor(replica)
             if handed_over and (replica.proposals.in_flight == 0 or replica.members.is_removed):
                 break
             await asyncio.sleep(0.02)
@@ -617,6 +617,11 @@ class _Server:
         if failure is not None:
             raise failure
         logger.info("stopped")
+
+
+def _needs_successor(replica: Replica) -> bool:
+    """Returns whether this node leads, and another could. A leader that is being removed is no voter."""
+    return replica.leads and any(voter != replica.node_id for voter in replica.raft.configuration.voters)
 
 
 async def until_set(event: asyncio.Event, seconds: float) -> None:

@@ -70,7 +70,8 @@ class WriteAdmission:
 
     def voters(self) -> Mapping[NodeId, Fullness]:
         """Returns the fullness of the leader and of the voters that have responded recently. A voter that is
-        down is omitted, so that its last report cannot block writes."""
+        down is omitted, so that its last report cannot block writes. So is a leader that is being removed,
+        and the result may then be empty."""
         replica = self._replica
         heard_after_ms = replica.now_ms - replica.settings.leaderless_timeout_ms
         found = {
@@ -139,7 +140,7 @@ class WriteAdmission:
 
     def _hand_over(self) -> None:
         """Transfers leadership to the least full voter, unless its reserve is exhausted too."""
-        voters = self.voters()
-        heir = min(voters, key=lambda voter: (voters[voter], voter))
-        if voters[heir] < Fullness.SPENT:
+        able = [(fullness, voter) for voter, fullness in self.voters().items() if fullness < Fullness.SPENT]
+        if able:
+            _, heir = min(able)
             self._replica.enqueue(TransferLeadership(target=heir))

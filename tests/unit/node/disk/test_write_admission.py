@@ -8,6 +8,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Answer
+from kvraft.raft.events import Remove
 from kvraft.raft.types import Fullness, NodeId
 from tests.unit.node.replica.test_expiry import Cluster, Member
 
@@ -108,3 +109,20 @@ def test_queued_growing_writes_are_refused_once_a_node_is_full(cluster: Cluster)
     cluster.run(100)
     assert isinstance(growing[0], RequestError)
     assert growing[0].metadata == {"node_id": str(NodeId(cluster.leader.replica.node_id))}
+
+
+@pytest.mark.parametrize("fullness", list(Fullness))
+def test_a_leader_that_removes_itself_survives_without_reports_of_any_voter(
+    cluster: Cluster, fullness: Fullness
+) -> None:
+    removed = cluster.leader
+    removed.is_isolated = True
+    removed.replica.change_membership(Remove(node_id=removed.replica.node_id), lambda _: None)
+    cluster.run(10)
+    assert removed.replica.leads
+    assert removed.replica.node_id not in removed.replica.raft.configuration.voters
+    removed.replica.growth.forget_others()
+    write(removed, grows_state=True)
+    removed.replica.growth.measured = fullness
+    cluster.run(5_000)
+    assert not removed.replica.leads
