@@ -65,6 +65,10 @@ class FakeNode:
     compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
+    first_log_index: int = 1
+    applied_index: int = 40
+    differs_from: int = 0
+    """The first entry of its log that differs from the other nodes'; 0: none."""
     members: list[cluster_pb2.Member] = field(default_factory=list)
     """What its status lists, if not the default."""
     recommended_settings: dict[str, str] = field(default_factory=dict)
@@ -392,8 +396,8 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             cluster_name="test",
             role=cluster_pb2.ROLE_LEADER if leads else cluster_pb2.ROLE_FOLLOWER,
             commit_index=41,
-            applied_index=40,
-            first_log_index=1,
+            applied_index=self._node.applied_index,
+            first_log_index=self._node.first_log_index,
             last_log_index=42,
             state_digest=0xFEDCBA9876543210,
             flushed_index=30,
@@ -415,6 +419,17 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             alarms=self._node.alarms,
             advisory_alarms=self._node.advisory_alarms,
             recommended_settings=self._node.recommended_settings,
+        )
+
+    def HashLog(self, request, context):
+        self._begin("HashLog", request, context)
+        last = min(request.last_index, self._node.applied_index)
+        return cluster_pb2.HashLogResponse(
+            header=self._node.header(),
+            first_index=max(request.first_index, self._node.first_log_index),
+            last_index=last,
+            log_hash=self._node.member_id if 0 < self._node.differs_from <= last else 0,
+            state_digest=last,
         )
 
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kvctl.cluster.connection import connect_async
-from kvctl.cluster.endpoints import answering, authorized
+from kvctl.cluster.endpoints import answering, authorized, fencing_alarm
 from kvctl.cluster.log_comparison import Comparison, Difference, compare
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import print_line, show
+from kvctl.printing.output import print_line, show, warn
 from kvctl.printing.progress import bar
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
@@ -22,7 +22,7 @@ from kvctl.sharding.cells import endpoints_of
 from kvraft.api import relay, text_files
 
 if TYPE_CHECKING:
-    from kvraft.client import KvraftError, Status
+    from kvraft.client import Client, KvraftError, Status
 
 
 _PAUSE_S = 0.1
@@ -44,8 +44,9 @@ def verify(settings: Settings) -> None:
 
     Compares hashes of the committed entries that all nodes hold, and the state digests after the last such
     entry. On a mismatch, reports the first differing entry and the members that disagree with the majority,
-    and exits with code 1. If a node is unreachable, compares the others and exits with code 3. A single
-    endpoint stands for all members of each cell.
+    and exits with code 1. A node that reports its own state as damaged or diverged is a mismatch too. If a
+    node is unreachable, compares the others and exits with code 3. A single endpoint stands for all members
+    of each cell.
 
     \b
     kvctl log verify
@@ -84,29 +85,63 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
         deadline = time.monotonic() + settings.timeout_s
         while True:
             found, silent = _sorted(authorized(await client.cluster.status_of_all()))
-            first = max(each.first_log_index for each in found.values())
-            last = min(each.applied_index for each in found.values())
-            if last >= first or time.monotonic() > deadline:
+            sound = {endpoint: each for endpoint, each in found.items() if not fencing_alarm(each)}
+            if len(sound) < 2 or _common_entries(sound) or time.monotonic() > deadline:
                 break  # a node that has just started has nothing in common with the others yet
             await asyncio.sleep(_PAUSE_S)
         if settings.via:
             _check_relayed(found)
-        members = {endpoint: each.header.member_id for endpoint, each in found.items()}
-        with bar("comparing", lambda: last - first + 1) as tell:
-            compared = await compare(
-                client, members, first, last, lambda until: tell(until - first + 1, f"entry {until:,}")
-            )
+        compared = await _compare(client, found)
+        if compared.difference is None and 2 <= len(sound) < len(found):
+            # A damaged node applies no further entries, so the others have more in common.
+            compared = await _compare(client, sound)
     if compared.difference is not None:
         raise _failure(compared.difference, in_cell)
+    _check_alarms(found, in_cell)
+    members = sorted(each.header.member_id for each in found.values())
     same = {
-        "members": sorted(members.values()),
+        "members": members,
         "first_index": compared.first_index,
         "last_index": compared.compared_until,
         "state_digest": next(iter(compared.digests.values()), None),
     } | in_cell
-    show(settings, same, _text(compared, sorted(members.values())))
+    show(settings, same, _text(compared, members))
     if silent:
         raise unavailable_error(f"unreachable nodes were not compared: {', '.join(silent)}")
+
+
+def _common_entries(nodes: dict[str, Status]) -> range:
+    """Returns the indexes that all these nodes have applied, and none has compacted."""
+    first = max(each.first_log_index for each in nodes.values())
+    return range(first, min(each.applied_index for each in nodes.values()) + 1)
+
+
+async def _compare(client: Client, nodes: dict[str, Status]) -> Comparison:
+    members = {endpoint: each.header.member_id for endpoint, each in nodes.items()}
+    entries = _common_entries(nodes)
+    first, last = entries.start, entries.stop - 1
+    with bar("comparing", lambda: len(entries)) as tell:
+        return await compare(
+            client, members, first, last, lambda until: tell(until - first + 1, f"entry {until:,}")
+        )
+
+
+def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any]) -> None:
+    """Raises Failure if a compared node is fenced, and warns of any other. Equal digests do not rule that
+    out: a digest covers the rows that were written, and not those that the disk still has."""
+    own_alarms = {each.header.member_id: fencing_alarm(each) for each in found.values()}
+    for status in found.values():
+        for alarm in status.alarms:
+            if alarm.kind == "diverged" and alarm.member_id not in own_alarms:
+                warn(f"member {alarm.member_id} was not compared: {alarm.message}")
+    if fenced := sorted(member for member, message in own_alarms.items() if message):
+        raise Failure(
+            "\n".join(f"member {member}: {own_alarms[member]}" for member in fenced),
+            exit_code=ExitCode.NOT_FOUND,
+            reason="DIVERGED",
+            members=fenced,
+            **in_cell,
+        )
 
 
 def _check_relayed(found: dict[str, Status]) -> None:
