@@ -106,11 +106,11 @@ async def _acknowledge(host: RoutingHost, shards: list[int], propose: Propose) -
             raise errors.outcome_unknown(f"only some cells applied the results ({failures[0].reason.name})")
         # Prefers an unknown outcome, because "not applied" must hold for every cell.
         raise max(failures, key=lambda error: error.applied == "unknown")
-    results = []
-    for answer in answers:
-        if not isinstance(answer.result, UserDataResult):
-            return answer
-        results.append(answer.result)
+    results = [each.result for each in answers if isinstance(each.result, UserDataResult)]
+    if not results:
+        return answers[0]
+    if len(results) < len(answers):
+        raise errors.outcome_unknown("only some cells applied the results")
     responses: list[Any] = [each.response for each in results]
     total = type(responses[0])(acknowledged=sum(each.acknowledged for each in responses))
     return Answer(max(each.revision for each in answers), UserDataResult(results[0].kind, total))

@@ -3,10 +3,17 @@
 from __future__ import annotations
 
 from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.parts import ListOptions, Outcome, Part
 from kvraft.node.cells.retry import in_doubt
+
+
+class RoutingFailure(Failed):
+    """An error in place of a command's result. No state machine has looked for an earlier attempt."""
+
+    __slots__ = ()
 
 
 def of_list(host: RoutingHost, parts: list[Part], options: ListOptions, *, has_id: bool) -> Outcome:
@@ -32,4 +39,7 @@ def _answer_of(part: Part, revision: int) -> Answer:
     if isinstance(part.outcome, Answer):
         return part.outcome
     metadata = () if part.unavailable_cell is None else (("cell_id", str(part.unavailable_cell)),)
-    return Answer(revision, Failed(part.outcome.reason, metadata=metadata))
+    reason = part.outcome.reason
+    if part.outcome.applied == "unknown" and reason.applied == "no":  # a result has only its reason
+        reason = Reason.OUTCOME_UNKNOWN
+    return Answer(revision, RoutingFailure(reason, metadata=metadata))

@@ -21,7 +21,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain
 from kvraft.machine.cells import routing
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.results import Answer, ListResult
+from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import HOME
 from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.commands import reads_of
@@ -29,10 +29,18 @@ from kvraft.node.cells import foreign_rows, request_ids, urgent
 from kvraft.node.cells.parts import Outcome, Part, Stage, is_send, lone_part
 from kvraft.node.cells.retry import STALL_S, TRANSIENT
 from kvraft.node.cells.router import RoutedParts, answers_of, has_moved, no_step, reason_of
+from kvraft.node.writes.refusals import request_error
 from kvraft.node.writes.waiter import Requester
 
 _PREREQUISITES = ("register_device", "block_user", "unblock_user")
 """These write rows that later commands of other owners may read."""
+_UNSTORED = (
+    Reason.UNKNOWN_CLIENT,
+    Reason.STALE_SEQUENCE,
+    Reason.TOO_MANY_UNACKNOWLEDGED,
+    Reason.CALLER_CHANGED,
+)
+"""These refuse one attempt of a request with an ID. Another one may have been applied."""
 
 
 class Write(RoutedParts):
@@ -173,7 +181,13 @@ class Write(RoutedParts):
             data = self._list_of(parts)
         is_of_any_cell = all(routing.shard_of_command(part.command) is None for part in parts)
         cell_id = host.cell_id if is_of_any_cell and is_whole and not self._has_id else 0
-        attempt = partial(self._call, cell_id, data, len(parts))
+
+        async def attempt() -> Answer:
+            answer = await self._call(cell_id, data, len(parts))
+            if isinstance(answer.result, Failed) and answer.result.reason in _UNSTORED:
+                raise request_error(answer.result)
+            return answer
+
         try:
             if is_whole and cell_id == host.cell_id:
                 answer = await attempt()  # as in an unsharded cluster, where the client retries

@@ -31,7 +31,7 @@ from kvraft.node.cells.forwarder import Forwarder
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.local_node import LocalNode
-from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error
+from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error, is_send
 from kvraft.node.cells.retry import TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
 from kvraft.node.writes.refusals import request_error
@@ -395,6 +395,9 @@ class RoutedParts:
                 moved.append(part)
             elif reason is Reason.TOO_MUCH_WORK and not part.encoded:
                 part.stage = Stage.READY  # skipped by its list, so it joins the next one
+            elif part.is_in_doubt and isinstance(answer.result, Failed) and is_send(part):
+                # The refusal of a send is not stored, so an attempt that is still in flight may succeed.
+                self._fail([part], request_error(answer.result), cell_id)
             else:
                 self._settle(part, answer)
         if moved:
@@ -471,7 +474,7 @@ class RoutedParts:
             try:
                 await step()
             except Exception as error:  # noqa: BLE001 - fails this write only
-                self._respond(self._host.report(error))
+                self._abort(error)
             self._step(no_step)  # proposes what the step has made ready
 
         self._host.spawn(run())
@@ -482,8 +485,12 @@ class RoutedParts:
             step(*arguments)
             self._advance()
         except Exception as error:  # noqa: BLE001 - fails this write only
-            self._respond(self._host.report(error))
+            self._abort(error)
             self._advance()
+
+    def _abort(self, error: Exception) -> None:
+        failure = self._host.report(error)
+        self._respond(in_doubt(failure) if self._has_proposed else failure)
 
 
 def no_step() -> None: ...
