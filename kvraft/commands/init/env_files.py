@@ -17,14 +17,13 @@ _LITERAL = re.compile(r"""'[^']*'|"[^"$`\\]*"|[\w.:,/\[\]%-]*""")
 def update(file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]) -> str:
     """Adds the `wanted` addresses and drops the `former` ones, if the file lists one of the `current` nodes.
     Other entries, such as a load balancer, stay. Returns a report. Raises ValueError, OSError."""
-    text, skipped = (
-        text_files.read_text(file) if file.exists() else "",
-        f"Skipped {file}: it lists no known node.",
-    )
-    found = _own_assignments(text, {*current, *former})
+    text, known = text_files.read_text(file) if file.exists() else "", {*current, *former}
+    unedited = _unedited_lines(text, known)
+    skipped = f"Skipped {file}.{unedited}" if unedited else f"Skipped {file}: it lists no known node."
+    found = _own_assignments(text, known)
     is_plain = all(each.is_whole and _LITERAL.fullmatch(each.value) for each in found)
     if not is_plain or len({each.value for each in found}) != 1:
-        if found and any(each in text for each in current):
+        if found and _names_any(text, current):
             raise ValueError(f"{file} does not set KVRAFT_ENDPOINTS once and to plain text; edit it by hand")
         return skipped
     listed = {_address(each): each for each in text_files.split_list(found[0].value.strip("'\""))}
@@ -38,16 +37,30 @@ def update(file: Path, current: Collection[str], wanted: Sequence[str], former: 
         text = text[: each.start] + shlex.quote(endpoints) + text[each.start + len(each.value) :]
     replace_file(file, text.encode())
     others = ", ".join(each for address, each in kept.items() if address not in nodes)
-    return f"Updated {file}." + (
-        f" It still lists {others}; delete any that is a former node." if others else ""
+    advice = f" It still lists {others}; delete any that is a former node." if others else ""
+    return f"Updated {file}.{advice}{_unedited_lines(text.replace(endpoints, ''), known)}"
+
+
+def _unedited_lines(text: str, nodes: Collection[str]) -> str:
+    """Returns a warning for each line that names a node, because the shell may take its list from there."""
+    return "".join(
+        f" Line {number} names a node and was not edited; check it."
+        for number, line in enumerate(text.split("\n"), 1)
+        if not line.lstrip().startswith("#") and _names_any(line, nodes)
     )
+
+
+def _names_any(text: str, nodes: Collection[str]) -> bool:
+    """An address does not count as the end of a longer host name, or the start of a longer port."""
+    text = re.sub(r"\$\{\w+:?-", " ", text)  # the hyphen before a default value
+    return any(re.search(rf"(?<![\w.-]){re.escape(each)}(?!\d)", text) for each in nodes)
 
 
 def _own_assignments(text: str, nodes: Collection[str]) -> list[shell_file.Assignment]:
     """Returns the assignments that are most certain to run. Of several, only those that name a node count."""
     found = shell_file.assignments(text, "KVRAFT_ENDPOINTS")
     surest = [each for each in found if each.reach == min(other.reach for other in found)]
-    return [each for each in surest if len(surest) == 1 or any(node in each.value for node in nodes)]
+    return [each for each in surest if len(surest) == 1 or _names_any(each.value, nodes)]
 
 
 def _address(endpoint: str) -> str:

@@ -7,17 +7,20 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import IntEnum
 
+_SUBSTITUTION = r"\$\((?:[^()]|\([^()]*\))*+\)"
 _WORD_PARTS = (
+    r"\$'(?:\\.|[^'\\])*+'",
     r"'[^']*'",
-    r'"(?:\\.|[^"\\])*+"',
+    rf'"(?:\\.|{_SUBSTITUTION}|[^"\\])*+"',
     r"`[^`]*`",
-    r"\$\((?:[^()]|\([^()]*\))*+\)",
+    _SUBSTITUTION,
+    r"\$\{[^{}]*\}",
     r"\\[^\n]",
     r"[<>]&",
     r"[^\s;&|()\\]",
 )
 _TOKEN = re.compile(
-    r"(?P<ignored>\#[^\n]*|<<-?[ \t]*['\"\\]?(?P<marker>\w+).*?\n\t*(?P=marker)$|\\\n)"
+    r"(?P<ignored>\#[^\n]*|<<-?[ \t]*['\"\\]?(?P<marker>\w[\w.-]*+).*?\n\t*(?P=marker)$|\\\n)"
     r"|(?P<operator>&&|\|\||\([ \t]*\)|[\n;&|()])"
     rf"|(?P<word>(?:{'|'.join(_WORD_PARTS)})++)",
     re.DOTALL | re.MULTILINE,
@@ -25,7 +28,7 @@ _TOKEN = re.compile(
 """Comments, here-documents and line continuations are ignored."""
 _ASSIGNMENT = re.compile(r"[A-Za-z_]\w*\+?=")
 _DECLARATIONS = ("export", "declare", "typeset", "readonly")
-_DECLARED = re.compile(r"-\w+\Z|[A-Za-z_]\w*(?:\+?=|\Z)|\d*[<>]")
+_DECLARED = re.compile(r"-[\w-]+\Z|[A-Za-z_]\w*(?:\+?=|\Z)|\d*[<>]")
 """An option, a variable or a redirection."""
 _OPENING, _CLOSING = ("if", "case", "for", "while", "until"), ("fi", "esac", "done")
 _KEYWORDS = (*_OPENING, *_CLOSING, "then", "elif", "else", "do", "!", "{", "}")
@@ -59,6 +62,13 @@ class _Command:
     is_conditional: bool
 
 
+@dataclass(frozen=True)
+class _Bracket:
+    function: str | None
+    """The function whose body it opens; empty for a subshell."""
+    is_conditional: bool
+
+
 def assignments(text: str, name: str) -> list[Assignment]:
     """Returns a variable's assignments, except those in aliases and those for a single command."""
     commands = list(_commands(text))
@@ -83,7 +93,7 @@ def assignments(text: str, name: str) -> list[Assignment]:
 def _commands(text: str) -> Iterator[_Command]:
     """Yields the simple commands."""
     words: list[re.Match[str]] = []
-    enclosing: list[str | None] = []  # for each open bracket: a function, "" for a subshell, or None
+    enclosing: list[_Bracket] = []
     defined: str | None = None  # the function whose body begins at the next bracket
     open_conditions, follows_test = 0, False
     for token in _TOKEN.finditer(text + "\n"):
@@ -97,13 +107,14 @@ def _commands(text: str) -> Iterator[_Command]:
         if token[0][0] == "(" and token[0] != "(":
             defined, words = words[0][0] if words else defined, []
         elif words:
-            function = next((each for each in enclosing if each is not None), None)
+            function = next((each.function for each in enclosing if each.function is not None), None)
+            follows_test |= any(each.is_conditional for each in enclosing)
             yield _Command(words, function, is_conditional=follows_test or open_conditions > 0)
             words, follows_test = [], False
         follows_test |= token[0] in ("&&", "||")
         open_conditions += (token[0] in _OPENING) - (token[0] in _CLOSING)
         if token[0] in ("(", "{"):
-            enclosing.append("" if token[0] == "(" else defined)
+            enclosing.append(_Bracket("" if token[0] == "(" else defined, follows_test))
             defined = None
-        elif enclosing and token[0] == (")" if enclosing[-1] == "" else "}"):
+        elif enclosing and token[0] == (")" if enclosing[-1].function == "" else "}"):
             enclosing.pop()

@@ -160,6 +160,13 @@ def test_update_env_writes_a_right_file_or_refuses(after_loss: Path, line: str, 
         "export A=1 KVRAFT_ENDPOINTS={nodes}\nsecond() {{ export KVRAFT_ENDPOINTS=localhost:7003; }}",
         "function second {{ KVRAFT_ENDPOINTS=localhost:7003; }}\ndeclare -x KVRAFT_ENDPOINTS={nodes}",
         "KVRAFT_ENDPOINTS={nodes} KVRAFT_TIMEOUT=30 # both",
+        "export PS1=$'it\\'s'\nexport KVRAFT_ENDPOINTS={nodes}\necho 'ready'",
+        'A="$(echo "it\'s")"\nexport KVRAFT_ENDPOINTS={nodes}\necho \'ready\'',
+        "A=${{A:-room #1}}; export KVRAFT_ENDPOINTS={nodes}",
+        "cat <<END-NOTE\nit's\nEND-NOTE\nexport KVRAFT_ENDPOINTS={nodes}\n# it's",
+        "export -- KVRAFT_ENDPOINTS={nodes}",
+        'export KVRAFT_ENDPOINTS={nodes}\n[ "$X" ] && {{ echo one; KVRAFT_ENDPOINTS=localhost:7003; }}',
+        "KVRAFT_ENDPOINTS=lb-localhost:7003\nexport KVRAFT_ENDPOINTS={nodes}",
         "connect() {{\n  export KVRAFT_ENDPOINTS={nodes}\n}}",
         "echo starting; export KVRAFT_ENDPOINTS={nodes}",
         "export KVRAFT_ENDPOINTS={nodes} && echo ready",
@@ -172,6 +179,24 @@ def test_update_env_changes_only_the_files_own_list(after_loss: Path, text: str)
     result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
     assert result.exit_code == 0, result.output
     assert file.read_text() == text.format(nodes="localhost:7003,localhost:7005,localhost:7101")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '# {nodes}\n: "${{KVRAFT_ENDPOINTS:={nodes}}}"',
+        '\nexport "KVRAFT_ENDPOINTS={nodes}"',
+        'export KVRAFT_ENDPOINTS=lb.test:7001\n[ "$DIRECT" ] && KVRAFT_ENDPOINTS={nodes}',
+        'export KVRAFT_ENDPOINTS={nodes}\nif [ "$X" ]; then KVRAFT_ENDPOINTS={nodes}; fi',
+    ],
+)
+def test_update_env_reports_the_lists_that_it_leaves(after_loss: Path, text: str) -> None:
+    (after_loss / "admin/env").write_text(text.format(nodes="localhost:7001,localhost:7003"))
+    result = init(after_loss, "--add=node", "localhost:7101", "--update-env")
+    assert result.exit_code == 0, result.output
+    assert result.stdout.count("was not edited") == 1
+    assert "Line 2 names a node and was not edited" in result.stdout
+    assert "no known node" not in result.stdout
 
 
 def test_update_env_drops_a_node_that_it_has_added(after_loss: Path) -> None:
