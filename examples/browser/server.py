@@ -156,17 +156,13 @@ def dev_cluster(
     command = [sys.executable, "-m", "kvraft", "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
     command += ["--defaults=0.9", f"--base-port={base_port}", f"--allow-origin={origin}"]
     command += [f"--gateway-config={gateway_config}"] if gateway_config else []
-    with subprocess.Popen(command) as cluster:  # noqa: S603 - this interpreter, with the user's own flags
-        try:
-            while not (_is_listening(port) and LocalIssuer.exists(data_dir)):
-                if cluster.poll() is not None:
-                    raise click.ClickException("the cluster did not start")
-                time.sleep(0.1)
-            threading.Thread(target=_stop_with, args=(cluster, server), daemon=True).start()
-            yield f"http://localhost:{port}"
-        finally:
-            cluster.terminate()
-            cluster.wait()  # after Ctrl-C, Popen itself does not wait
+    with _child(command) as cluster:
+        while not (_is_listening(port) and LocalIssuer.exists(data_dir)):
+            if cluster.poll() is not None:
+                raise click.ClickException("the cluster did not start")
+            time.sleep(0.1)
+        threading.Thread(target=_stop_with, args=(cluster, server), daemon=True).start()
+        yield f"http://localhost:{port}"
 
 
 def write_push_config(data_dir: Path, endpoints: str, contact: str) -> Path:
@@ -182,12 +178,21 @@ def write_push_config(data_dir: Path, endpoints: str, contact: str) -> Path:
 def push_worker(config: Path, server: Server) -> Iterator[str]:
     """Runs `kvraft push` and yields its public key. If the worker exits, so does `server`."""
     command = [sys.executable, "-m", "kvraft", "push", f"--config={config}"]
-    with subprocess.Popen(command) as worker:  # noqa: S603 - this interpreter
+    with _child(command) as worker:
+        threading.Thread(target=_stop_with, args=(worker, server), daemon=True).start()
+        yield keys.public_text(keys.read_p256(config.with_name("vapid.pem")))
+
+
+@contextmanager
+def _child(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a process in its own session. Otherwise Ctrl-C would reach it too, and a second signal aborts its
+    graceful shutdown."""
+    with subprocess.Popen(command, start_new_session=True) as process:  # noqa: S603 - this interpreter
         try:
-            threading.Thread(target=_stop_with, args=(worker, server), daemon=True).start()
-            yield keys.public_text(keys.read_p256(config.with_name("vapid.pem")))
+            yield process
         finally:
-            worker.terminate()
+            process.terminate()
+            process.wait()  # after Ctrl-C, Popen itself does not wait
 
 
 def _stop_with(process: subprocess.Popen[bytes], server: Server) -> None:
@@ -243,7 +248,9 @@ def main(
         raise click.UsageError("--gateway-config cannot configure the running gateway of --gateway")
     if encrypted and not ENCRYPTED_SDK.exists():
         raise click.ClickException("build examples/encrypted first; see docs/clients/encryption.md")
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores SIGHUP
+            signal.signal(number, signal.default_int_handler)
     origin = f"http://localhost:{port}"
     with suppress(KeyboardInterrupt), ExitStack() as stack:
         try:
