@@ -32,6 +32,7 @@ Modules:
     raft                     the consensus algorithm, without I/O
     process, metrics         process setup; Prometheus support
     version, compiled        the version number; the loader of the optional C extensions
+    descriptors              loads the descriptors of the generated code
 """
 
 from kvraft import compiled

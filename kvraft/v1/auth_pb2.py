@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -19,7 +19,7 @@ from kvraft.v1 import kv_pb2 as kvraft_dot_v1_dot_kv__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvraft/v1/auth.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x19kvraft/v1/operation.proto\"\xb1\x01\n\x05Grant\x12)\n\x06\x61\x63\x63\x65ss\x18\x01 \x01(\x0e\x32\x11.kvraft.v1.AccessR\x06\x61\x63\x63\x65ss\x12)\n\x04keys\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00R\x04keys\x12\x16\n\x05users\x18\x03 \x01(\tH\x00R\x05users\x12\x31\n\x08resource\x18\x04 \x01(\x0e\x32\x13.kvraft.v1.ResourceH\x00R\x08resourceB\x07\n\x05scope\"H\n\x08\x41uthRole\x12\x12\n\x04name\x18\x01 \x01(\tR\x04name\x12(\n\x06grants\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.GrantR\x06grants\"i\n\tPrincipal\x12\x12\n\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n\x05roles\x18\x02 \x03(\tR\x05roles\x12\x32\n\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xe6\x03\n\x06Issuer\x12\x12\n\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n\x08\x61udience\x18\x02 \x01(\tR\x08\x61udience\x12\x12\n\x04jwks\x18\x03 \x01(\tR\x04jwks\x12\x32\n\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x1f\n\x08jwks_url\x18\x05 \x01(\tB\x04\xd0\xbb\x18\x02R\x07jwksUrl\x12+\n\x0e\x61udience_claim\x18\x06 \x01(\tB\x04\xd0\xbb\x18\x02R\raudienceClaim\x12\x37\n\x14\x61\x64\x64itional_audiences\x18\x07 \x03(\tB\x04\xd0\xbb\x18\x03R\x13\x61\x64\x64itionalAudiences\x12)\n\rsubject_claim\x18\x08 \x01(\tB\x04\xd0\xbb\x18\x04R\x0csubjectClaim\x12*\n\x0euser_id_prefix\x18\t \x01(\tB\x04\xd0\xbb\x18\x04R\x0cuserIdPrefix\x12\'\n\x0cshared_users\x18\n \x01(\x08\x42\x04\xd0\xbb\x18\x04R\x0bsharedUsers\x12.\n\x10login_time_claim\x18\x0b \x01(\tB\x04\xd0\xbb\x18\x04R\x0eloginTimeClaim\x12-\n\x0frequired_claims\x18\x0c \x03(\tB\x04\xd0\xbb\x18\x05R\x0erequiredClaims\"\xce\x01\n\x05Token\x12\x19\n\x08token_id\x18\x01 \x01(\tR\x07tokenId\x12\x1c\n\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n\x0b\x63reate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\ncreateTime\x12;\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nexpireTime\x12\x12\n\x04note\x18\x05 \x01(\tR\x04note\"3\n\rWhoAmIRequest\x12\"\n\x03\x63\x61n\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.GrantR\x03\x63\x61n\"\xd7\x02\n\x0eWhoAmIResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x65nabled\x18\x02 \x01(\x08R\x07\x65nabled\x12\x1c\n\tprincipal\x18\x03 \x01(\tR\tprincipal\x12\x14\n\x05roles\x18\x04 \x03(\tR\x05roles\x12(\n\x06grants\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.GrantR\x06grants\x12;\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nexpireTime\x12\x10\n\x03\x63\x61n\x18\x07 \x01(\x08R\x03\x63\x61n\x12\x17\n\x07user_id\x18\x08 \x01(\tR\x06userId\x12\x32\n\x15operations_per_second\x18\t \x01(\rR\x13operationsPerSecond\"\x10\n\x0eGetAuthRequest\"\x96\x02\n\x0fGetAuthResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x65nabled\x18\x02 \x01(\x08R\x07\x65nabled\x12)\n\x05roles\x18\x03 \x03(\x0b\x32\x13.kvraft.v1.AuthRoleR\x05roles\x12\x34\n\nprincipals\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.PrincipalR\nprincipals\x12(\n\x06tokens\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.TokenR\x06tokens\x12+\n\x07issuers\x18\x06 \x03(\x0b\x32\x11.kvraft.v1.IssuerR\x07issuers\"H\n\x11\x45nableAuthRequest\x12\x33\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"G\n\x12\x45nableAuthResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"I\n\x12\x44isableAuthRequest\x12\x33\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"H\n\x13\x44isableAuthResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"q\n\x11UpdateRoleRequest\x12\'\n\x04role\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.AuthRoleR\x04role\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"G\n\x12UpdateRoleResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"b\n\x11\x44\x65leteRoleRequest\x12\x18\n\x04role\x18\x01 \x01(\tB\x04\xb0\xbb\x18@R\x04role\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"G\n\x12\x44\x65leteRoleResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\x81\x01\n\x16UpdatePrincipalRequest\x12\x32\n\tprincipal\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.PrincipalR\tprincipal\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"L\n\x17UpdatePrincipalResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"q\n\x16\x44\x65letePrincipalRequest\x12\"\n\tprincipal\x18\x01 \x01(\tB\x04\xb0\xbb\x18@R\tprincipal\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"L\n\x17\x44\x65letePrincipalResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\xd0\x01\n\x12\x43reateTokenRequest\x12\x1c\n\tprincipal\x18\x01 \x01(\tR\tprincipal\x12\x16\n\x06sha256\x18\x02 \x01(\x0cR\x06sha256\x12;\n\x0b\x65xpire_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nexpireTime\x12\x12\n\x04note\x18\x04 \x01(\tR\x04note\x12\x33\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"c\n\x13\x43reateTokenResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x19\n\x08token_id\x18\x02 \x01(\tR\x07tokenId\"j\n\x12\x44\x65leteTokenRequest\x12\x1f\n\x08token_id\x18\x01 \x01(\tB\x04\xb0\xbb\x18\x10R\x07tokenId\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"H\n\x13\x44\x65leteTokenResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\x8d\x02\n\x13UpdateIssuerRequest\x12)\n\x06issuer\x18\x01 \x01(\x0b\x32\x11.kvraft.v1.IssuerR\x06issuer\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\x12\x33\n\x08\x65xpected\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.IssuerB\x04\xd0\xbb\x18\x02R\x08\x65xpected\x12\'\n\x0fsecure_defaults\x18\x04 \x01(\x08R\x0esecureDefaults\x12\x38\n\x15\x63lear_required_claims\x18\x05 \x01(\x08\x42\x04\xd0\xbb\x18\x05R\x13\x63learRequiredClaims\"I\n\x14UpdateIssuerResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"i\n\x13\x44\x65leteIssuerRequest\x12\x1d\n\x06issuer\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x06issuer\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"I\n\x14\x44\x65leteIssuerResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header2\xd3\x08\n\x0b\x41uthService\x12J\n\x06WhoAmI\x12\x18.kvraft.v1.WhoAmIRequest\x1a\x19.kvraft.v1.WhoAmIResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07GetAuth\x12\x19.kvraft.v1.GetAuthRequest\x1a\x1a.kvraft.v1.GetAuthResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x04\x18\x01\x12X\n\nEnableAuth\x12\x1c.kvraft.v1.EnableAuthRequest\x1a\x1d.kvraft.v1.EnableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x44isableAuth\x12\x1d.kvraft.v1.DisableAuthRequest\x1a\x1e.kvraft.v1.DisableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12X\n\nUpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12U\n\nDeleteRole\x12\x1c.kvraft.v1.DeleteRoleRequest\x1a\x1d.kvraft.v1.DeleteRoleResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12g\n\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12\x64\n\x0f\x44\x65letePrincipal\x12!.kvraft.v1.DeletePrincipalRequest\x1a\".kvraft.v1.DeletePrincipalResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x43reateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12X\n\x0b\x44\x65leteToken\x12\x1d.kvraft.v1.DeleteTokenRequest\x1a\x1e.kvraft.v1.DeleteTokenResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12^\n\x0cUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12[\n\x0c\x44\x65leteIssuer\x12\x1e.kvraft.v1.DeleteIssuerRequest\x1a\x1f.kvraft.v1.DeleteIssuerResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x14kvraft/v1/auth.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x19kvraft/v1/operation.proto\"\x92\x01\n\x05Grant\x12!\n\x06\x61\x63\x63\x65ss\x18\x01 \x01(\x0e\x32\x11.kvraft.v1.Access\x12#\n\x04keys\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00\x12\x0f\n\x05users\x18\x03 \x01(\tH\x00\x12\'\n\x08resource\x18\x04 \x01(\x0e\x32\x13.kvraft.v1.ResourceH\x00\x42\x07\n\x05scope\":\n\x08\x41uthRole\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x06grants\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Grant\"G\n\tPrincipal\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x1d\n\x15operations_per_second\x18\x03 \x01(\r\"\xc5\x02\n\x06Issuer\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08\x61udience\x18\x02 \x01(\t\x12\x0c\n\x04jwks\x18\x03 \x01(\t\x12\x1d\n\x15operations_per_second\x18\x04 \x01(\r\x12\x16\n\x08jwks_url\x18\x05 \x01(\tB\x04\xd0\xbb\x18\x02\x12\x1c\n\x0e\x61udience_claim\x18\x06 \x01(\tB\x04\xd0\xbb\x18\x02\x12\"\n\x14\x61\x64\x64itional_audiences\x18\x07 \x03(\tB\x04\xd0\xbb\x18\x03\x12\x1b\n\rsubject_claim\x18\x08 \x01(\tB\x04\xd0\xbb\x18\x04\x12\x1c\n\x0euser_id_prefix\x18\t \x01(\tB\x04\xd0\xbb\x18\x04\x12\x1a\n\x0cshared_users\x18\n \x01(\x08\x42\x04\xd0\xbb\x18\x04\x12\x1e\n\x10login_time_claim\x18\x0b \x01(\tB\x04\xd0\xbb\x18\x04\x12\x1d\n\x0frequired_claims\x18\x0c \x03(\tB\x04\xd0\xbb\x18\x05\"\x9c\x01\n\x05Token\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x11\n\tprincipal\x18\x02 \x01(\t\x12/\n\x0b\x63reate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x05 \x01(\t\".\n\rWhoAmIRequest\x12\x1d\n\x03\x63\x61n\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Grant\"\xfe\x01\n\x0eWhoAmIResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\r\n\x05roles\x18\x04 \x03(\t\x12 \n\x06grants\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Grant\x12/\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0b\n\x03\x63\x61n\x18\x07 \x01(\x08\x12\x0f\n\x07user_id\x18\x08 \x01(\t\x12\x1d\n\x15operations_per_second\x18\t \x01(\r\"\x10\n\x0eGetAuthRequest\"\xe1\x01\n\x0fGetAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\"\n\x05roles\x18\x03 \x03(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nprincipals\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.Principal\x12 \n\x06tokens\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Token\x12\"\n\x07issuers\x18\x06 \x03(\x0b\x32\x11.kvraft.v1.Issuer\"=\n\x11\x45nableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x45nableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\">\n\x12\x44isableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44isableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"`\n\x11UpdateRoleRequest\x12!\n\x04role\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12UpdateRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"Q\n\x11\x44\x65leteRoleRequest\x12\x12\n\x04role\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x44\x65leteRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"k\n\x16UpdatePrincipalRequest\x12\'\n\tprincipal\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.Principal\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17UpdatePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"[\n\x16\x44\x65letePrincipalRequest\x12\x17\n\tprincipal\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17\x44\x65letePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xa0\x01\n\x12\x43reateTokenRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x12/\n\x0b\x65xpire_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x04 \x01(\t\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"R\n\x13\x43reateTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08token_id\x18\x02 \x01(\t\"V\n\x12\x44\x65leteTokenRequest\x12\x16\n\x08token_id\x18\x01 \x01(\tB\x04\xb0\xbb\x18\x10\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44\x65leteTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xcb\x01\n\x13UpdateIssuerRequest\x12!\n\x06issuer\x18\x01 \x01(\x0b\x32\x11.kvraft.v1.Issuer\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12)\n\x08\x65xpected\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.IssuerB\x04\xd0\xbb\x18\x02\x12\x17\n\x0fsecure_defaults\x18\x04 \x01(\x08\x12#\n\x15\x63lear_required_claims\x18\x05 \x01(\x08\x42\x04\xd0\xbb\x18\x05\"A\n\x14UpdateIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"V\n\x13\x44\x65leteIssuerRequest\x12\x15\n\x06issuer\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"A\n\x14\x44\x65leteIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader2\xd3\x08\n\x0b\x41uthService\x12J\n\x06WhoAmI\x12\x18.kvraft.v1.WhoAmIRequest\x1a\x19.kvraft.v1.WhoAmIResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07GetAuth\x12\x19.kvraft.v1.GetAuthRequest\x1a\x1a.kvraft.v1.GetAuthResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x04\x18\x01\x12X\n\nEnableAuth\x12\x1c.kvraft.v1.EnableAuthRequest\x1a\x1d.kvraft.v1.EnableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x44isableAuth\x12\x1d.kvraft.v1.DisableAuthRequest\x1a\x1e.kvraft.v1.DisableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12X\n\nUpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12U\n\nDeleteRole\x12\x1c.kvraft.v1.DeleteRoleRequest\x1a\x1d.kvraft.v1.DeleteRoleResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12g\n\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12\x64\n\x0f\x44\x65letePrincipal\x12!.kvraft.v1.DeletePrincipalRequest\x1a\".kvraft.v1.DeletePrincipalResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x43reateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12X\n\x0b\x44\x65leteToken\x12\x1d.kvraft.v1.DeleteTokenRequest\x1a\x1e.kvraft.v1.DeleteTokenResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12^\n\x0cUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12[\n\x0c\x44\x65leteIssuer\x12\x1e.kvraft.v1.DeleteIssuerRequest\x1a\x1f.kvraft.v1.DeleteIssuerResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -80,63 +80,63 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_AUTHSERVICE'].methods_by_name['DeleteIssuer']._loaded_options = None
   _globals['_AUTHSERVICE'].methods_by_name['DeleteIssuer']._serialized_options = b'\252\273\030\006\020\004\030\003 \002'
   _globals['_GRANT']._serialized_start=140
-  _globals['_GRANT']._serialized_end=317
-  _globals['_AUTHROLE']._serialized_start=319
-  _globals['_AUTHROLE']._serialized_end=391
-  _globals['_PRINCIPAL']._serialized_start=393
-  _globals['_PRINCIPAL']._serialized_end=498
-  _globals['_ISSUER']._serialized_start=501
-  _globals['_ISSUER']._serialized_end=987
-  _globals['_TOKEN']._serialized_start=990
-  _globals['_TOKEN']._serialized_end=1196
-  _globals['_WHOAMIREQUEST']._serialized_start=1198
-  _globals['_WHOAMIREQUEST']._serialized_end=1249
-  _globals['_WHOAMIRESPONSE']._serialized_start=1252
-  _globals['_WHOAMIRESPONSE']._serialized_end=1595
-  _globals['_GETAUTHREQUEST']._serialized_start=1597
-  _globals['_GETAUTHREQUEST']._serialized_end=1613
-  _globals['_GETAUTHRESPONSE']._serialized_start=1616
-  _globals['_GETAUTHRESPONSE']._serialized_end=1894
-  _globals['_ENABLEAUTHREQUEST']._serialized_start=1896
-  _globals['_ENABLEAUTHREQUEST']._serialized_end=1968
-  _globals['_ENABLEAUTHRESPONSE']._serialized_start=1970
-  _globals['_ENABLEAUTHRESPONSE']._serialized_end=2041
-  _globals['_DISABLEAUTHREQUEST']._serialized_start=2043
-  _globals['_DISABLEAUTHREQUEST']._serialized_end=2116
-  _globals['_DISABLEAUTHRESPONSE']._serialized_start=2118
-  _globals['_DISABLEAUTHRESPONSE']._serialized_end=2190
-  _globals['_UPDATEROLEREQUEST']._serialized_start=2192
-  _globals['_UPDATEROLEREQUEST']._serialized_end=2305
-  _globals['_UPDATEROLERESPONSE']._serialized_start=2307
-  _globals['_UPDATEROLERESPONSE']._serialized_end=2378
-  _globals['_DELETEROLEREQUEST']._serialized_start=2380
-  _globals['_DELETEROLEREQUEST']._serialized_end=2478
-  _globals['_DELETEROLERESPONSE']._serialized_start=2480
-  _globals['_DELETEROLERESPONSE']._serialized_end=2551
-  _globals['_UPDATEPRINCIPALREQUEST']._serialized_start=2554
-  _globals['_UPDATEPRINCIPALREQUEST']._serialized_end=2683
-  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_start=2685
-  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_end=2761
-  _globals['_DELETEPRINCIPALREQUEST']._serialized_start=2763
-  _globals['_DELETEPRINCIPALREQUEST']._serialized_end=2876
-  _globals['_DELETEPRINCIPALRESPONSE']._serialized_start=2878
-  _globals['_DELETEPRINCIPALRESPONSE']._serialized_end=2954
-  _globals['_CREATETOKENREQUEST']._serialized_start=2957
-  _globals['_CREATETOKENREQUEST']._serialized_end=3165
-  _globals['_CREATETOKENRESPONSE']._serialized_start=3167
-  _globals['_CREATETOKENRESPONSE']._serialized_end=3266
-  _globals['_DELETETOKENREQUEST']._serialized_start=3268
-  _globals['_DELETETOKENREQUEST']._serialized_end=3374
-  _globals['_DELETETOKENRESPONSE']._serialized_start=3376
-  _globals['_DELETETOKENRESPONSE']._serialized_end=3448
-  _globals['_UPDATEISSUERREQUEST']._serialized_start=3451
-  _globals['_UPDATEISSUERREQUEST']._serialized_end=3720
-  _globals['_UPDATEISSUERRESPONSE']._serialized_start=3722
-  _globals['_UPDATEISSUERRESPONSE']._serialized_end=3795
-  _globals['_DELETEISSUERREQUEST']._serialized_start=3797
-  _globals['_DELETEISSUERREQUEST']._serialized_end=3902
-  _globals['_DELETEISSUERRESPONSE']._serialized_start=3904
-  _globals['_DELETEISSUERRESPONSE']._serialized_end=3977
-  _globals['_AUTHSERVICE']._serialized_start=3980
-  _globals['_AUTHSERVICE']._serialized_end=5087
+  _globals['_GRANT']._serialized_end=286
+  _globals['_AUTHROLE']._serialized_start=288
+  _globals['_AUTHROLE']._serialized_end=346
+  _globals['_PRINCIPAL']._serialized_start=348
+  _globals['_PRINCIPAL']._serialized_end=419
+  _globals['_ISSUER']._serialized_start=422
+  _globals['_ISSUER']._serialized_end=747
+  _globals['_TOKEN']._serialized_start=750
+  _globals['_TOKEN']._serialized_end=906
+  _globals['_WHOAMIREQUEST']._serialized_start=908
+  _globals['_WHOAMIREQUEST']._serialized_end=954
+  _globals['_WHOAMIRESPONSE']._serialized_start=957
+  _globals['_WHOAMIRESPONSE']._serialized_end=1211
+  _globals['_GETAUTHREQUEST']._serialized_start=1213
+  _globals['_GETAUTHREQUEST']._serialized_end=1229
+  _globals['_GETAUTHRESPONSE']._serialized_start=1232
+  _globals['_GETAUTHRESPONSE']._serialized_end=1457
+  _globals['_ENABLEAUTHREQUEST']._serialized_start=1459
+  _globals['_ENABLEAUTHREQUEST']._serialized_end=1520
+  _globals['_ENABLEAUTHRESPONSE']._serialized_start=1522
+  _globals['_ENABLEAUTHRESPONSE']._serialized_end=1585
+  _globals['_DISABLEAUTHREQUEST']._serialized_start=1587
+  _globals['_DISABLEAUTHREQUEST']._serialized_end=1649
+  _globals['_DISABLEAUTHRESPONSE']._serialized_start=1651
+  _globals['_DISABLEAUTHRESPONSE']._serialized_end=1715
+  _globals['_UPDATEROLEREQUEST']._serialized_start=1717
+  _globals['_UPDATEROLEREQUEST']._serialized_end=1813
+  _globals['_UPDATEROLERESPONSE']._serialized_start=1815
+  _globals['_UPDATEROLERESPONSE']._serialized_end=1878
+  _globals['_DELETEROLEREQUEST']._serialized_start=1880
+  _globals['_DELETEROLEREQUEST']._serialized_end=1961
+  _globals['_DELETEROLERESPONSE']._serialized_start=1963
+  _globals['_DELETEROLERESPONSE']._serialized_end=2026
+  _globals['_UPDATEPRINCIPALREQUEST']._serialized_start=2028
+  _globals['_UPDATEPRINCIPALREQUEST']._serialized_end=2135
+  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_start=2137
+  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_end=2205
+  _globals['_DELETEPRINCIPALREQUEST']._serialized_start=2207
+  _globals['_DELETEPRINCIPALREQUEST']._serialized_end=2298
+  _globals['_DELETEPRINCIPALRESPONSE']._serialized_start=2300
+  _globals['_DELETEPRINCIPALRESPONSE']._serialized_end=2368
+  _globals['_CREATETOKENREQUEST']._serialized_start=2371
+  _globals['_CREATETOKENREQUEST']._serialized_end=2531
+  _globals['_CREATETOKENRESPONSE']._serialized_start=2533
+  _globals['_CREATETOKENRESPONSE']._serialized_end=2615
+  _globals['_DELETETOKENREQUEST']._serialized_start=2617
+  _globals['_DELETETOKENREQUEST']._serialized_end=2703
+  _globals['_DELETETOKENRESPONSE']._serialized_start=2705
+  _globals['_DELETETOKENRESPONSE']._serialized_end=2769
+  _globals['_UPDATEISSUERREQUEST']._serialized_start=2772
+  _globals['_UPDATEISSUERREQUEST']._serialized_end=2975
+  _globals['_UPDATEISSUERRESPONSE']._serialized_start=2977
+  _globals['_UPDATEISSUERRESPONSE']._serialized_end=3042
+  _globals['_DELETEISSUERREQUEST']._serialized_start=3044
+  _globals['_DELETEISSUERREQUEST']._serialized_end=3130
+  _globals['_DELETEISSUERRESPONSE']._serialized_start=3132
+  _globals['_DELETEISSUERRESPONSE']._serialized_end=3197
+  _globals['_AUTHSERVICE']._serialized_start=3200
+  _globals['_AUTHSERVICE']._serialized_end=4307
 # @@protoc_insertion_point(module_scope)

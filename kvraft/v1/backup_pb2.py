@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -16,7 +16,7 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/backup.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\".\n\rBackupRequest\x12\x1d\n\npartial_id\x18\x01 \x01(\x04R\tpartialId\"\xb4\x01\n\x0e\x42\x61\x63kupResponse\x12\x37\n\x08manifest\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.BackupManifestH\x00R\x08manifest\x12+\n\x04rows\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.BackupRowsH\x00R\x04rows\x12\x34\n\x07summary\x18\x03 \x01(\x0b\x32\x18.kvraft.v1.BackupSummaryH\x00R\x07summaryB\x06\n\x04part\"\xbb\x04\n\x0e\x42\x61\x63kupManifest\x12\x1f\n\x0b\x64\x61ta_format\x18\x01 \x01(\rR\ndataFormat\x12\x18\n\x07version\x18\x02 \x01(\tR\x07version\x12\x1d\n\ncluster_id\x18\x03 \x01(\x06R\tclusterId\x12!\n\x0c\x63luster_name\x18\x04 \x01(\tR\x0b\x63lusterName\x12\x1b\n\tmember_id\x18\x05 \x01(\x04R\x08memberId\x12#\n\rfeature_level\x18\x06 \x01(\rR\x0c\x66\x65\x61tureLevel\x12\x1a\n\x08revision\x18\x07 \x01(\x04R\x08revision\x12\x14\n\x05index\x18\x08 \x01(\x04R\x05index\x12\x12\n\x04term\x18\t \x01(\x04R\x04term\x12\x30\n\x05\x63lock\x18\n \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x05\x63lock\x12;\n\x0b\x63reate_time\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.TimestampR\ncreateTime\x12\x1f\n\x0bstate_bytes\x18\x0c \x01(\x04R\nstateBytes\x12)\n\x04\x63\x65ll\x18\r \x01(\x0b\x32\x15.kvraft.v1.BackupCellR\x04\x63\x65ll\x12\x1d\n\nhistory_id\x18\x0e \x01(\x06R\thistoryId\x12#\n\rdeployment_id\x18\x0f \x01(\x06R\x0c\x64\x65ploymentId\x12%\n\x0epeer_addresses\x18\x10 \x03(\tR\rpeerAddresses\"s\n\nBackupCell\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12\x17\n\x07hold_id\x18\x02 \x01(\x04R\x06holdId\x12\x19\n\x08\x63\x65ll_ids\x18\x03 \x03(\rR\x07\x63\x65llIds\x12\x18\n\x07partial\x18\x04 \x01(\x08R\x07partial\"8\n\nBackupRows\x12\x12\n\x04keys\x18\x01 \x03(\x0cR\x04keys\x12\x16\n\x06values\x18\x02 \x03(\x0cR\x06values\"l\n\rBackupSummary\x12\x1b\n\trow_count\x18\x01 \x01(\x04R\x08rowCount\x12\x1b\n\tkey_count\x18\x02 \x01(\x04R\x08keyCount\x12!\n\x0cstate_digest\x18\x03 \x01(\x06R\x0bstateDigestB3\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/backup.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"#\n\rBackupRequest\x12\x12\n\npartial_id\x18\x01 \x01(\x04\"\x9b\x01\n\x0e\x42\x61\x63kupResponse\x12-\n\x08manifest\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.BackupManifestH\x00\x12%\n\x04rows\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.BackupRowsH\x00\x12+\n\x07summary\x18\x03 \x01(\x0b\x32\x18.kvraft.v1.BackupSummaryH\x00\x42\x06\n\x04part\"\x92\x03\n\x0e\x42\x61\x63kupManifest\x12\x13\n\x0b\x64\x61ta_format\x18\x01 \x01(\r\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\x06\x12\x14\n\x0c\x63luster_name\x18\x04 \x01(\t\x12\x11\n\tmember_id\x18\x05 \x01(\x04\x12\x15\n\rfeature_level\x18\x06 \x01(\r\x12\x10\n\x08revision\x18\x07 \x01(\x04\x12\r\n\x05index\x18\x08 \x01(\x04\x12\x0c\n\x04term\x18\t \x01(\x04\x12)\n\x05\x63lock\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0b\x63reate_time\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x13\n\x0bstate_bytes\x18\x0c \x01(\x04\x12#\n\x04\x63\x65ll\x18\r \x01(\x0b\x32\x15.kvraft.v1.BackupCell\x12\x12\n\nhistory_id\x18\x0e \x01(\x06\x12\x15\n\rdeployment_id\x18\x0f \x01(\x06\x12\x16\n\x0epeer_addresses\x18\x10 \x03(\t\"Q\n\nBackupCell\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0f\n\x07hold_id\x18\x02 \x01(\x04\x12\x10\n\x08\x63\x65ll_ids\x18\x03 \x03(\r\x12\x0f\n\x07partial\x18\x04 \x01(\x08\"*\n\nBackupRows\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\"K\n\rBackupSummary\x12\x11\n\trow_count\x18\x01 \x01(\x04\x12\x11\n\tkey_count\x18\x02 \x01(\x04\x12\x14\n\x0cstate_digest\x18\x03 \x01(\x06\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,15 +25,15 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
   _globals['_BACKUPREQUEST']._serialized_start=70
-  _globals['_BACKUPREQUEST']._serialized_end=116
-  _globals['_BACKUPRESPONSE']._serialized_start=119
-  _globals['_BACKUPRESPONSE']._serialized_end=299
-  _globals['_BACKUPMANIFEST']._serialized_start=302
-  _globals['_BACKUPMANIFEST']._serialized_end=873
-  _globals['_BACKUPCELL']._serialized_start=875
-  _globals['_BACKUPCELL']._serialized_end=990
-  _globals['_BACKUPROWS']._serialized_start=992
-  _globals['_BACKUPROWS']._serialized_end=1048
-  _globals['_BACKUPSUMMARY']._serialized_start=1050
-  _globals['_BACKUPSUMMARY']._serialized_end=1158
+  _globals['_BACKUPREQUEST']._serialized_end=105
+  _globals['_BACKUPRESPONSE']._serialized_start=108
+  _globals['_BACKUPRESPONSE']._serialized_end=263
+  _globals['_BACKUPMANIFEST']._serialized_start=266
+  _globals['_BACKUPMANIFEST']._serialized_end=668
+  _globals['_BACKUPCELL']._serialized_start=670
+  _globals['_BACKUPCELL']._serialized_end=751
+  _globals['_BACKUPROWS']._serialized_start=753
+  _globals['_BACKUPROWS']._serialized_end=795
+  _globals['_BACKUPSUMMARY']._serialized_start=797
+  _globals['_BACKUPSUMMARY']._serialized_end=872
 # @@protoc_insertion_point(module_scope)

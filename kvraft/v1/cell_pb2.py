@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -19,7 +19,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvraft/v1/cell.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"o\n\nCellMember\x12\x17\n\x07node_id\x18\x01 \x01(\x04R\x06nodeId\x12%\n\x0e\x63lient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n\x0cpeer_address\x18\x03 \x01(\tR\x0bpeerAddress\"\xb6\x01\n\x04\x43\x65ll\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12*\n\x05state\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.CellStateR\x05state\x12/\n\x07members\x18\x03 \x03(\x0b\x32\x15.kvraft.v1.CellMemberR\x07members\x12 \n\x0bincarnation\x18\x04 \x01(\x04R\x0bincarnation\x12\x16\n\x06region\x18\n \x01(\tR\x06region\"\xd8\x01\n\tShardMove\x12\x17\n\x07move_id\x18\x01 \x01(\x04R\x06moveId\x12\x1f\n\x0b\x66irst_shard\x18\x02 \x01(\rR\nfirstShard\x12\x1f\n\x0bshard_count\x18\x03 \x01(\rR\nshardCount\x12\x16\n\x06source\x18\x04 \x01(\rR\x06source\x12 \n\x0b\x64\x65stination\x18\x05 \x01(\rR\x0b\x64\x65stination\x12\x1c\n\tcommitted\x18\x06 \x01(\x08R\tcommitted\x12\x18\n\x07retries\x18\x07 \x01(\rR\x07retries\"g\n\x0bRegionRange\x12\x1f\n\x0b\x66irst_shard\x18\x01 \x01(\rR\nfirstShard\x12\x1f\n\x0bshard_count\x18\x02 \x01(\rR\nshardCount\x12\x16\n\x06region\x18\x03 \x01(\tR\x06region\"\xc1\x01\n\x08ShardMap\x12\x18\n\x07version\x18\x01 \x01(\x04R\x07version\x12%\n\x05\x63\x65lls\x18\x02 \x03(\x0b\x32\x0f.kvraft.v1.CellR\x05\x63\x65lls\x12\x16\n\x06owners\x18\x03 \x03(\rR\x06owners\x12*\n\x05moves\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.ShardMoveR\x05moves\x12\x30\n\x07regions\x18\n \x03(\x0b\x32\x16.kvraft.v1.RegionRangeR\x07regions\"8\n\x12GetShardMapRequest\x12\"\n\x0clinearizable\x18\x01 \x01(\x08R\x0clinearizable\"\x93\x01\n\x13GetShardMapResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\x12\x17\n\x07\x63\x65ll_id\x18\x03 \x01(\rR\x06\x63\x65llId\"\xe4\x01\n\x0cMoveProgress\x12\x17\n\x07move_id\x18\x01 \x01(\x04R\x06moveId\x12\x1f\n\x0b\x66irst_shard\x18\x02 \x01(\rR\nfirstShard\x12\x1f\n\x0bshard_count\x18\x03 \x01(\rR\nshardCount\x12*\n\x05phase\x18\x04 \x01(\x0e\x32\x14.kvraft.v1.MovePhaseR\x05phase\x12\x12\n\x04rows\x18\x05 \x01(\x04R\x04rows\x12\x39\n\nphase_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\tphaseTime\"\xec\x02\n\nCellStatus\x12#\n\x04\x63\x65ll\x18\x01 \x01(\x0b\x32\x0f.kvraft.v1.CellR\x04\x63\x65ll\x12\x14\n\x05\x65rror\x18\x02 \x01(\tR\x05\x65rror\x12\x1f\n\x0bshard_count\x18\x03 \x01(\rR\nshardCount\x12\x1b\n\tleader_id\x18\x04 \x01(\x04R\x08leaderId\x12\x1a\n\x08revision\x18\x05 \x01(\x04R\x08revision\x12#\n\rfeature_level\x18\x06 \x01(\rR\x0c\x66\x65\x61tureLevel\x12.\n\x04time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x04time\x12%\n\x0eoutbox_entries\x18\x08 \x01(\x04R\routboxEntries\x12-\n\x05moves\x18\t \x03(\x0b\x32\x17.kvraft.v1.MoveProgressR\x05moves\x12\x1e\n\nmismatched\x18\x10 \x01(\x08R\nmismatched\"\x12\n\x10ListCellsRequest\"s\n\x11ListCellsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12+\n\x05\x63\x65lls\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.CellStatusR\x05\x63\x65lls\"P\n\x0e\x41\x64\x64\x43\x65llRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12%\n\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\"v\n\x0f\x41\x64\x64\x43\x65llResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"\x81\x01\n\x11RejoinCellRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12%\n\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\x12,\n\x12\x61llow_empty_shards\x18\x03 \x01(\x08R\x10\x61llowEmptyShards\"i\n\x12RejoinCellResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12 \n\x0bincarnation\x18\x02 \x01(\x04R\x0bincarnation\"0\n\x15GetCellRestoreRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\"}\n\x16GetCellRestoreResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\x07restore\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.CellRestoreR\x07restore\"\xa5\x05\n\x0b\x43\x65llRestore\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12 \n\x0bincarnation\x18\x02 \x01(\x04R\x0bincarnation\x12\x39\n\nstate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\tstateTime\x12=\n\x0crestore_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x0brestoreTime\x12\x18\n\x07waiting\x18\x05 \x01(\x08R\x07waiting\x12,\n\x12repairing_cell_ids\x18\x06 \x03(\rR\x10repairingCellIds\x12\x33\n\x06losses\x18\x07 \x03(\x0b\x32\x1b.kvraft.v1.CellRestore.LossR\x06losses\x12!\n\x0c\x65mpty_shards\x18\x08 \x03(\rR\x0b\x65mptyShards\x12\'\n\x0freleased_shards\x18\t \x03(\rR\x0ereleasedShards\x12!\n\x0c\x65rased_users\x18\n \x01(\x04R\x0b\x65rasedUsers\x12\x37\n\x07repairs\x18\x0b \x03(\x0b\x32\x1d.kvraft.v1.CellRestore.RepairR\x07repairs\x1a\x87\x01\n\x04Loss\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12\x18\n\x07\x63ounted\x18\x02 \x01(\x08R\x07\x63ounted\x12)\n\x10received_effects\x18\x03 \x01(\x04R\x0freceivedEffects\x12!\n\x0csent_effects\x18\x04 \x01(\x04R\x0bsentEffects\x1a\x32\n\x06Repair\x12\x12\n\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n\x05\x63ount\x18\x02 \x01(\x04R\x05\x63ount\"?\n\x10\x44rainCellRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12\x12\n\x04undo\x18\x02 \x01(\x08R\x04undo\"x\n\x11\x44rainCellResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\",\n\x11RemoveCellRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\"y\n\x12RemoveCellResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"\x9c\x01\n\x11MoveShardsRequest\x12\x1f\n\x0b\x66irst_shard\x18\x01 \x01(\rR\nfirstShard\x12\x1f\n\x0bshard_count\x18\x02 \x01(\rR\nshardCount\x12 \n\x0b\x64\x65stination\x18\x03 \x01(\rR\x0b\x64\x65stination\x12#\n\rignore_region\x18\x04 \x01(\x08R\x0cignoreRegion\"y\n\x12MoveShardsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"(\n\x10\x41\x62ortMoveRequest\x12\x14\n\x05shard\x18\x01 \x01(\rR\x05shard\"x\n\x11\x41\x62ortMoveResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"C\n\x10LabelCellRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12\x16\n\x06region\x18\x02 \x01(\tR\x06region\"x\n\x11LabelCellResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"n\n\x12LabelShardsRequest\x12\x1f\n\x0b\x66irst_shard\x18\x01 \x01(\rR\nfirstShard\x12\x1f\n\x0bshard_count\x18\x02 \x01(\rR\nshardCount\x12\x16\n\x06region\x18\x03 \x01(\tR\x06region\"z\n\x13LabelShardsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\"\xa4\x01\n\nShardUsage\x12\x14\n\x05shard\x18\x01 \x01(\rR\x05shard\x12\x1d\n\nsize_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12.\n\x13\x63ommands_per_second\x18\x03 \x01(\x01R\x11\x63ommandsPerSecond\x12\x31\n\x06period\x18\x04 \x01(\x0b\x32\x19.google.protobuf.DurationR\x06period\"/\n\x14GetShardUsageRequest\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\"\x9f\x02\n\x15GetShardUsageResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12-\n\x06shards\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.ShardUsageR\x06shards\x12\x1f\n\x0bother_bytes\x18\x03 \x01(\x04R\notherBytes\x12\x39\n\x19other_commands_per_second\x18\x04 \x01(\x01R\x16otherCommandsPerSecond\x12\'\n\x0f\x61vailable_bytes\x18\x05 \x01(\x04R\x0e\x61vailableBytes\x12\x1f\n\x0bis_counting\x18\x06 \x01(\x08R\nisCounting\"b\n\x10HoldCellsRequest\x12\x35\n\x08\x64uration\x18\x01 \x01(\x0b\x32\x19.google.protobuf.DurationR\x08\x64uration\x12\x17\n\x07hold_id\x18\x02 \x01(\x04R\x06holdId\"\x8c\x01\n\x11HoldCellsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMapR\x08shardMap\x12\x12\n\x04held\x18\x03 \x01(\x08R\x04held*m\n\tCellState\x12\x1a\n\x16\x43\x45LL_STATE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43\x45LL_STATE_OPEN\x10\x01\x12\x17\n\x13\x43\x45LL_STATE_DRAINING\x10\x02\x12\x16\n\x12\x43\x45LL_STATE_REMOVED\x10\x03*\xa2\x01\n\tMovePhase\x12\x1a\n\x16MOVE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n\x12MOVE_PHASE_COPYING\x10\x01\x12\x15\n\x11MOVE_PHASE_FROZEN\x10\x02\x12\x18\n\x14MOVE_PHASE_RECEIVING\x10\x03\x12\x17\n\x13MOVE_PHASE_VERIFIED\x10\x04\x12\x17\n\x13MOVE_PHASE_CLEANING\x10\x05\x32\xb2\t\n\x0b\x43\x65llService\x12Y\n\x0bGetShardMap\x12\x1d.kvraft.v1.GetShardMapRequest\x1a\x1e.kvraft.v1.GetShardMapResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12U\n\tListCells\x12\x1b.kvraft.v1.ListCellsRequest\x1a\x1c.kvraft.v1.ListCellsResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x02\x12Q\n\x07\x41\x64\x64\x43\x65ll\x12\x19.kvraft.v1.AddCellRequest\x1a\x1a.kvraft.v1.AddCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nRejoinCell\x12\x1c.kvraft.v1.RejoinCellRequest\x1a\x1d.kvraft.v1.RejoinCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12\x64\n\x0eGetCellRestore\x12 .kvraft.v1.GetCellRestoreRequest\x1a!.kvraft.v1.GetCellRestoreResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x12W\n\tDrainCell\x12\x1b.kvraft.v1.DrainCellRequest\x1a\x1c.kvraft.v1.DrainCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nRemoveCell\x12\x1c.kvraft.v1.RemoveCellRequest\x1a\x1d.kvraft.v1.RemoveCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nMoveShards\x12\x1c.kvraft.v1.MoveShardsRequest\x1a\x1d.kvraft.v1.MoveShardsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12W\n\tAbortMove\x12\x1b.kvraft.v1.AbortMoveRequest\x1a\x1c.kvraft.v1.AbortMoveResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12W\n\tLabelCell\x12\x1b.kvraft.v1.LabelCellRequest\x1a\x1c.kvraft.v1.LabelCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12]\n\x0bLabelShards\x12\x1d.kvraft.v1.LabelShardsRequest\x1a\x1e.kvraft.v1.LabelShardsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12\x61\n\rGetShardUsage\x12\x1f.kvraft.v1.GetShardUsageRequest\x1a .kvraft.v1.GetShardUsageResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x12W\n\tHoldCells\x12\x1b.kvraft.v1.HoldCellsRequest\x1a\x1c.kvraft.v1.HoldCellsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x05\x18\x01 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x14kvraft/v1/cell.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"K\n\nCellMember\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\"\x89\x01\n\x04\x43\x65ll\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12#\n\x05state\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.CellState\x12&\n\x07members\x18\x03 \x03(\x0b\x32\x15.kvraft.v1.CellMember\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x0e\n\x06region\x18\n \x01(\t\"\x8f\x01\n\tShardMove\x12\x0f\n\x07move_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_shard\x18\x02 \x01(\r\x12\x13\n\x0bshard_count\x18\x03 \x01(\r\x12\x0e\n\x06source\x18\x04 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x05 \x01(\r\x12\x11\n\tcommitted\x18\x06 \x01(\x08\x12\x0f\n\x07retries\x18\x07 \x01(\r\"G\n\x0bRegionRange\x12\x13\n\x0b\x66irst_shard\x18\x01 \x01(\r\x12\x13\n\x0bshard_count\x18\x02 \x01(\r\x12\x0e\n\x06region\x18\x03 \x01(\t\"\x99\x01\n\x08ShardMap\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x1e\n\x05\x63\x65lls\x18\x02 \x03(\x0b\x32\x0f.kvraft.v1.Cell\x12\x0e\n\x06owners\x18\x03 \x03(\r\x12#\n\x05moves\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.ShardMove\x12\'\n\x07regions\x18\n \x03(\x0b\x32\x16.kvraft.v1.RegionRange\"*\n\x12GetShardMapRequest\x12\x14\n\x0clinearizable\x18\x01 \x01(\x08\"y\n\x13GetShardMapResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\x12\x0f\n\x07\x63\x65ll_id\x18\x03 \x01(\r\"\xac\x01\n\x0cMoveProgress\x12\x0f\n\x07move_id\x18\x01 \x01(\x04\x12\x13\n\x0b\x66irst_shard\x18\x02 \x01(\r\x12\x13\n\x0bshard_count\x18\x03 \x01(\r\x12#\n\x05phase\x18\x04 \x01(\x0e\x32\x14.kvraft.v1.MovePhase\x12\x0c\n\x04rows\x18\x05 \x01(\x04\x12.\n\nphase_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x89\x02\n\nCellStatus\x12\x1d\n\x04\x63\x65ll\x18\x01 \x01(\x0b\x32\x0f.kvraft.v1.Cell\x12\r\n\x05\x65rror\x18\x02 \x01(\t\x12\x13\n\x0bshard_count\x18\x03 \x01(\r\x12\x11\n\tleader_id\x18\x04 \x01(\x04\x12\x10\n\x08revision\x18\x05 \x01(\x04\x12\x15\n\rfeature_level\x18\x06 \x01(\r\x12(\n\x04time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x16\n\x0eoutbox_entries\x18\x08 \x01(\x04\x12&\n\x05moves\x18\t \x03(\x0b\x32\x17.kvraft.v1.MoveProgress\x12\x12\n\nmismatched\x18\x10 \x01(\x08\"\x12\n\x10ListCellsRequest\"d\n\x11ListCellsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12$\n\x05\x63\x65lls\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.CellStatus\"9\n\x0e\x41\x64\x64\x43\x65llRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x16\n\x0epeer_addresses\x18\x02 \x03(\t\"d\n\x0f\x41\x64\x64\x43\x65llResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"X\n\x11RejoinCellRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x16\n\x0epeer_addresses\x18\x02 \x03(\t\x12\x1a\n\x12\x61llow_empty_shards\x18\x03 \x01(\x08\"T\n\x12RejoinCellResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x13\n\x0bincarnation\x18\x02 \x01(\x04\"(\n\x15GetCellRestoreRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\"l\n\x16GetCellRestoreResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07restore\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.CellRestore\"\xe5\x03\n\x0b\x43\x65llRestore\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x13\n\x0bincarnation\x18\x02 \x01(\x04\x12.\n\nstate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x30\n\x0crestore_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07waiting\x18\x05 \x01(\x08\x12\x1a\n\x12repairing_cell_ids\x18\x06 \x03(\r\x12+\n\x06losses\x18\x07 \x03(\x0b\x32\x1b.kvraft.v1.CellRestore.Loss\x12\x14\n\x0c\x65mpty_shards\x18\x08 \x03(\r\x12\x17\n\x0freleased_shards\x18\t \x03(\r\x12\x14\n\x0c\x65rased_users\x18\n \x01(\x04\x12.\n\x07repairs\x18\x0b \x03(\x0b\x32\x1d.kvraft.v1.CellRestore.Repair\x1aX\n\x04Loss\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0f\n\x07\x63ounted\x18\x02 \x01(\x08\x12\x18\n\x10received_effects\x18\x03 \x01(\x04\x12\x14\n\x0csent_effects\x18\x04 \x01(\x04\x1a%\n\x06Repair\x12\x0c\n\x04kind\x18\x01 \x01(\t\x12\r\n\x05\x63ount\x18\x02 \x01(\x04\"1\n\x10\x44rainCellRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0c\n\x04undo\x18\x02 \x01(\x08\"f\n\x11\x44rainCellResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"$\n\x11RemoveCellRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\"g\n\x12RemoveCellResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"i\n\x11MoveShardsRequest\x12\x13\n\x0b\x66irst_shard\x18\x01 \x01(\r\x12\x13\n\x0bshard_count\x18\x02 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x03 \x01(\r\x12\x15\n\rignore_region\x18\x04 \x01(\x08\"g\n\x12MoveShardsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"!\n\x10\x41\x62ortMoveRequest\x12\r\n\x05shard\x18\x01 \x01(\r\"f\n\x11\x41\x62ortMoveResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"3\n\x10LabelCellRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06region\x18\x02 \x01(\t\"f\n\x11LabelCellResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"N\n\x12LabelShardsRequest\x12\x13\n\x0b\x66irst_shard\x18\x01 \x01(\r\x12\x13\n\x0bshard_count\x18\x02 \x01(\r\x12\x0e\n\x06region\x18\x03 \x01(\t\"h\n\x13LabelShardsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\"w\n\nShardUsage\x12\r\n\x05shard\x18\x01 \x01(\r\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\x12\x1b\n\x13\x63ommands_per_second\x18\x03 \x01(\x01\x12)\n\x06period\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\"\'\n\x14GetShardUsageRequest\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\"\xcf\x01\n\x15GetShardUsageResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12%\n\x06shards\x18\x02 \x03(\x0b\x32\x15.kvraft.v1.ShardUsage\x12\x13\n\x0bother_bytes\x18\x03 \x01(\x04\x12!\n\x19other_commands_per_second\x18\x04 \x01(\x01\x12\x17\n\x0f\x61vailable_bytes\x18\x05 \x01(\x04\x12\x13\n\x0bis_counting\x18\x06 \x01(\x08\"P\n\x10HoldCellsRequest\x12+\n\x08\x64uration\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0f\n\x07hold_id\x18\x02 \x01(\x04\"t\n\x11HoldCellsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\tshard_map\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.ShardMap\x12\x0c\n\x04held\x18\x03 \x01(\x08*m\n\tCellState\x12\x1a\n\x16\x43\x45LL_STATE_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43\x45LL_STATE_OPEN\x10\x01\x12\x17\n\x13\x43\x45LL_STATE_DRAINING\x10\x02\x12\x16\n\x12\x43\x45LL_STATE_REMOVED\x10\x03*\xa2\x01\n\tMovePhase\x12\x1a\n\x16MOVE_PHASE_UNSPECIFIED\x10\x00\x12\x16\n\x12MOVE_PHASE_COPYING\x10\x01\x12\x15\n\x11MOVE_PHASE_FROZEN\x10\x02\x12\x18\n\x14MOVE_PHASE_RECEIVING\x10\x03\x12\x17\n\x13MOVE_PHASE_VERIFIED\x10\x04\x12\x17\n\x13MOVE_PHASE_CLEANING\x10\x05\x32\xb2\t\n\x0b\x43\x65llService\x12Y\n\x0bGetShardMap\x12\x1d.kvraft.v1.GetShardMapRequest\x1a\x1e.kvraft.v1.GetShardMapResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12U\n\tListCells\x12\x1b.kvraft.v1.ListCellsRequest\x1a\x1c.kvraft.v1.ListCellsResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x02\x12Q\n\x07\x41\x64\x64\x43\x65ll\x12\x19.kvraft.v1.AddCellRequest\x1a\x1a.kvraft.v1.AddCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nRejoinCell\x12\x1c.kvraft.v1.RejoinCellRequest\x1a\x1d.kvraft.v1.RejoinCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12\x64\n\x0eGetCellRestore\x12 .kvraft.v1.GetCellRestoreRequest\x1a!.kvraft.v1.GetCellRestoreResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x12W\n\tDrainCell\x12\x1b.kvraft.v1.DrainCellRequest\x1a\x1c.kvraft.v1.DrainCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nRemoveCell\x12\x1c.kvraft.v1.RemoveCellRequest\x1a\x1d.kvraft.v1.RemoveCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12Z\n\nMoveShards\x12\x1c.kvraft.v1.MoveShardsRequest\x1a\x1d.kvraft.v1.MoveShardsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12W\n\tAbortMove\x12\x1b.kvraft.v1.AbortMoveRequest\x1a\x1c.kvraft.v1.AbortMoveResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x12W\n\tLabelCell\x12\x1b.kvraft.v1.LabelCellRequest\x1a\x1c.kvraft.v1.LabelCellResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12]\n\x0bLabelShards\x12\x1d.kvraft.v1.LabelShardsRequest\x1a\x1e.kvraft.v1.LabelShardsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x03\x12\x61\n\rGetShardUsage\x12\x1f.kvraft.v1.GetShardUsageRequest\x1a .kvraft.v1.GetShardUsageResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x12W\n\tHoldCells\x12\x1b.kvraft.v1.HoldCellsRequest\x1a\x1c.kvraft.v1.HoldCellsResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x05\x18\x01 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -53,84 +53,84 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CELLSERVICE'].methods_by_name['GetShardUsage']._serialized_options = b'\220\002\001\252\273\030\006\020\001\030\001(\003'
   _globals['_CELLSERVICE'].methods_by_name['HoldCells']._loaded_options = None
   _globals['_CELLSERVICE'].methods_by_name['HoldCells']._serialized_options = b'\220\002\002\252\273\030\010\020\005\030\001 \002(\002'
-  _globals['_CELLSTATE']._serialized_start=5188
-  _globals['_CELLSTATE']._serialized_end=5297
-  _globals['_MOVEPHASE']._serialized_start=5300
-  _globals['_MOVEPHASE']._serialized_end=5462
+  _globals['_CELLSTATE']._serialized_start=4016
+  _globals['_CELLSTATE']._serialized_end=4125
+  _globals['_MOVEPHASE']._serialized_start=4128
+  _globals['_MOVEPHASE']._serialized_end=4290
   _globals['_CELLMEMBER']._serialized_start=151
-  _globals['_CELLMEMBER']._serialized_end=262
-  _globals['_CELL']._serialized_start=265
-  _globals['_CELL']._serialized_end=447
-  _globals['_SHARDMOVE']._serialized_start=450
-  _globals['_SHARDMOVE']._serialized_end=666
-  _globals['_REGIONRANGE']._serialized_start=668
-  _globals['_REGIONRANGE']._serialized_end=771
-  _globals['_SHARDMAP']._serialized_start=774
-  _globals['_SHARDMAP']._serialized_end=967
-  _globals['_GETSHARDMAPREQUEST']._serialized_start=969
-  _globals['_GETSHARDMAPREQUEST']._serialized_end=1025
-  _globals['_GETSHARDMAPRESPONSE']._serialized_start=1028
-  _globals['_GETSHARDMAPRESPONSE']._serialized_end=1175
-  _globals['_MOVEPROGRESS']._serialized_start=1178
-  _globals['_MOVEPROGRESS']._serialized_end=1406
-  _globals['_CELLSTATUS']._serialized_start=1409
-  _globals['_CELLSTATUS']._serialized_end=1773
-  _globals['_LISTCELLSREQUEST']._serialized_start=1775
-  _globals['_LISTCELLSREQUEST']._serialized_end=1793
-  _globals['_LISTCELLSRESPONSE']._serialized_start=1795
-  _globals['_LISTCELLSRESPONSE']._serialized_end=1910
-  _globals['_ADDCELLREQUEST']._serialized_start=1912
-  _globals['_ADDCELLREQUEST']._serialized_end=1992
-  _globals['_ADDCELLRESPONSE']._serialized_start=1994
-  _globals['_ADDCELLRESPONSE']._serialized_end=2112
-  _globals['_REJOINCELLREQUEST']._serialized_start=2115
-  _globals['_REJOINCELLREQUEST']._serialized_end=2244
-  _globals['_REJOINCELLRESPONSE']._serialized_start=2246
-  _globals['_REJOINCELLRESPONSE']._serialized_end=2351
-  _globals['_GETCELLRESTOREREQUEST']._serialized_start=2353
-  _globals['_GETCELLRESTOREREQUEST']._serialized_end=2401
-  _globals['_GETCELLRESTORERESPONSE']._serialized_start=2403
-  _globals['_GETCELLRESTORERESPONSE']._serialized_end=2528
-  _globals['_CELLRESTORE']._serialized_start=2531
-  _globals['_CELLRESTORE']._serialized_end=3208
-  _globals['_CELLRESTORE_LOSS']._serialized_start=3021
-  _globals['_CELLRESTORE_LOSS']._serialized_end=3156
-  _globals['_CELLRESTORE_REPAIR']._serialized_start=3158
-  _globals['_CELLRESTORE_REPAIR']._serialized_end=3208
-  _globals['_DRAINCELLREQUEST']._serialized_start=3210
-  _globals['_DRAINCELLREQUEST']._serialized_end=3273
-  _globals['_DRAINCELLRESPONSE']._serialized_start=3275
-  _globals['_DRAINCELLRESPONSE']._serialized_end=3395
-  _globals['_REMOVECELLREQUEST']._serialized_start=3397
-  _globals['_REMOVECELLREQUEST']._serialized_end=3441
-  _globals['_REMOVECELLRESPONSE']._serialized_start=3443
-  _globals['_REMOVECELLRESPONSE']._serialized_end=3564
-  _globals['_MOVESHARDSREQUEST']._serialized_start=3567
-  _globals['_MOVESHARDSREQUEST']._serialized_end=3723
-  _globals['_MOVESHARDSRESPONSE']._serialized_start=3725
-  _globals['_MOVESHARDSRESPONSE']._serialized_end=3846
-  _globals['_ABORTMOVEREQUEST']._serialized_start=3848
-  _globals['_ABORTMOVEREQUEST']._serialized_end=3888
-  _globals['_ABORTMOVERESPONSE']._serialized_start=3890
-  _globals['_ABORTMOVERESPONSE']._serialized_end=4010
-  _globals['_LABELCELLREQUEST']._serialized_start=4012
-  _globals['_LABELCELLREQUEST']._serialized_end=4079
-  _globals['_LABELCELLRESPONSE']._serialized_start=4081
-  _globals['_LABELCELLRESPONSE']._serialized_end=4201
-  _globals['_LABELSHARDSREQUEST']._serialized_start=4203
-  _globals['_LABELSHARDSREQUEST']._serialized_end=4313
-  _globals['_LABELSHARDSRESPONSE']._serialized_start=4315
-  _globals['_LABELSHARDSRESPONSE']._serialized_end=4437
-  _globals['_SHARDUSAGE']._serialized_start=4440
-  _globals['_SHARDUSAGE']._serialized_end=4604
-  _globals['_GETSHARDUSAGEREQUEST']._serialized_start=4606
-  _globals['_GETSHARDUSAGEREQUEST']._serialized_end=4653
-  _globals['_GETSHARDUSAGERESPONSE']._serialized_start=4656
-  _globals['_GETSHARDUSAGERESPONSE']._serialized_end=4943
-  _globals['_HOLDCELLSREQUEST']._serialized_start=4945
-  _globals['_HOLDCELLSREQUEST']._serialized_end=5043
-  _globals['_HOLDCELLSRESPONSE']._serialized_start=5046
-  _globals['_HOLDCELLSRESPONSE']._serialized_end=5186
-  _globals['_CELLSERVICE']._serialized_start=5465
-  _globals['_CELLSERVICE']._serialized_end=6667
+  _globals['_CELLMEMBER']._serialized_end=226
+  _globals['_CELL']._serialized_start=229
+  _globals['_CELL']._serialized_end=366
+  _globals['_SHARDMOVE']._serialized_start=369
+  _globals['_SHARDMOVE']._serialized_end=512
+  _globals['_REGIONRANGE']._serialized_start=514
+  _globals['_REGIONRANGE']._serialized_end=585
+  _globals['_SHARDMAP']._serialized_start=588
+  _globals['_SHARDMAP']._serialized_end=741
+  _globals['_GETSHARDMAPREQUEST']._serialized_start=743
+  _globals['_GETSHARDMAPREQUEST']._serialized_end=785
+  _globals['_GETSHARDMAPRESPONSE']._serialized_start=787
+  _globals['_GETSHARDMAPRESPONSE']._serialized_end=908
+  _globals['_MOVEPROGRESS']._serialized_start=911
+  _globals['_MOVEPROGRESS']._serialized_end=1083
+  _globals['_CELLSTATUS']._serialized_start=1086
+  _globals['_CELLSTATUS']._serialized_end=1351
+  _globals['_LISTCELLSREQUEST']._serialized_start=1353
+  _globals['_LISTCELLSREQUEST']._serialized_end=1371
+  _globals['_LISTCELLSRESPONSE']._serialized_start=1373
+  _globals['_LISTCELLSRESPONSE']._serialized_end=1473
+  _globals['_ADDCELLREQUEST']._serialized_start=1475
+  _globals['_ADDCELLREQUEST']._serialized_end=1532
+  _globals['_ADDCELLRESPONSE']._serialized_start=1534
+  _globals['_ADDCELLRESPONSE']._serialized_end=1634
+  _globals['_REJOINCELLREQUEST']._serialized_start=1636
+  _globals['_REJOINCELLREQUEST']._serialized_end=1724
+  _globals['_REJOINCELLRESPONSE']._serialized_start=1726
+  _globals['_REJOINCELLRESPONSE']._serialized_end=1810
+  _globals['_GETCELLRESTOREREQUEST']._serialized_start=1812
+  _globals['_GETCELLRESTOREREQUEST']._serialized_end=1852
+  _globals['_GETCELLRESTORERESPONSE']._serialized_start=1854
+  _globals['_GETCELLRESTORERESPONSE']._serialized_end=1962
+  _globals['_CELLRESTORE']._serialized_start=1965
+  _globals['_CELLRESTORE']._serialized_end=2450
+  _globals['_CELLRESTORE_LOSS']._serialized_start=2323
+  _globals['_CELLRESTORE_LOSS']._serialized_end=2411
+  _globals['_CELLRESTORE_REPAIR']._serialized_start=2413
+  _globals['_CELLRESTORE_REPAIR']._serialized_end=2450
+  _globals['_DRAINCELLREQUEST']._serialized_start=2452
+  _globals['_DRAINCELLREQUEST']._serialized_end=2501
+  _globals['_DRAINCELLRESPONSE']._serialized_start=2503
+  _globals['_DRAINCELLRESPONSE']._serialized_end=2605
+  _globals['_REMOVECELLREQUEST']._serialized_start=2607
+  _globals['_REMOVECELLREQUEST']._serialized_end=2643
+  _globals['_REMOVECELLRESPONSE']._serialized_start=2645
+  _globals['_REMOVECELLRESPONSE']._serialized_end=2748
+  _globals['_MOVESHARDSREQUEST']._serialized_start=2750
+  _globals['_MOVESHARDSREQUEST']._serialized_end=2855
+  _globals['_MOVESHARDSRESPONSE']._serialized_start=2857
+  _globals['_MOVESHARDSRESPONSE']._serialized_end=2960
+  _globals['_ABORTMOVEREQUEST']._serialized_start=2962
+  _globals['_ABORTMOVEREQUEST']._serialized_end=2995
+  _globals['_ABORTMOVERESPONSE']._serialized_start=2997
+  _globals['_ABORTMOVERESPONSE']._serialized_end=3099
+  _globals['_LABELCELLREQUEST']._serialized_start=3101
+  _globals['_LABELCELLREQUEST']._serialized_end=3152
+  _globals['_LABELCELLRESPONSE']._serialized_start=3154
+  _globals['_LABELCELLRESPONSE']._serialized_end=3256
+  _globals['_LABELSHARDSREQUEST']._serialized_start=3258
+  _globals['_LABELSHARDSREQUEST']._serialized_end=3336
+  _globals['_LABELSHARDSRESPONSE']._serialized_start=3338
+  _globals['_LABELSHARDSRESPONSE']._serialized_end=3442
+  _globals['_SHARDUSAGE']._serialized_start=3444
+  _globals['_SHARDUSAGE']._serialized_end=3563
+  _globals['_GETSHARDUSAGEREQUEST']._serialized_start=3565
+  _globals['_GETSHARDUSAGEREQUEST']._serialized_end=3604
+  _globals['_GETSHARDUSAGERESPONSE']._serialized_start=3607
+  _globals['_GETSHARDUSAGERESPONSE']._serialized_end=3814
+  _globals['_HOLDCELLSREQUEST']._serialized_start=3816
+  _globals['_HOLDCELLSREQUEST']._serialized_end=3896
+  _globals['_HOLDCELLSRESPONSE']._serialized_start=3898
+  _globals['_HOLDCELLSRESPONSE']._serialized_end=4014
+  _globals['_CELLSERVICE']._serialized_start=4293
+  _globals['_CELLSERVICE']._serialized_end=5495
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -19,7 +19,7 @@ from kvraft.v1 import message_pb2 as kvraft_dot_v1_dot_message__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"X\n\x19UpdateSubscriptionRequest\x12;\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.SubscriptionR\x0csubscription\"\x8c\x01\n\x1aUpdateSubscriptionResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12;\n\x0csubscription\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.SubscriptionR\x0csubscription\"?\n\x19\x44\x65leteSubscriptionRequest\x12\"\n\x0csubscription\x18\x01 \x01(\tR\x0csubscription\"i\n\x1a\x44\x65leteSubscriptionResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x64\x65leted\x18\x02 \x01(\x08R\x07\x64\x65leted\"\x1a\n\x18ListSubscriptionsRequest\"\xc5\x01\n\x19ListSubscriptionsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x43\n\rsubscriptions\x18\x02 \x03(\x0b\x32\x1d.kvraft.v1.SubscriptionStatusR\rsubscriptions\x12\x30\n\x14unavailable_cell_ids\x18\x03 \x03(\rR\x12unavailableCellIds\"\xf1\x01\n\x12SubscriptionStatus\x12;\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.SubscriptionR\x0csubscription\x12%\n\x0e\x62\x61\x63klog_events\x18\x02 \x01(\x04R\rbacklogEvents\x12#\n\rbacklog_bytes\x18\x03 \x01(\x04R\x0c\x62\x61\x63klogBytes\x12+\n\x03lag\x18\x04 \x01(\x0b\x32\x19.google.protobuf.DurationR\x03lag\x12%\n\x0e\x64ropped_events\x18\x05 \x01(\x04R\rdroppedEvents\"\xf2\x01\n\x13LeaseChangesRequest\x12\"\n\x0csubscription\x18\x01 \x01(\tR\x0csubscription\x12\x1d\n\nmax_events\x18\x02 \x01(\rR\tmaxEvents\x12@\n\x0elease_duration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.DurationR\rleaseDuration\x12-\n\x04wait\x18\x04 \x01(\x0b\x32\x19.google.protobuf.DurationR\x04wait\x12\'\n\x0fsilent_messages\x18\x05 \x01(\x08R\x0esilentMessages\"{\n\x14LeaseChangesResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\x07\x62\x61tches\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.ChangeBatchR\x07\x62\x61tches2\xbc\x04\n\rChangeService\x12r\n\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x03 \x02(\x03\x12r\n\x12\x44\x65leteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x03 \x02(\x03\x12m\n\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x07\x18\x01(\x03\x12`\n\x0cLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x02 \x02(\x03\x12r\n\x12\x41\x63knowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x02 \x02(\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/change.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"J\n\x19UpdateSubscriptionRequest\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\"v\n\x1aUpdateSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12-\n\x0csubscription\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.Subscription\"1\n\x19\x44\x65leteSubscriptionRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\"X\n\x1a\x44\x65leteSubscriptionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"\x1a\n\x18ListSubscriptionsRequest\"\x9a\x01\n\x19ListSubscriptionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x34\n\rsubscriptions\x18\x02 \x03(\x0b\x32\x1d.kvraft.v1.SubscriptionStatus\x12\x1c\n\x14unavailable_cell_ids\x18\x03 \x03(\r\"\xb2\x01\n\x12SubscriptionStatus\x12-\n\x0csubscription\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.Subscription\x12\x16\n\x0e\x62\x61\x63klog_events\x18\x02 \x01(\x04\x12\x15\n\rbacklog_bytes\x18\x03 \x01(\x04\x12&\n\x03lag\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x16\n\x0e\x64ropped_events\x18\x05 \x01(\x04\"\xb4\x01\n\x13LeaseChangesRequest\x12\x14\n\x0csubscription\x18\x01 \x01(\t\x12\x12\n\nmax_events\x18\x02 \x01(\r\x12\x31\n\x0elease_duration\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x17\n\x0fsilent_messages\x18\x05 \x01(\x08\"j\n\x14LeaseChangesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07\x62\x61tches\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.ChangeBatch2\xbc\x04\n\rChangeService\x12r\n\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x03 \x02(\x03\x12r\n\x12\x44\x65leteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x03 \x02(\x03\x12m\n\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\r\x90\x02\x01\xaa\xbb\x18\x06\x10\x07\x18\x01(\x03\x12`\n\x0cLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x02 \x02(\x03\x12r\n\x12\x41\x63knowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x07\x18\x02 \x02(\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,23 +38,23 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHANGESERVICE'].methods_by_name['AcknowledgeChanges']._loaded_options = None
   _globals['_CHANGESERVICE'].methods_by_name['AcknowledgeChanges']._serialized_options = b'\220\002\002\252\273\030\010\020\007\030\002 \002(\003'
   _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_start=145
-  _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_end=233
-  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_start=236
-  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_end=376
-  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_start=378
-  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_end=441
-  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_start=443
-  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_end=548
-  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_start=550
-  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_end=576
-  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_start=579
-  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_end=776
-  _globals['_SUBSCRIPTIONSTATUS']._serialized_start=779
-  _globals['_SUBSCRIPTIONSTATUS']._serialized_end=1020
-  _globals['_LEASECHANGESREQUEST']._serialized_start=1023
-  _globals['_LEASECHANGESREQUEST']._serialized_end=1265
-  _globals['_LEASECHANGESRESPONSE']._serialized_start=1267
-  _globals['_LEASECHANGESRESPONSE']._serialized_end=1390
-  _globals['_CHANGESERVICE']._serialized_start=1393
-  _globals['_CHANGESERVICE']._serialized_end=1965
+  _globals['_UPDATESUBSCRIPTIONREQUEST']._serialized_end=219
+  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_start=221
+  _globals['_UPDATESUBSCRIPTIONRESPONSE']._serialized_end=339
+  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_start=341
+  _globals['_DELETESUBSCRIPTIONREQUEST']._serialized_end=390
+  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_start=392
+  _globals['_DELETESUBSCRIPTIONRESPONSE']._serialized_end=480
+  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_start=482
+  _globals['_LISTSUBSCRIPTIONSREQUEST']._serialized_end=508
+  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_start=511
+  _globals['_LISTSUBSCRIPTIONSRESPONSE']._serialized_end=665
+  _globals['_SUBSCRIPTIONSTATUS']._serialized_start=668
+  _globals['_SUBSCRIPTIONSTATUS']._serialized_end=846
+  _globals['_LEASECHANGESREQUEST']._serialized_start=849
+  _globals['_LEASECHANGESREQUEST']._serialized_end=1029
+  _globals['_LEASECHANGESRESPONSE']._serialized_start=1031
+  _globals['_LEASECHANGESRESPONSE']._serialized_end=1137
+  _globals['_CHANGESERVICE']._serialized_start=1140
+  _globals['_CHANGESERVICE']._serialized_end=1712
 # @@protoc_insertion_point(module_scope)

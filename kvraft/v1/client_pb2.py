@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/client.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x17\n\x15RegisterClientRequest\"\x81\x01\n\x16RegisterClientResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1b\n\tclient_id\x18\x02 \x01(\x06R\x08\x63lientId\x12\x17\n\x07idle_ms\x18\x03 \x01(\x04R\x06idleMs\"6\n\x17UnregisterClientRequest\x12\x1b\n\tclient_id\x18\x01 \x01(\x06R\x08\x63lientId\"M\n\x18UnregisterClientResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header2\xea\x01\n\rClientService\x12\x64\n\x0eRegisterClient\x12 .kvraft.v1.RegisterClientRequest\x1a!.kvraft.v1.RegisterClientResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x02 \x02\x12s\n\x10UnregisterClient\x12\".kvraft.v1.UnregisterClientRequest\x1a#.kvraft.v1.UnregisterClientResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tclient_id\x18\x02 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/client.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x17\n\x15RegisterClientRequest\"g\n\x16RegisterClientResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x11\n\tclient_id\x18\x02 \x01(\x06\x12\x0f\n\x07idle_ms\x18\x03 \x01(\x04\",\n\x17UnregisterClientRequest\x12\x11\n\tclient_id\x18\x01 \x01(\x06\"E\n\x18UnregisterClientResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader2\xea\x01\n\rClientService\x12\x64\n\x0eRegisterClient\x12 .kvraft.v1.RegisterClientRequest\x1a!.kvraft.v1.RegisterClientResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x02 \x02\x12s\n\x10UnregisterClient\x12\".kvraft.v1.UnregisterClientRequest\x1a#.kvraft.v1.UnregisterClientResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tclient_id\x18\x02 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -31,12 +31,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CLIENTSERVICE'].methods_by_name['UnregisterClient']._serialized_options = b'\220\002\002\252\273\030\017\n\tclient_id\030\002 \002'
   _globals['_REGISTERCLIENTREQUEST']._serialized_start=88
   _globals['_REGISTERCLIENTREQUEST']._serialized_end=111
-  _globals['_REGISTERCLIENTRESPONSE']._serialized_start=114
-  _globals['_REGISTERCLIENTRESPONSE']._serialized_end=243
-  _globals['_UNREGISTERCLIENTREQUEST']._serialized_start=245
-  _globals['_UNREGISTERCLIENTREQUEST']._serialized_end=299
-  _globals['_UNREGISTERCLIENTRESPONSE']._serialized_start=301
-  _globals['_UNREGISTERCLIENTRESPONSE']._serialized_end=378
-  _globals['_CLIENTSERVICE']._serialized_start=381
-  _globals['_CLIENTSERVICE']._serialized_end=615
+  _globals['_REGISTERCLIENTRESPONSE']._serialized_start=113
+  _globals['_REGISTERCLIENTRESPONSE']._serialized_end=216
+  _globals['_UNREGISTERCLIENTREQUEST']._serialized_start=218
+  _globals['_UNREGISTERCLIENTREQUEST']._serialized_end=262
+  _globals['_UNREGISTERCLIENTRESPONSE']._serialized_start=264
+  _globals['_UNREGISTERCLIENTRESPONSE']._serialized_end=333
+  _globals['_CLIENTSERVICE']._serialized_start=336
+  _globals['_CLIENTSERVICE']._serialized_end=570
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -19,7 +19,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17kvraft/v1/cluster.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/backup.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"P\n\x0eHashLogRequest\x12\x1f\n\x0b\x66irst_index\x18\x01 \x01(\x04R\nfirstIndex\x12\x1d\n\nlast_index\x18\x02 \x01(\x04R\tlastIndex\"\xd8\x01\n\x0fHashLogResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1f\n\x0b\x66irst_index\x18\x02 \x01(\x04R\nfirstIndex\x12\x1d\n\nlast_index\x18\x03 \x01(\x04R\tlastIndex\x12\x19\n\x08log_hash\x18\x04 \x01(\x06R\x07logHash\x12&\n\x0cstate_digest\x18\x05 \x01(\x06H\x00R\x0bstateDigest\x88\x01\x01\x42\x0f\n\r_state_digest\"0\n\x18ListLargestOwnersRequest\x12\x14\n\x05limit\x18\x01 \x01(\rR\x05limit\"\xd8\x01\n\x19ListLargestOwnersResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n\x08progress\x18\x02 \x01(\x01R\x08progress\x12\x12\n\x04\x64one\x18\x03 \x01(\x08R\x04\x64one\x12*\n\x05users\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.OwnerSizeR\x05users\x12,\n\x06groups\x18\x05 \x03(\x0b\x32\x14.kvraft.v1.OwnerSizeR\x06groups\"\xc5\x01\n\tOwnerSize\x12\x0e\n\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n\nsize_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12I\n\rbytes_by_kind\x18\x03 \x03(\x0b\x32%.kvraft.v1.OwnerSize.BytesByKindEntryR\x0b\x62ytesByKind\x1a>\n\x10\x42ytesByKindEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x04R\x05value:\x02\x38\x01\"\x12\n\x10ScanStateRequest\"\x99\x01\n\x11ScanStateResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n\x08progress\x18\x02 \x01(\x01R\x08progress\x12!\n\x0cscanned_rows\x18\x03 \x01(\x04R\x0bscannedRows\x12\x12\n\x04\x64one\x18\x04 \x01(\x08R\x04\x64one\"\x15\n\x13\x43ompactStateRequest\"I\n\x14\x43ompactStateResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\xf2\x01\n\x10\x41\x64\x64MemberRequest\x12%\n\x0e\x63lient_address\x18\x01 \x01(\tR\rclientAddress\x12!\n\x0cpeer_address\x18\x02 \x01(\tR\x0bpeerAddress\x12?\n\x06labels\x18\x03 \x03(\x0b\x32\'.kvraft.v1.AddMemberRequest.LabelsEntryR\x06labels\x12\x18\n\x07standby\x18\x04 \x01(\x08R\x07standby\x1a\x39\n\x0bLabelsEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\tR\x05value:\x02\x38\x01\"\xb2\x01\n\x11\x41\x64\x64MemberResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n\x06member\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.MemberR\x06member\x12\x1e\n\ninvitation\x18\x03 \x01(\tR\ninvitation\x12\x1f\n\x0bserve_flags\x18\x04 \x03(\tR\nserveFlags\"\x9a\x02\n\x13UpdateMemberRequest\x12\x1b\n\tmember_id\x18\x01 \x01(\x04R\x08memberId\x12%\n\x0e\x63lient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n\x0cpeer_address\x18\x03 \x01(\tR\x0bpeerAddress\x12\x42\n\x06labels\x18\x04 \x03(\x0b\x32*.kvraft.v1.UpdateMemberRequest.LabelsEntryR\x06labels\x12\x1d\n\nset_labels\x18\x05 \x01(\x08R\tsetLabels\x1a\x39\n\x0bLabelsEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\tR\x05value:\x02\x38\x01\"t\n\x14UpdateMemberResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n\x06member\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.MemberR\x06member\"3\n\x14PromoteMemberRequest\x12\x1b\n\tmember_id\x18\x01 \x01(\x04R\x08memberId\"J\n\x15PromoteMemberResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"2\n\x13ReseedMemberRequest\x12\x1b\n\tmember_id\x18\x01 \x01(\x04R\x08memberId\"I\n\x14ReseedMemberResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"2\n\x13RemoveMemberRequest\x12\x1b\n\tmember_id\x18\x01 \x01(\x04R\x08memberId\"I\n\x14RemoveMemberResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"8\n\x19TransferLeadershipRequest\x12\x1b\n\tmember_id\x18\x01 \x01(\x04R\x08memberId\"O\n\x1aTransferLeadershipResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"1\n\x16\x46inalizeUpgradeRequest\x12\x17\n\x07\x64ry_run\x18\x01 \x01(\x08R\x06\x64ryRun\"\x98\x01\n\x17\x46inalizeUpgradeResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n\x0eprevious_level\x18\x02 \x01(\rR\rpreviousLevel\x12#\n\rfeature_level\x18\x03 \x01(\rR\x0c\x66\x65\x61tureLevel\",\n\rStatusRequest\x12\x1b\n\twith_load\x18\x01 \x01(\x08R\x08withLoad\"\xd4\x01\n\x04Load\x12\x1e\n\noperations\x18\x01 \x01(\x04R\noperations\x12\x1d\n\ncalls_open\x18\x02 \x01(\rR\tcallsOpen\x12%\n\x0e\x63ommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n\x13\x63ommand_seconds_max\x18\x04 \x03(\x01R\x11\x63ommandSecondsMax\x12\x1c\n\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n\x07watches\x18\x06 \x01(\rR\x07watches\"\x83\x0b\n\x0eStatusResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07version\x18\x02 \x01(\tR\x07version\x12!\n\x0c\x63luster_name\x18\x03 \x01(\tR\x0b\x63lusterName\x12#\n\x04role\x18\x04 \x01(\x0e\x32\x0f.kvraft.v1.RoleR\x04role\x12!\n\x0c\x63ommit_index\x18\x05 \x01(\x04R\x0b\x63ommitIndex\x12#\n\rapplied_index\x18\x06 \x01(\x04R\x0c\x61ppliedIndex\x12&\n\x0f\x66irst_log_index\x18\x07 \x01(\x04R\rfirstLogIndex\x12$\n\x0elast_log_index\x18\x08 \x01(\x04R\x0clastLogIndex\x12!\n\x0cstate_digest\x18\t \x01(\x06R\x0bstateDigest\x12#\n\rflushed_index\x18\n \x01(\x04R\x0c\x66lushedIndex\x12\x1f\n\x0bstate_bytes\x18\x0b \x01(\x04R\nstateBytes\x12,\n\x12memory_table_bytes\x18\x0c \x01(\x04R\x10memoryTableBytes\x12\x1b\n\tlog_bytes\x18\r \x01(\x04R\x08logBytes\x12\x1b\n\tuptime_ms\x18\x0e \x01(\x04R\x08uptimeMs\x12+\n\x07members\x18\x0f \x03(\x0b\x32\x11.kvraft.v1.MemberR\x07members\x12(\n\x06\x61larms\x18\x10 \x03(\x0b\x32\x10.kvraft.v1.AlarmR\x06\x61larms\x12#\n\rfeature_level\x18\x11 \x01(\rR\x0c\x66\x65\x61tureLevel\x12*\n\x11\x66\x65\x61ture_level_min\x18\x12 \x01(\rR\x0f\x66\x65\x61tureLevelMin\x12*\n\x11\x66\x65\x61ture_level_max\x18\x13 \x01(\rR\x0f\x66\x65\x61tureLevelMax\x12(\n\x10state_file_bytes\x18\x14 \x01(\x04R\x0estateFileBytes\x12#\n\rhistory_bytes\x18\x15 \x01(\x04R\x0chistoryBytes\x12,\n\x0f\x63ompacted_bytes\x18\x16 \x01(\x04H\x00R\x0e\x63ompactedBytes\x88\x01\x01\x12#\n\x04load\x18\x17 \x01(\x0b\x32\x0f.kvraft.v1.LoadR\x04load\x12\x1c\n\ttransport\x18\x18 \x01(\tR\ttransport\x12\x1a\n\x08\x63ompiled\x18\x19 \x01(\x08R\x08\x63ompiled\x12N\n\rbytes_by_kind\x18\x1a \x03(\x0b\x32*.kvraft.v1.StatusResponse.BytesByKindEntryR\x0b\x62ytesByKind\x12&\n\x0c\x61uth_enabled\x18\x1b \x01(\x08H\x01R\x0b\x61uthEnabled\x88\x01\x01\x12\x39\n\x0f\x61\x64visory_alarms\x18\x1c \x03(\x0b\x32\x10.kvraft.v1.AlarmR\x0e\x61\x64visoryAlarms\x12\x65\n\x14recommended_settings\x18\x1d \x03(\x0b\x32\x32.kvraft.v1.StatusResponse.RecommendedSettingsEntryR\x13recommendedSettings\x1a>\n\x10\x42ytesByKindEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x04R\x05value:\x02\x38\x01\x1a\x46\n\x18RecommendedSettingsEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\tR\x05value:\x02\x38\x01\x42\x12\n\x10_compacted_bytesB\x0f\n\r_auth_enabled\"\xd5\x03\n\x06Member\x12\x0e\n\x02id\x18\x01 \x01(\x04R\x02id\x12%\n\x0e\x63lient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n\x0cpeer_address\x18\x03 \x01(\tR\x0bpeerAddress\x12\x18\n\x07learner\x18\x04 \x01(\x08R\x07learner\x12\x1f\n\x0bmatch_index\x18\x05 \x01(\x04R\nmatchIndex\x12\x16\n\x06\x61\x63tive\x18\x06 \x01(\x08R\x06\x61\x63tive\x12\x18\n\x07standby\x18\x07 \x01(\x08R\x07standby\x12\x35\n\x06labels\x18\x08 \x03(\x0b\x32\x1d.kvraft.v1.Member.LabelsEntryR\x06labels\x12 \n\x0bincarnation\x18\t \x01(\x06R\x0bincarnation\x12\x18\n\x07version\x18\n \x01(\tR\x07version\x12*\n\x11\x66\x65\x61ture_level_min\x18\x0b \x01(\rR\x0f\x66\x65\x61tureLevelMin\x12*\n\x11\x66\x65\x61ture_level_max\x18\x0c \x01(\rR\x0f\x66\x65\x61tureLevelMax\x1a\x39\n\x0bLabelsEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\tR\x05value:\x02\x38\x01\"\x9a\x01\n\x05\x41larm\x12(\n\x04kind\x18\x01 \x01(\x0e\x32\x14.kvraft.v1.AlarmKindR\x04kind\x12\x1b\n\tmember_id\x18\x02 \x01(\x04R\x08memberId\x12\x18\n\x07message\x18\x03 \x01(\tR\x07message\x12\x30\n\x05since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x05since*l\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n\rROLE_FOLLOWER\x10\x01\x12\x16\n\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n\x0bROLE_LEADER\x10\x04*\xf6\x05\n\tAlarmKind\x12\x1a\n\x16\x41LARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n\x13\x41LARM_KIND_NO_SPACE\x10\x01\x12\x17\n\x13\x41LARM_KIND_DIVERGED\x10\x02\x12\x1b\n\x17\x41LARM_KIND_PEER_REFUSED\x10\x03\x12\x19\n\x15\x41LARM_KIND_CLOCK_SKEW\x10\x04\x12\x18\n\x14\x41LARM_KIND_SPACE_LOW\x10\x05\x12\x1a\n\x16\x41LARM_KIND_MEMBER_DOWN\x10\x06\x12\x18\n\x14\x41LARM_KIND_NO_LEADER\x10\x07\x12#\n\x1f\x41LARM_KIND_CERTIFICATE_EXPIRING\x10\x08\x12 \n\x1c\x41LARM_KIND_TLS_MISCONFIGURED\x10\t\x12\x1e\n\x1a\x41LARM_KIND_ERASURE_OVERDUE\x10\n\x12\x1c\n\x18\x41LARM_KIND_AUTH_DISABLED\x10\x0b\x12\x1d\n\x19\x41LARM_KIND_TOKEN_EXPIRING\x10\x0c\x12\"\n\x1e\x41LARM_KIND_JWKS_REFRESH_FAILED\x10\r\x12#\n\x1f\x41LARM_KIND_MEDIA_STORE_UNUSABLE\x10\x0e\x12\x1e\n\x1a\x41LARM_KIND_ARCHIVE_STALLED\x10\x0f\x12\x1e\n\x1a\x41LARM_KIND_ISSUERS_OVERLAP\x10\x10\x12\x19\n\x15\x41LARM_KIND_JOB_FAILED\x10\x11\x12*\n&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x12\x12\x1b\n\x17\x41LARM_KIND_DISK_STALLED\x10\x13\x12!\n\x1d\x41LARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n\x18\x41LARM_KIND_MEMBER_BEHIND\x10\x15\x12&\n\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x16\x12\x19\n\x15\x41LARM_KIND_OVERLOADED\x10\x17\x32\xd4\t\n\x0e\x43lusterService\x12J\n\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07HashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12L\n\x06\x42\x61\x63kup\x12\x18.kvraft.v1.BackupRequest\x1a\x19.kvraft.v1.BackupResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x05\x18\x01\x30\x01\x12m\n\x11ListLargestOwners\x12#.kvraft.v1.ListLargestOwnersRequest\x1a$.kvraft.v1.ListLargestOwnersResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12U\n\tScanState\x12\x1b.kvraft.v1.ScanStateRequest\x1a\x1c.kvraft.v1.ScanStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12^\n\x0c\x43ompactState\x12\x1e.kvraft.v1.CompactStateRequest\x1a\x1f.kvraft.v1.CompactStateResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12U\n\tAddMember\x12\x1b.kvraft.v1.AddMemberRequest\x1a\x1c.kvraft.v1.AddMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cUpdateMember\x12\x1e.kvraft.v1.UpdateMemberRequest\x1a\x1f.kvraft.v1.UpdateMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12\x61\n\rPromoteMember\x12\x1f.kvraft.v1.PromoteMemberRequest\x1a .kvraft.v1.PromoteMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cReseedMember\x12\x1e.kvraft.v1.ReseedMemberRequest\x1a\x1f.kvraft.v1.ReseedMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cRemoveMember\x12\x1e.kvraft.v1.RemoveMemberRequest\x1a\x1f.kvraft.v1.RemoveMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12p\n\x12TransferLeadership\x12$.kvraft.v1.TransferLeadershipRequest\x1a%.kvraft.v1.TransferLeadershipResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12g\n\x0f\x46inalizeUpgrade\x12!.kvraft.v1.FinalizeUpgradeRequest\x1a\".kvraft.v1.FinalizeUpgradeResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/cluster.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/backup.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"9\n\x0eHashLogRequest\x12\x13\n\x0b\x66irst_index\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\"\xa3\x01\n\x0fHashLogResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x13\n\x0b\x66irst_index\x18\x02 \x01(\x04\x12\x12\n\nlast_index\x18\x03 \x01(\x04\x12\x10\n\x08log_hash\x18\x04 \x01(\x06\x12\x19\n\x0cstate_digest\x18\x05 \x01(\x06H\x00\x88\x01\x01\x42\x0f\n\r_state_digest\")\n\x18ListLargestOwnersRequest\x12\r\n\x05limit\x18\x01 \x01(\r\"\xb1\x01\n\x19ListLargestOwnersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08progress\x18\x02 \x01(\x01\x12\x0c\n\x04\x64one\x18\x03 \x01(\x08\x12#\n\x05users\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.OwnerSize\x12$\n\x06groups\x18\x05 \x03(\x0b\x32\x14.kvraft.v1.OwnerSize\"\x9d\x01\n\tOwnerSize\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\x12<\n\rbytes_by_kind\x18\x03 \x03(\x0b\x32%.kvraft.v1.OwnerSize.BytesByKindEntry\x1a\x32\n\x10\x42ytesByKindEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x12\n\x10ScanStateRequest\"t\n\x11ScanStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08progress\x18\x02 \x01(\x01\x12\x14\n\x0cscanned_rows\x18\x03 \x01(\x04\x12\x0c\n\x04\x64one\x18\x04 \x01(\x08\"\x15\n\x13\x43ompactStateRequest\"A\n\x14\x43ompactStateResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xb9\x01\n\x10\x41\x64\x64MemberRequest\x12\x16\n\x0e\x63lient_address\x18\x01 \x01(\t\x12\x14\n\x0cpeer_address\x18\x02 \x01(\t\x12\x37\n\x06labels\x18\x03 \x03(\x0b\x32\'.kvraft.v1.AddMemberRequest.LabelsEntry\x12\x0f\n\x07standby\x18\x04 \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x8a\x01\n\x11\x41\x64\x64MemberResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12!\n\x06member\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Member\x12\x12\n\ninvitation\x18\x03 \x01(\t\x12\x13\n\x0bserve_flags\x18\x04 \x03(\t\"\xd5\x01\n\x13UpdateMemberRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x04\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12:\n\x06labels\x18\x04 \x03(\x0b\x32*.kvraft.v1.UpdateMemberRequest.LabelsEntry\x12\x12\n\nset_labels\x18\x05 \x01(\x08\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"d\n\x14UpdateMemberResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12!\n\x06member\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Member\")\n\x14PromoteMemberRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x04\"B\n\x15PromoteMemberResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"(\n\x13ReseedMemberRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x04\"A\n\x14ReseedMemberResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"(\n\x13RemoveMemberRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x04\"A\n\x14RemoveMemberResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\".\n\x19TransferLeadershipRequest\x12\x11\n\tmember_id\x18\x01 \x01(\x04\"G\n\x1aTransferLeadershipResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\")\n\x16\x46inalizeUpgradeRequest\x12\x0f\n\x07\x64ry_run\x18\x01 \x01(\x08\"s\n\x17\x46inalizeUpgradeResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x16\n\x0eprevious_level\x18\x02 \x01(\r\x12\x15\n\rfeature_level\x18\x03 \x01(\r\"\"\n\rStatusRequest\x12\x11\n\twith_load\x18\x01 \x01(\x08\"\x87\x01\n\x04Load\x12\x12\n\noperations\x18\x01 \x01(\x04\x12\x12\n\ncalls_open\x18\x02 \x01(\r\x12\x16\n\x0e\x63ommand_counts\x18\x03 \x03(\x04\x12\x1b\n\x13\x63ommand_seconds_max\x18\x04 \x03(\x01\x12\x11\n\treceivers\x18\x05 \x01(\r\x12\x0f\n\x07watches\x18\x06 \x01(\r\"\xf9\x07\n\x0eStatusResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x14\n\x0c\x63luster_name\x18\x03 \x01(\t\x12\x1d\n\x04role\x18\x04 \x01(\x0e\x32\x0f.kvraft.v1.Role\x12\x14\n\x0c\x63ommit_index\x18\x05 \x01(\x04\x12\x15\n\rapplied_index\x18\x06 \x01(\x04\x12\x17\n\x0f\x66irst_log_index\x18\x07 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x08 \x01(\x04\x12\x14\n\x0cstate_digest\x18\t \x01(\x06\x12\x15\n\rflushed_index\x18\n \x01(\x04\x12\x13\n\x0bstate_bytes\x18\x0b \x01(\x04\x12\x1a\n\x12memory_table_bytes\x18\x0c \x01(\x04\x12\x11\n\tlog_bytes\x18\r \x01(\x04\x12\x11\n\tuptime_ms\x18\x0e \x01(\x04\x12\"\n\x07members\x18\x0f \x03(\x0b\x32\x11.kvraft.v1.Member\x12 \n\x06\x61larms\x18\x10 \x03(\x0b\x32\x10.kvraft.v1.Alarm\x12\x15\n\rfeature_level\x18\x11 \x01(\r\x12\x19\n\x11\x66\x65\x61ture_level_min\x18\x12 \x01(\r\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x13 \x01(\r\x12\x18\n\x10state_file_bytes\x18\x14 \x01(\x04\x12\x15\n\rhistory_bytes\x18\x15 \x01(\x04\x12\x1c\n\x0f\x63ompacted_bytes\x18\x16 \x01(\x04H\x00\x88\x01\x01\x12\x1d\n\x04load\x18\x17 \x01(\x0b\x32\x0f.kvraft.v1.Load\x12\x11\n\ttransport\x18\x18 \x01(\t\x12\x10\n\x08\x63ompiled\x18\x19 \x01(\x08\x12\x41\n\rbytes_by_kind\x18\x1a \x03(\x0b\x32*.kvraft.v1.StatusResponse.BytesByKindEntry\x12\x19\n\x0c\x61uth_enabled\x18\x1b \x01(\x08H\x01\x88\x01\x01\x12)\n\x0f\x61\x64visory_alarms\x18\x1c \x03(\x0b\x32\x10.kvraft.v1.Alarm\x12P\n\x14recommended_settings\x18\x1d \x03(\x0b\x32\x32.kvraft.v1.StatusResponse.RecommendedSettingsEntry\x1a\x32\n\x10\x42ytesByKindEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a:\n\x18RecommendedSettingsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\x12\n\x10_compacted_bytesB\x0f\n\r_auth_enabled\"\xc3\x02\n\x06Member\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x16\n\x0e\x63lient_address\x18\x02 \x01(\t\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x0f\n\x07learner\x18\x04 \x01(\x08\x12\x13\n\x0bmatch_index\x18\x05 \x01(\x04\x12\x0e\n\x06\x61\x63tive\x18\x06 \x01(\x08\x12\x0f\n\x07standby\x18\x07 \x01(\x08\x12-\n\x06labels\x18\x08 \x03(\x0b\x32\x1d.kvraft.v1.Member.LabelsEntry\x12\x13\n\x0bincarnation\x18\t \x01(\x06\x12\x0f\n\x07version\x18\n \x01(\t\x12\x19\n\x11\x66\x65\x61ture_level_min\x18\x0b \x01(\r\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x0c \x01(\r\x1a-\n\x0bLabelsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"z\n\x05\x41larm\x12\"\n\x04kind\x18\x01 \x01(\x0e\x32\x14.kvraft.v1.AlarmKind\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x0f\n\x07message\x18\x03 \x01(\t\x12)\n\x05since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp*l\n\x04Role\x12\x14\n\x10ROLE_UNSPECIFIED\x10\x00\x12\x11\n\rROLE_FOLLOWER\x10\x01\x12\x16\n\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n\x0bROLE_LEADER\x10\x04*\xf6\x05\n\tAlarmKind\x12\x1a\n\x16\x41LARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n\x13\x41LARM_KIND_NO_SPACE\x10\x01\x12\x17\n\x13\x41LARM_KIND_DIVERGED\x10\x02\x12\x1b\n\x17\x41LARM_KIND_PEER_REFUSED\x10\x03\x12\x19\n\x15\x41LARM_KIND_CLOCK_SKEW\x10\x04\x12\x18\n\x14\x41LARM_KIND_SPACE_LOW\x10\x05\x12\x1a\n\x16\x41LARM_KIND_MEMBER_DOWN\x10\x06\x12\x18\n\x14\x41LARM_KIND_NO_LEADER\x10\x07\x12#\n\x1f\x41LARM_KIND_CERTIFICATE_EXPIRING\x10\x08\x12 \n\x1c\x41LARM_KIND_TLS_MISCONFIGURED\x10\t\x12\x1e\n\x1a\x41LARM_KIND_ERASURE_OVERDUE\x10\n\x12\x1c\n\x18\x41LARM_KIND_AUTH_DISABLED\x10\x0b\x12\x1d\n\x19\x41LARM_KIND_TOKEN_EXPIRING\x10\x0c\x12\"\n\x1e\x41LARM_KIND_JWKS_REFRESH_FAILED\x10\r\x12#\n\x1f\x41LARM_KIND_MEDIA_STORE_UNUSABLE\x10\x0e\x12\x1e\n\x1a\x41LARM_KIND_ARCHIVE_STALLED\x10\x0f\x12\x1e\n\x1a\x41LARM_KIND_ISSUERS_OVERLAP\x10\x10\x12\x19\n\x15\x41LARM_KIND_JOB_FAILED\x10\x11\x12*\n&ALARM_KIND_CLIENT_CERTIFICATE_EXPIRING\x10\x12\x12\x1b\n\x17\x41LARM_KIND_DISK_STALLED\x10\x13\x12!\n\x1d\x41LARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n\x18\x41LARM_KIND_MEMBER_BEHIND\x10\x15\x12&\n\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x16\x12\x19\n\x15\x41LARM_KIND_OVERLOADED\x10\x17\x32\xd4\t\n\x0e\x43lusterService\x12J\n\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07HashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12L\n\x06\x42\x61\x63kup\x12\x18.kvraft.v1.BackupRequest\x1a\x19.kvraft.v1.BackupResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x05\x18\x01\x30\x01\x12m\n\x11ListLargestOwners\x12#.kvraft.v1.ListLargestOwnersRequest\x1a$.kvraft.v1.ListLargestOwnersResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12U\n\tScanState\x12\x1b.kvraft.v1.ScanStateRequest\x1a\x1c.kvraft.v1.ScanStateResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x03\x30\x01\x12^\n\x0c\x43ompactState\x12\x1e.kvraft.v1.CompactStateRequest\x1a\x1f.kvraft.v1.CompactStateResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12U\n\tAddMember\x12\x1b.kvraft.v1.AddMemberRequest\x1a\x1c.kvraft.v1.AddMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cUpdateMember\x12\x1e.kvraft.v1.UpdateMemberRequest\x1a\x1f.kvraft.v1.UpdateMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12\x61\n\rPromoteMember\x12\x1f.kvraft.v1.PromoteMemberRequest\x1a .kvraft.v1.PromoteMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cReseedMember\x12\x1e.kvraft.v1.ReseedMemberRequest\x1a\x1f.kvraft.v1.ReseedMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12^\n\x0cRemoveMember\x12\x1e.kvraft.v1.RemoveMemberRequest\x1a\x1f.kvraft.v1.RemoveMemberResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12p\n\x12TransferLeadership\x12$.kvraft.v1.TransferLeadershipRequest\x1a%.kvraft.v1.TransferLeadershipResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12g\n\x0f\x46inalizeUpgrade\x12!.kvraft.v1.FinalizeUpgradeRequest\x1a\".kvraft.v1.FinalizeUpgradeResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -65,78 +65,78 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CLUSTERSERVICE'].methods_by_name['TransferLeadership']._serialized_options = b'\220\002\002\252\273\030\006\020\001\030\003 \002'
   _globals['_CLUSTERSERVICE'].methods_by_name['FinalizeUpgrade']._loaded_options = None
   _globals['_CLUSTERSERVICE'].methods_by_name['FinalizeUpgrade']._serialized_options = b'\220\002\002\252\273\030\006\020\001\030\003 \002'
-  _globals['_ROLE']._serialized_start=5051
-  _globals['_ROLE']._serialized_end=5159
-  _globals['_ALARMKIND']._serialized_start=5162
-  _globals['_ALARMKIND']._serialized_end=5920
+  _globals['_ROLE']._serialized_start=3883
+  _globals['_ROLE']._serialized_end=3991
+  _globals['_ALARMKIND']._serialized_start=3994
+  _globals['_ALARMKIND']._serialized_end=4752
   _globals['_HASHLOGREQUEST']._serialized_start=146
-  _globals['_HASHLOGREQUEST']._serialized_end=226
-  _globals['_HASHLOGRESPONSE']._serialized_start=229
-  _globals['_HASHLOGRESPONSE']._serialized_end=445
-  _globals['_LISTLARGESTOWNERSREQUEST']._serialized_start=447
-  _globals['_LISTLARGESTOWNERSREQUEST']._serialized_end=495
-  _globals['_LISTLARGESTOWNERSRESPONSE']._serialized_start=498
-  _globals['_LISTLARGESTOWNERSRESPONSE']._serialized_end=714
-  _globals['_OWNERSIZE']._serialized_start=717
-  _globals['_OWNERSIZE']._serialized_end=914
-  _globals['_OWNERSIZE_BYTESBYKINDENTRY']._serialized_start=852
-  _globals['_OWNERSIZE_BYTESBYKINDENTRY']._serialized_end=914
-  _globals['_SCANSTATEREQUEST']._serialized_start=916
-  _globals['_SCANSTATEREQUEST']._serialized_end=934
-  _globals['_SCANSTATERESPONSE']._serialized_start=937
-  _globals['_SCANSTATERESPONSE']._serialized_end=1090
-  _globals['_COMPACTSTATEREQUEST']._serialized_start=1092
-  _globals['_COMPACTSTATEREQUEST']._serialized_end=1113
-  _globals['_COMPACTSTATERESPONSE']._serialized_start=1115
-  _globals['_COMPACTSTATERESPONSE']._serialized_end=1188
-  _globals['_ADDMEMBERREQUEST']._serialized_start=1191
-  _globals['_ADDMEMBERREQUEST']._serialized_end=1433
-  _globals['_ADDMEMBERREQUEST_LABELSENTRY']._serialized_start=1376
-  _globals['_ADDMEMBERREQUEST_LABELSENTRY']._serialized_end=1433
-  _globals['_ADDMEMBERRESPONSE']._serialized_start=1436
-  _globals['_ADDMEMBERRESPONSE']._serialized_end=1614
-  _globals['_UPDATEMEMBERREQUEST']._serialized_start=1617
-  _globals['_UPDATEMEMBERREQUEST']._serialized_end=1899
-  _globals['_UPDATEMEMBERREQUEST_LABELSENTRY']._serialized_start=1376
-  _globals['_UPDATEMEMBERREQUEST_LABELSENTRY']._serialized_end=1433
-  _globals['_UPDATEMEMBERRESPONSE']._serialized_start=1901
-  _globals['_UPDATEMEMBERRESPONSE']._serialized_end=2017
-  _globals['_PROMOTEMEMBERREQUEST']._serialized_start=2019
-  _globals['_PROMOTEMEMBERREQUEST']._serialized_end=2070
-  _globals['_PROMOTEMEMBERRESPONSE']._serialized_start=2072
-  _globals['_PROMOTEMEMBERRESPONSE']._serialized_end=2146
-  _globals['_RESEEDMEMBERREQUEST']._serialized_start=2148
-  _globals['_RESEEDMEMBERREQUEST']._serialized_end=2198
-  _globals['_RESEEDMEMBERRESPONSE']._serialized_start=2200
-  _globals['_RESEEDMEMBERRESPONSE']._serialized_end=2273
-  _globals['_REMOVEMEMBERREQUEST']._serialized_start=2275
-  _globals['_REMOVEMEMBERREQUEST']._serialized_end=2325
-  _globals['_REMOVEMEMBERRESPONSE']._serialized_start=2327
-  _globals['_REMOVEMEMBERRESPONSE']._serialized_end=2400
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=2402
-  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=2458
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=2460
-  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=2539
-  _globals['_FINALIZEUPGRADEREQUEST']._serialized_start=2541
-  _globals['_FINALIZEUPGRADEREQUEST']._serialized_end=2590
-  _globals['_FINALIZEUPGRADERESPONSE']._serialized_start=2593
-  _globals['_FINALIZEUPGRADERESPONSE']._serialized_end=2745
-  _globals['_STATUSREQUEST']._serialized_start=2747
-  _globals['_STATUSREQUEST']._serialized_end=2791
-  _globals['_LOAD']._serialized_start=2794
-  _globals['_LOAD']._serialized_end=3006
-  _globals['_STATUSRESPONSE']._serialized_start=3009
-  _globals['_STATUSRESPONSE']._serialized_end=4420
-  _globals['_STATUSRESPONSE_BYTESBYKINDENTRY']._serialized_start=852
-  _globals['_STATUSRESPONSE_BYTESBYKINDENTRY']._serialized_end=914
-  _globals['_STATUSRESPONSE_RECOMMENDEDSETTINGSENTRY']._serialized_start=4313
-  _globals['_STATUSRESPONSE_RECOMMENDEDSETTINGSENTRY']._serialized_end=4383
-  _globals['_MEMBER']._serialized_start=4423
-  _globals['_MEMBER']._serialized_end=4892
-  _globals['_MEMBER_LABELSENTRY']._serialized_start=1376
-  _globals['_MEMBER_LABELSENTRY']._serialized_end=1433
-  _globals['_ALARM']._serialized_start=4895
-  _globals['_ALARM']._serialized_end=5049
-  _globals['_CLUSTERSERVICE']._serialized_start=5923
-  _globals['_CLUSTERSERVICE']._serialized_end=7159
+  _globals['_HASHLOGREQUEST']._serialized_end=203
+  _globals['_HASHLOGRESPONSE']._serialized_start=206
+  _globals['_HASHLOGRESPONSE']._serialized_end=369
+  _globals['_LISTLARGESTOWNERSREQUEST']._serialized_start=371
+  _globals['_LISTLARGESTOWNERSREQUEST']._serialized_end=412
+  _globals['_LISTLARGESTOWNERSRESPONSE']._serialized_start=415
+  _globals['_LISTLARGESTOWNERSRESPONSE']._serialized_end=592
+  _globals['_OWNERSIZE']._serialized_start=595
+  _globals['_OWNERSIZE']._serialized_end=752
+  _globals['_OWNERSIZE_BYTESBYKINDENTRY']._serialized_start=702
+  _globals['_OWNERSIZE_BYTESBYKINDENTRY']._serialized_end=752
+  _globals['_SCANSTATEREQUEST']._serialized_start=754
+  _globals['_SCANSTATEREQUEST']._serialized_end=772
+  _globals['_SCANSTATERESPONSE']._serialized_start=774
+  _globals['_SCANSTATERESPONSE']._serialized_end=890
+  _globals['_COMPACTSTATEREQUEST']._serialized_start=892
+  _globals['_COMPACTSTATEREQUEST']._serialized_end=913
+  _globals['_COMPACTSTATERESPONSE']._serialized_start=915
+  _globals['_COMPACTSTATERESPONSE']._serialized_end=980
+  _globals['_ADDMEMBERREQUEST']._serialized_start=983
+  _globals['_ADDMEMBERREQUEST']._serialized_end=1168
+  _globals['_ADDMEMBERREQUEST_LABELSENTRY']._serialized_start=1123
+  _globals['_ADDMEMBERREQUEST_LABELSENTRY']._serialized_end=1168
+  _globals['_ADDMEMBERRESPONSE']._serialized_start=1171
+  _globals['_ADDMEMBERRESPONSE']._serialized_end=1309
+  _globals['_UPDATEMEMBERREQUEST']._serialized_start=1312
+  _globals['_UPDATEMEMBERREQUEST']._serialized_end=1525
+  _globals['_UPDATEMEMBERREQUEST_LABELSENTRY']._serialized_start=1123
+  _globals['_UPDATEMEMBERREQUEST_LABELSENTRY']._serialized_end=1168
+  _globals['_UPDATEMEMBERRESPONSE']._serialized_start=1527
+  _globals['_UPDATEMEMBERRESPONSE']._serialized_end=1627
+  _globals['_PROMOTEMEMBERREQUEST']._serialized_start=1629
+  _globals['_PROMOTEMEMBERREQUEST']._serialized_end=1670
+  _globals['_PROMOTEMEMBERRESPONSE']._serialized_start=1672
+  _globals['_PROMOTEMEMBERRESPONSE']._serialized_end=1738
+  _globals['_RESEEDMEMBERREQUEST']._serialized_start=1740
+  _globals['_RESEEDMEMBERREQUEST']._serialized_end=1780
+  _globals['_RESEEDMEMBERRESPONSE']._serialized_start=1782
+  _globals['_RESEEDMEMBERRESPONSE']._serialized_end=1847
+  _globals['_REMOVEMEMBERREQUEST']._serialized_start=1849
+  _globals['_REMOVEMEMBERREQUEST']._serialized_end=1889
+  _globals['_REMOVEMEMBERRESPONSE']._serialized_start=1891
+  _globals['_REMOVEMEMBERRESPONSE']._serialized_end=1956
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_start=1958
+  _globals['_TRANSFERLEADERSHIPREQUEST']._serialized_end=2004
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_start=2006
+  _globals['_TRANSFERLEADERSHIPRESPONSE']._serialized_end=2077
+  _globals['_FINALIZEUPGRADEREQUEST']._serialized_start=2079
+  _globals['_FINALIZEUPGRADEREQUEST']._serialized_end=2120
+  _globals['_FINALIZEUPGRADERESPONSE']._serialized_start=2122
+  _globals['_FINALIZEUPGRADERESPONSE']._serialized_end=2237
+  _globals['_STATUSREQUEST']._serialized_start=2239
+  _globals['_STATUSREQUEST']._serialized_end=2273
+  _globals['_LOAD']._serialized_start=2276
+  _globals['_LOAD']._serialized_end=2411
+  _globals['_STATUSRESPONSE']._serialized_start=2414
+  _globals['_STATUSRESPONSE']._serialized_end=3431
+  _globals['_STATUSRESPONSE_BYTESBYKINDENTRY']._serialized_start=702
+  _globals['_STATUSRESPONSE_BYTESBYKINDENTRY']._serialized_end=752
+  _globals['_STATUSRESPONSE_RECOMMENDEDSETTINGSENTRY']._serialized_start=3336
+  _globals['_STATUSRESPONSE_RECOMMENDEDSETTINGSENTRY']._serialized_end=3394
+  _globals['_MEMBER']._serialized_start=3434
+  _globals['_MEMBER']._serialized_end=3757
+  _globals['_MEMBER_LABELSENTRY']._serialized_start=1123
+  _globals['_MEMBER_LABELSENTRY']._serialized_end=1168
+  _globals['_ALARM']._serialized_start=3759
+  _globals['_ALARM']._serialized_end=3881
+  _globals['_CLUSTERSERVICE']._serialized_start=4755
+  _globals['_CLUSTERSERVICE']._serialized_end=5991
 # @@protoc_insertion_point(module_scope)

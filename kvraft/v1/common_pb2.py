@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from google.protobuf import field_mask_pb2 as google_dot_protobuf_dot_field__mask__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\"\xb2\x01\n\x0eResponseHeader\x12\x1d\n\ncluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n\tmember_id\x18\x02 \x01(\x04R\x08memberId\x12\x1b\n\tleader_id\x18\x03 \x01(\x04R\x08leaderId\x12\x12\n\x04term\x18\x04 \x01(\x04R\x04term\x12\x1a\n\x08revision\x18\x05 \x01(\x04R\x08revisionJ\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08R\x04\x63\x65llR\x05\x65poch\"\xa0\x01\n\tRequestId\x12\x1b\n\tclient_id\x18\x01 \x01(\x06R\x08\x63lientId\x12\x1a\n\x08sequence\x18\x02 \x01(\x04R\x08sequence\x12\x31\n\x14\x66irst_unacknowledged\x18\x03 \x01(\x04R\x13\x66irstUnacknowledged\x12\'\n\x0fidempotency_key\x18\x04 \x01(\x0cR\x0eidempotencyKey\"b\n\tRetention\x12\x32\n\x07max_age\x18\x01 \x01(\x0b\x32\x19.google.protobuf.DurationR\x06maxAge\x12!\n\x0cmax_messages\x18\x02 \x01(\rR\x0bmaxMessages\"\xa1\x01\n\x0cUserSettings\x12\x41\n\x11history_retention\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RetentionR\x10historyRetention\x12N\n\x13presence_visibility\x18\x02 \x01(\x0e\x32\x1d.kvraft.v1.PresenceVisibilityR\x12presenceVisibility\"\xdb\x01\n\x19UpdateUserSettingsRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x33\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettingsR\x08settings\x12;\n\x0bupdate_mask\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.FieldMaskR\nupdateMask\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\x84\x01\n\x1aUpdateUserSettingsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x33\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettingsR\x08settings*y\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x43ONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n\x14\x43ONSISTENCY_AT_LEAST\x10\x02\x12\x15\n\x11\x43ONSISTENCY_STALE\x10\x03*\x9d\x01\n\x12PresenceVisibility\x12#\n\x1fPRESENCE_VISIBILITY_UNSPECIFIED\x10\x00\x12 \n\x1cPRESENCE_VISIBILITY_EVERYONE\x10\x01\x12 \n\x1cPRESENCE_VISIBILITY_CONTACTS\x10\x02\x12\x1e\n\x1aPRESENCE_VISIBILITY_NOBODY\x10\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/common.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\"\x83\x01\n\x0eResponseHeader\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x11\n\tmember_id\x18\x02 \x01(\x04\x12\x11\n\tleader_id\x18\x03 \x01(\x04\x12\x0c\n\x04term\x18\x04 \x01(\x04\x12\x10\n\x08revision\x18\x05 \x01(\x04J\x04\x08\x06\x10\x07J\x04\x08\x07\x10\x08R\x04\x63\x65llR\x05\x65poch\"g\n\tRequestId\x12\x11\n\tclient_id\x18\x01 \x01(\x06\x12\x10\n\x08sequence\x18\x02 \x01(\x04\x12\x1c\n\x14\x66irst_unacknowledged\x18\x03 \x01(\x04\x12\x17\n\x0fidempotency_key\x18\x04 \x01(\x0c\"M\n\tRetention\x12*\n\x07max_age\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0cmax_messages\x18\x02 \x01(\r\"{\n\x0cUserSettings\x12/\n\x11history_retention\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.Retention\x12:\n\x13presence_visibility\x18\x02 \x01(\x0e\x32\x1d.kvraft.v1.PresenceVisibility\"\xb2\x01\n\x19UpdateUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings\x12/\n\x0bupdate_mask\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"r\n\x1aUpdateUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings*y\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n\x18\x43ONSISTENCY_LINEARIZABLE\x10\x01\x12\x18\n\x14\x43ONSISTENCY_AT_LEAST\x10\x02\x12\x15\n\x11\x43ONSISTENCY_STALE\x10\x03*\x9d\x01\n\x12PresenceVisibility\x12#\n\x1fPRESENCE_VISIBILITY_UNSPECIFIED\x10\x00\x12 \n\x1cPRESENCE_VISIBILITY_EVERYONE\x10\x01\x12 \n\x1cPRESENCE_VISIBILITY_CONTACTS\x10\x02\x12\x1e\n\x1aPRESENCE_VISIBILITY_NOBODY\x10\x03\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,20 +25,20 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.common_pb2', _glo
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
-  _globals['_CONSISTENCY']._serialized_start=1068
-  _globals['_CONSISTENCY']._serialized_end=1189
-  _globals['_PRESENCEVISIBILITY']._serialized_start=1192
-  _globals['_PRESENCEVISIBILITY']._serialized_end=1349
+  _globals['_CONSISTENCY']._serialized_start=843
+  _globals['_CONSISTENCY']._serialized_end=964
+  _globals['_PRESENCEVISIBILITY']._serialized_start=967
+  _globals['_PRESENCEVISIBILITY']._serialized_end=1124
   _globals['_RESPONSEHEADER']._serialized_start=104
-  _globals['_RESPONSEHEADER']._serialized_end=282
-  _globals['_REQUESTID']._serialized_start=285
-  _globals['_REQUESTID']._serialized_end=445
-  _globals['_RETENTION']._serialized_start=447
-  _globals['_RETENTION']._serialized_end=545
-  _globals['_USERSETTINGS']._serialized_start=548
-  _globals['_USERSETTINGS']._serialized_end=709
-  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_start=712
-  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_end=931
-  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_start=934
-  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_end=1066
+  _globals['_RESPONSEHEADER']._serialized_end=235
+  _globals['_REQUESTID']._serialized_start=237
+  _globals['_REQUESTID']._serialized_end=340
+  _globals['_RETENTION']._serialized_start=342
+  _globals['_RETENTION']._serialized_end=419
+  _globals['_USERSETTINGS']._serialized_start=421
+  _globals['_USERSETTINGS']._serialized_end=544
+  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_start=547
+  _globals['_UPDATEUSERSETTINGSREQUEST']._serialized_end=725
+  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_start=727
+  _globals['_UPDATEUSERSETTINGSRESPONSE']._serialized_end=841
 # @@protoc_insertion_point(module_scope)

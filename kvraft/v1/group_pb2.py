@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -20,7 +20,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xd0\x03\n\x05Group\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x14\n\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n\x04\x64\x61ta\x18\x03 \x01(\x0cR\x04\x64\x61ta\x12!\n\x0cmember_count\x18\x04 \x01(\rR\x0bmemberCount\x12;\n\x0b\x63reate_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\ncreateTime\x12\x12\n\x04\x65tag\x18\x06 \x01(\tR\x04\x65tag\x12!\n\x0cmod_revision\x18\x07 \x01(\x04R\x0bmodRevision\x12\x31\n\x11membership_events\x18\x08 \x01(\x08\x42\x04\xd0\xbb\x18\x02R\x10membershipEvents\x12G\n\x11history_retention\x18\t \x01(\x0b\x32\x14.kvraft.v1.RetentionB\x04\xd0\xbb\x18\x02R\x10historyRetention\x12%\n\x0b\x61\x64mins_only\x18\n \x01(\x08\x42\x04\xd0\xbb\x18\x03R\nadminsOnly\x12H\n\x0f\x64isappear_after\x18\x0b \x01(\x0b\x32\x19.google.protobuf.DurationB\x04\xd0\xbb\x18\x03R\x0e\x64isappearAfter\"u\n\x0bGroupMember\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12(\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRoleR\x04role\x12#\n\rjoin_revision\x18\x03 \x01(\x04R\x0cjoinRevision\"\xab\x01\n\x12\x43reateGroupRequest\x12&\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\x12\x19\n\x08owner_id\x18\x02 \x01(\tR\x07ownerId\x12\x1d\n\nmember_ids\x18\x03 \x03(\tR\tmemberIds\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"p\n\x13\x43reateGroupResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\"\x89\x01\n\x0fGetGroupRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x38\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x03 \x01(\x04R\x0bminRevision\"m\n\x10GetGroupResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\"\xe3\x01\n\x12UpdateGroupRequest\x12&\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\x12;\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMaskR\nupdateMask\x12\x12\n\x04\x65tag\x18\x03 \x01(\tR\x04\x65tag\x12\x1f\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01R\x07\x61\x63torId\x12\x33\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"p\n\x13UpdateGroupResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\"\x9f\x01\n\x12\x44\x65leteGroupRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x18\n\x04\x65tag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14R\x04\x65tag\x12\x1f\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\x07\x61\x63torId\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"b\n\x13\x44\x65leteGroupResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x64\x65leted\x18\x02 \x01(\x08R\x07\x64\x65leted\"\xa4\x01\n\x16\x41\x64\x64GroupMembersRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x19\n\x08user_ids\x18\x02 \x03(\tR\x07userIds\x12\x1f\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\x07\x61\x63torId\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\x8a\x01\n\x17\x41\x64\x64GroupMembersResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x14\n\x05\x61\x64\x64\x65\x64\x18\x02 \x01(\rR\x05\x61\x64\x64\x65\x64\x12&\n\x05group\x18\x03 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\"\xa7\x01\n\x19RemoveGroupMembersRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x19\n\x08user_ids\x18\x02 \x03(\tR\x07userIds\x12\x1f\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\x07\x61\x63torId\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"i\n\x1aRemoveGroupMembersResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07removed\x18\x02 \x01(\rR\x07removed\"\xcf\x01\n\x19SetGroupMemberRoleRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x17\n\x07user_id\x18\x02 \x01(\tR\x06userId\x12(\n\x04role\x18\x03 \x01(\x0e\x32\x14.kvraft.v1.GroupRoleR\x04role\x12\x1f\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01R\x07\x61\x63torId\x12\x33\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"O\n\x1aSetGroupMemberRoleResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\xcd\x01\n\x17ListGroupMembersRequest\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12\x1b\n\tpage_size\x18\x02 \x01(\rR\x08pageSize\x12\x1d\n\npage_token\x18\x03 \x01(\tR\tpageToken\x12\x38\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x05 \x01(\x04R\x0bminRevision\"\xa7\x01\n\x18ListGroupMembersResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMemberR\x07members\x12&\n\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xc9\x01\n\x15ListUserGroupsRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tpage_size\x18\x02 \x01(\rR\x08pageSize\x12\x1d\n\npage_token\x18\x03 \x01(\tR\tpageToken\x12\x38\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x05 \x01(\x04R\x0bminRevision\"\xd2\x02\n\x16ListUserGroupsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x43\n\x06groups\x18\x02 \x03(\x0b\x32+.kvraft.v1.ListUserGroupsResponse.UserGroupR\x06groups\x12&\n\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x1a\x97\x01\n\tUserGroup\x12\x19\n\x08group_id\x18\x01 \x01(\tR\x07groupId\x12(\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRoleR\x04role\x12#\n\rjoin_revision\x18\x03 \x01(\x04R\x0cjoinRevision\x12 \n\x0bunavailable\x18\x04 \x01(\x08R\x0bunavailable\"\xa3\x01\n\x12ImportGroupRequest\x12&\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group\x12\x30\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMemberR\x07members\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"p\n\x13ImportGroupResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.GroupR\x05group*j\n\tGroupRole\x12\x1a\n\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n\x10GROUP_ROLE_OWNER\x10\x03\x32\xfc\x08\n\x0cGroupService\x12p\n\x0b\x43reateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08owner_id\x12X\n\x08GetGroup\x12\x1a.kvraft.v1.GetGroupRequest\x1a\x1b.kvraft.v1.GetGroupResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12p\n\x0bUpdateGroup\x12\x1d.kvraft.v1.UpdateGroupRequest\x1a\x1e.kvraft.v1.UpdateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x03\x32\x08\x61\x63tor_id\x12j\n\x0b\x44\x65leteGroup\x12\x1d.kvraft.v1.DeleteGroupRequest\x1a\x1e.kvraft.v1.DeleteGroupResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12v\n\x0f\x41\x64\x64GroupMembers\x12!.kvraft.v1.AddGroupMembersRequest\x1a\".kvraft.v1.AddGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12\x7f\n\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x7f\n\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x03\x32\x08\x61\x63tor_id\x12k\n\x0bImportGroup\x12\x1d.kvraft.v1.ImportGroupRequest\x1a\x1e.kvraft.v1.ImportGroupResponse\"\x1d\x90\x02\x02\xaa\xbb\x18\x16\n\x0egroup.group_id\x18\x02 \x01(\x07\x12p\n\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12i\n\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xce\x02\n\x05Group\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\r\n\x05title\x18\x02 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\x12\x14\n\x0cmember_count\x18\x04 \x01(\r\x12/\n\x0b\x63reate_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04\x65tag\x18\x06 \x01(\t\x12\x14\n\x0cmod_revision\x18\x07 \x01(\x04\x12\x1f\n\x11membership_events\x18\x08 \x01(\x08\x42\x04\xd0\xbb\x18\x02\x12\x35\n\x11history_retention\x18\t \x01(\x0b\x32\x14.kvraft.v1.RetentionB\x04\xd0\xbb\x18\x02\x12\x19\n\x0b\x61\x64mins_only\x18\n \x01(\x08\x42\x04\xd0\xbb\x18\x03\x12\x38\n\x0f\x64isappear_after\x18\x0b \x01(\x0b\x32\x19.google.protobuf.DurationB\x04\xd0\xbb\x18\x03\"Y\n\x0bGroupMember\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\"\x85\x01\n\x12\x43reateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12\x10\n\x08owner_id\x18\x02 \x01(\t\x12\x12\n\nmember_ids\x18\x03 \x03(\t\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13\x43reateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"f\n\x0fGetGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"^\n\x10GetGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"\xb6\x01\n\x12UpdateGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12/\n\x0bupdate_mask\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.FieldMask\x12\x0c\n\x04\x65tag\x18\x03 \x01(\t\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13UpdateGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group\"|\n\x12\x44\x65leteGroupRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x12\n\x04\x65tag\x18\x02 \x01(\tB\x04\xb0\xbb\x18\x14\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x13\x44\x65leteGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\"~\n\x16\x41\x64\x64GroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"t\n\x17\x41\x64\x64GroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\r\n\x05\x61\x64\x64\x65\x64\x18\x02 \x01(\r\x12\x1f\n\x05group\x18\x03 \x01(\x0b\x32\x10.kvraft.v1.Group\"\x81\x01\n\x19RemoveGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12\x16\n\x08\x61\x63tor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"X\n\x1aRemoveGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07removed\x18\x02 \x01(\r\"\xa4\x01\n\x19SetGroupMemberRoleRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0f\n\x07user_id\x18\x02 \x01(\t\x12\"\n\x04role\x18\x03 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x16\n\x08\x61\x63tor_id\x18\x04 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"G\n\x1aSetGroupMemberRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\x95\x01\n\x17ListGroupMembersRequest\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x87\x01\n\x18ListGroupMembersResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMember\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"\x92\x01\n\x15ListUserGroupsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\x88\x02\n\x16ListUserGroupsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12;\n\x06groups\x18\x02 \x03(\x0b\x32+.kvraft.v1.ListUserGroupsResponse.UserGroup\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x1am\n\tUserGroup\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\"\n\x04role\x18\x02 \x01(\x0e\x32\x14.kvraft.v1.GroupRole\x12\x15\n\rjoin_revision\x18\x03 \x01(\x04\x12\x13\n\x0bunavailable\x18\x04 \x01(\x08\"\x88\x01\n\x12ImportGroupRequest\x12\x1f\n\x05group\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Group\x12\'\n\x07members\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.GroupMember\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"a\n\x13ImportGroupResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05group\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Group*j\n\tGroupRole\x12\x1a\n\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n\x10GROUP_ROLE_OWNER\x10\x03\x32\xfc\x08\n\x0cGroupService\x12p\n\x0b\x43reateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x01\x32\x08owner_id\x12X\n\x08GetGroup\x12\x1a.kvraft.v1.GetGroupRequest\x1a\x1b.kvraft.v1.GetGroupResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12p\n\x0bUpdateGroup\x12\x1d.kvraft.v1.UpdateGroupRequest\x1a\x1e.kvraft.v1.UpdateGroupResponse\"\"\xaa\xbb\x18\x1e\n\x0egroup.group_id\x18\x02 \x03\x32\x08\x61\x63tor_id\x12j\n\x0b\x44\x65leteGroup\x12\x1d.kvraft.v1.DeleteGroupRequest\x1a\x1e.kvraft.v1.DeleteGroupResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12v\n\x0f\x41\x64\x64GroupMembers\x12!.kvraft.v1.AddGroupMembersRequest\x1a\".kvraft.v1.AddGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x01\x32\x08\x61\x63tor_id\x12\x7f\n\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x7f\n\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n\x08group_id\x18\x02 \x03\x32\x08\x61\x63tor_id\x12k\n\x0bImportGroup\x12\x1d.kvraft.v1.ImportGroupRequest\x1a\x1e.kvraft.v1.ImportGroupResponse\"\x1d\x90\x02\x02\xaa\xbb\x18\x16\n\x0egroup.group_id\x18\x02 \x01(\x07\x12p\n\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08group_id\x18\x01\x12i\n\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -68,54 +68,54 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GROUPSERVICE'].methods_by_name['ListGroupMembers']._serialized_options = b'\220\002\001\252\273\030\014\n\010group_id\030\001'
   _globals['_GROUPSERVICE'].methods_by_name['ListUserGroups']._loaded_options = None
   _globals['_GROUPSERVICE'].methods_by_name['ListUserGroups']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
-  _globals['_GROUPROLE']._serialized_start=3996
-  _globals['_GROUPROLE']._serialized_end=4102
+  _globals['_GROUPROLE']._serialized_start=3194
+  _globals['_GROUPROLE']._serialized_end=3300
   _globals['_GROUP']._serialized_start=187
-  _globals['_GROUP']._serialized_end=651
-  _globals['_GROUPMEMBER']._serialized_start=653
-  _globals['_GROUPMEMBER']._serialized_end=770
-  _globals['_CREATEGROUPREQUEST']._serialized_start=773
-  _globals['_CREATEGROUPREQUEST']._serialized_end=944
-  _globals['_CREATEGROUPRESPONSE']._serialized_start=946
-  _globals['_CREATEGROUPRESPONSE']._serialized_end=1058
-  _globals['_GETGROUPREQUEST']._serialized_start=1061
-  _globals['_GETGROUPREQUEST']._serialized_end=1198
-  _globals['_GETGROUPRESPONSE']._serialized_start=1200
-  _globals['_GETGROUPRESPONSE']._serialized_end=1309
-  _globals['_UPDATEGROUPREQUEST']._serialized_start=1312
-  _globals['_UPDATEGROUPREQUEST']._serialized_end=1539
-  _globals['_UPDATEGROUPRESPONSE']._serialized_start=1541
-  _globals['_UPDATEGROUPRESPONSE']._serialized_end=1653
-  _globals['_DELETEGROUPREQUEST']._serialized_start=1656
-  _globals['_DELETEGROUPREQUEST']._serialized_end=1815
-  _globals['_DELETEGROUPRESPONSE']._serialized_start=1817
-  _globals['_DELETEGROUPRESPONSE']._serialized_end=1915
-  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_start=1918
-  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_end=2082
-  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_start=2085
-  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_end=2223
-  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_start=2226
-  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_end=2393
-  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_start=2395
-  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_end=2500
-  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_start=2503
-  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_end=2710
-  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_start=2712
-  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_end=2791
-  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_start=2794
-  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_end=2999
-  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_start=3002
-  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_end=3169
-  _globals['_LISTUSERGROUPSREQUEST']._serialized_start=3172
-  _globals['_LISTUSERGROUPSREQUEST']._serialized_end=3373
-  _globals['_LISTUSERGROUPSRESPONSE']._serialized_start=3376
-  _globals['_LISTUSERGROUPSRESPONSE']._serialized_end=3714
-  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_start=3563
-  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_end=3714
-  _globals['_IMPORTGROUPREQUEST']._serialized_start=3717
-  _globals['_IMPORTGROUPREQUEST']._serialized_end=3880
-  _globals['_IMPORTGROUPRESPONSE']._serialized_start=3882
-  _globals['_IMPORTGROUPRESPONSE']._serialized_end=3994
-  _globals['_GROUPSERVICE']._serialized_start=4105
-  _globals['_GROUPSERVICE']._serialized_end=5253
+  _globals['_GROUP']._serialized_end=521
+  _globals['_GROUPMEMBER']._serialized_start=523
+  _globals['_GROUPMEMBER']._serialized_end=612
+  _globals['_CREATEGROUPREQUEST']._serialized_start=615
+  _globals['_CREATEGROUPREQUEST']._serialized_end=748
+  _globals['_CREATEGROUPRESPONSE']._serialized_start=750
+  _globals['_CREATEGROUPRESPONSE']._serialized_end=847
+  _globals['_GETGROUPREQUEST']._serialized_start=849
+  _globals['_GETGROUPREQUEST']._serialized_end=951
+  _globals['_GETGROUPRESPONSE']._serialized_start=953
+  _globals['_GETGROUPRESPONSE']._serialized_end=1047
+  _globals['_UPDATEGROUPREQUEST']._serialized_start=1050
+  _globals['_UPDATEGROUPREQUEST']._serialized_end=1232
+  _globals['_UPDATEGROUPRESPONSE']._serialized_start=1234
+  _globals['_UPDATEGROUPRESPONSE']._serialized_end=1331
+  _globals['_DELETEGROUPREQUEST']._serialized_start=1333
+  _globals['_DELETEGROUPREQUEST']._serialized_end=1457
+  _globals['_DELETEGROUPRESPONSE']._serialized_start=1459
+  _globals['_DELETEGROUPRESPONSE']._serialized_end=1540
+  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_start=1542
+  _globals['_ADDGROUPMEMBERSREQUEST']._serialized_end=1668
+  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_start=1670
+  _globals['_ADDGROUPMEMBERSRESPONSE']._serialized_end=1786
+  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_start=1789
+  _globals['_REMOVEGROUPMEMBERSREQUEST']._serialized_end=1918
+  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_start=1920
+  _globals['_REMOVEGROUPMEMBERSRESPONSE']._serialized_end=2008
+  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_start=2011
+  _globals['_SETGROUPMEMBERROLEREQUEST']._serialized_end=2175
+  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_start=2177
+  _globals['_SETGROUPMEMBERROLERESPONSE']._serialized_end=2248
+  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_start=2251
+  _globals['_LISTGROUPMEMBERSREQUEST']._serialized_end=2400
+  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_start=2403
+  _globals['_LISTGROUPMEMBERSRESPONSE']._serialized_end=2538
+  _globals['_LISTUSERGROUPSREQUEST']._serialized_start=2541
+  _globals['_LISTUSERGROUPSREQUEST']._serialized_end=2687
+  _globals['_LISTUSERGROUPSRESPONSE']._serialized_start=2690
+  _globals['_LISTUSERGROUPSRESPONSE']._serialized_end=2954
+  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_start=2845
+  _globals['_LISTUSERGROUPSRESPONSE_USERGROUP']._serialized_end=2954
+  _globals['_IMPORTGROUPREQUEST']._serialized_start=2957
+  _globals['_IMPORTGROUPREQUEST']._serialized_end=3093
+  _globals['_IMPORTGROUPRESPONSE']._serialized_start=3095
+  _globals['_IMPORTGROUPRESPONSE']._serialized_end=3192
+  _globals['_GROUPSERVICE']._serialized_start=3303
+  _globals['_GROUPSERVICE']._serialized_end=4451
 # @@protoc_insertion_point(module_scope)

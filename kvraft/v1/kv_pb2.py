@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12kvraft/v1/kv.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb3\x01\n\x08KeyValue\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x0cR\x05value\x12\'\n\x0f\x63reate_revision\x18\x03 \x01(\x04R\x0e\x63reateRevision\x12!\n\x0cmod_revision\x18\x04 \x01(\x04R\x0bmodRevision\x12\x18\n\x07version\x18\x05 \x01(\x04R\x07version\x12\x19\n\x08lease_id\x18\x06 \x01(\x04R\x07leaseId\"\xad\x01\n\nPutRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x0cR\x05value\x12\'\n\x0freturn_previous\x18\x03 \x01(\x08R\x0ereturnPrevious\x12\x19\n\x08lease_id\x18\x04 \x01(\x04R\x07leaseId\x12\x33\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"q\n\x0bPutResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12/\n\x08previous\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x08previous\"{\n\nGetRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x38\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x03 \x01(\x04R\x0bminRevision\"e\n\x0bGetResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n\x02kv\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x02kv\"\x7f\n\rDeleteRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\'\n\x0freturn_previous\x18\x02 \x01(\x08R\x0ereturnPrevious\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\x8e\x01\n\x0e\x44\x65leteResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x64\x65leted\x18\x02 \x01(\x08R\x07\x64\x65leted\x12/\n\x08previous\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x08previous\"J\n\x08KeyRange\x12\x14\n\x05start\x18\x01 \x01(\x0cR\x05start\x12\x10\n\x03\x65nd\x18\x02 \x01(\x0cR\x03\x65nd\x12\x16\n\x06prefix\x18\x03 \x01(\x0cR\x06prefix\"\x8a\x01\n\x12\x44\x65leteRangeRequest\x12)\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeR\x05range\x12\x14\n\x05limit\x18\x02 \x01(\rR\x05limit\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"v\n\x13\x44\x65leteRangeResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x64\x65leted\x18\x02 \x01(\rR\x07\x64\x65leted\x12\x12\n\x04more\x18\x03 \x01(\x08R\x04more\"\x95\x01\n\x17\x43ompactRevisionsRequest\x12)\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeR\x05range\x12\x1a\n\x08revision\x18\x02 \x01(\x04R\x08revision\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"M\n\x18\x43ompactRevisionsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\"\xa8\x02\n\x0cRangeRequest\x12)\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeR\x05range\x12\x1b\n\tpage_size\x18\x02 \x01(\rR\x08pageSize\x12\x1d\n\npage_token\x18\x03 \x01(\tR\tpageToken\x12\x18\n\x07reverse\x18\x04 \x01(\x08R\x07reverse\x12\x1b\n\tkeys_only\x18\x05 \x01(\x08R\x08keysOnly\x12\x1d\n\ncount_only\x18\x06 \x01(\x08R\tcountOnly\x12\x38\n\x0b\x63onsistency\x18\x07 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x08 \x01(\x04R\x0bminRevision\"\xa7\x01\n\rRangeResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n\x03kvs\x18\x02 \x03(\x0b\x32\x13.kvraft.v1.KeyValueR\x03kvs\x12&\n\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x14\n\x05\x63ount\x18\x04 \x01(\x04R\x05\x63ount\"\xe9\x01\n\x12StreamRangeRequest\x12)\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeR\x05range\x12\x14\n\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x18\n\x07reverse\x18\x03 \x01(\x08R\x07reverse\x12\x1b\n\tkeys_only\x18\x04 \x01(\x08R\x08keysOnly\x12\x38\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x06 \x01(\x04R\x0bminRevision\"\xa0\x01\n\x13StreamRangeResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n\x03kvs\x18\x02 \x03(\x0b\x32\x13.kvraft.v1.KeyValueR\x03kvs\x12/\n\x10\x63ompact_revision\x18\x03 \x01(\x04\x42\x04\xd8\xbb\x18\x07R\x0f\x63ompactRevision\"\xe1\x01\n\x14\x43ompareAndSetRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12+\n\x11\x65xpected_revision\x18\x02 \x01(\x04R\x10\x65xpectedRevision\x12\x16\n\x05value\x18\x03 \x01(\x0cH\x00R\x05value\x12\x18\n\x06\x64\x65lete\x18\x04 \x01(\x08H\x00R\x06\x64\x65lete\x12\x19\n\x08lease_id\x18\x05 \x01(\x04R\x07leaseId\x12\x33\n\nrequest_id\x18\x06 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestIdB\x08\n\x06update\"\x97\x01\n\x15\x43ompareAndSetResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1c\n\tsucceeded\x18\x02 \x01(\x08R\tsucceeded\x12-\n\x07\x63urrent\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x07\x63urrent\"\x9e\x01\n\x0eWriteOperation\x12:\n\x03put\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.PutOperationB\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01H\x00R\x03put\x12\x43\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x1a.kvraft.v1.DeleteOperationB\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x02H\x00R\x06\x64\x65leteB\x0b\n\toperation\"Q\n\x0cPutOperation\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x0cR\x05value\x12\x19\n\x08lease_id\x18\x03 \x01(\x04R\x07leaseId\"#\n\x0f\x44\x65leteOperation\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\"\x83\x01\n\x11\x42\x61tchWriteRequest\x12\x39\n\noperations\x18\x01 \x03(\x0b\x32\x19.kvraft.v1.WriteOperationR\noperations\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"a\n\x12\x42\x61tchWriteResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x65xisted\x18\x02 \x03(\x08R\x07\x65xisted\"\xeb\x01\n\nTxnRequest\x12\x42\n\x08\x63ompares\x18\x01 \x03(\x0b\x32\x12.kvraft.v1.CompareB\x12\xaa\xbb\x18\x0e\n\x03key\n\x05range\x18\x01R\x08\x63ompares\x12\x31\n\x07success\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.TxnOperationR\x07success\x12\x31\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32\x17.kvraft.v1.TxnOperationR\x07\x66\x61ilure\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\xce\x03\n\x07\x43ompare\x12\x12\n\x03key\x18\x01 \x01(\x0cH\x00R\x03key\x12+\n\x05range\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00R\x05range\x12\x37\n\x08relation\x18\x03 \x01(\x0e\x32\x1b.kvraft.v1.Compare.RelationR\x08relation\x12\x16\n\x05value\x18\x04 \x01(\x0cH\x01R\x05value\x12\x1a\n\x07version\x18\x05 \x01(\x04H\x01R\x07version\x12)\n\x0f\x63reate_revision\x18\x06 \x01(\x04H\x01R\x0e\x63reateRevision\x12#\n\x0cmod_revision\x18\x07 \x01(\x04H\x01R\x0bmodRevision\x12\x1b\n\x08lease_id\x18\x08 \x01(\x04H\x01R\x07leaseId\x12\x18\n\x06\x65xists\x18\t \x01(\x08H\x01R\x06\x65xists\"y\n\x08Relation\x12\x18\n\x14RELATION_UNSPECIFIED\x10\x00\x12\x12\n\x0eRELATION_EQUAL\x10\x01\x12\x16\n\x12RELATION_NOT_EQUAL\x10\x02\x12\x11\n\rRELATION_LESS\x10\x03\x12\x14\n\x10RELATION_GREATER\x10\x04\x42\x08\n\x06targetB\t\n\x07operand\"\xc5\x02\n\x0cTxnOperation\x12)\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00R\x03put\x12\x32\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00R\x06\x64\x65lete\x12\x42\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00R\x0b\x64\x65leteRange\x12)\n\x03get\x18\x04 \x01(\x0b\x32\x15.kvraft.v1.GetRequestH\x00R\x03get\x12/\n\x05range\x18\x05 \x01(\x0b\x32\x17.kvraft.v1.RangeRequestH\x00R\x05range\x12)\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00R\x03txnB\x0b\n\toperation\"\x8e\x01\n\x0bTxnResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1c\n\tsucceeded\x18\x02 \x01(\x08R\tsucceeded\x12.\n\x07results\x18\x03 \x03(\x0b\x32\x14.kvraft.v1.TxnResultR\x07results\"\xc5\x02\n\tTxnResult\x12*\n\x03put\x18\x01 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00R\x03put\x12\x33\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00R\x06\x64\x65lete\x12\x43\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00R\x0b\x64\x65leteRange\x12*\n\x03get\x18\x04 \x01(\x0b\x32\x16.kvraft.v1.GetResponseH\x00R\x03get\x12\x30\n\x05range\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.RangeResponseH\x00R\x05range\x12*\n\x03txn\x18\x06 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00R\x03txnB\x08\n\x06result\"\xd8\x01\n\x0cWatchRequest\x12?\n\x06\x63reate\x18\x01 \x01(\x0b\x32\x16.kvraft.v1.WatchCreateB\r\xaa\xbb\x18\t\n\x05range\x18\x01H\x00R\x06\x63reate\x12:\n\x06\x63\x61ncel\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.WatchCancelB\x08\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00R\x06\x63\x61ncel\x12@\n\x08progress\x18\x03 \x01(\x0b\x32\x18.kvraft.v1.WatchProgressB\x08\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00R\x08progressB\t\n\x07request\"\xef\x01\n\x0bWatchCreate\x12\x19\n\x08watch_id\x18\x01 \x01(\x04R\x07watchId\x12)\n\x05range\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeR\x05range\x12%\n\x0estart_revision\x18\x03 \x01(\x04R\rstartRevision\x12\x1a\n\x08previous\x18\x04 \x01(\x08R\x08previous\x12.\n\x07\x65xclude\x18\x05 \x03(\x0e\x32\x14.kvraft.v1.EventKindR\x07\x65xclude\x12\'\n\x0fprogress_notify\x18\x06 \x01(\x08R\x0eprogressNotify\"(\n\x0bWatchCancel\x12\x19\n\x08watch_id\x18\x01 \x01(\x04R\x07watchId\"\x0f\n\rWatchProgress\"\x87\x01\n\x05\x45vent\x12(\n\x04kind\x18\x01 \x01(\x0e\x32\x14.kvraft.v1.EventKindR\x04kind\x12#\n\x02kv\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x02kv\x12/\n\x08previous\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x08previous\"\xf3\x01\n\rWatchResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x19\n\x08watch_id\x18\x02 \x01(\x04R\x07watchId\x12\x18\n\x07\x63reated\x18\x03 \x01(\x08R\x07\x63reated\x12\x34\n\x08\x63\x61nceled\x18\x04 \x01(\x0b\x32\x18.kvraft.v1.WatchCanceledR\x08\x63\x61nceled\x12(\n\x06\x65vents\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.EventR\x06\x65vents\x12\x1a\n\x08\x66ragment\x18\x06 \x01(\x08R\x08\x66ragment\"\x93\x01\n\rWatchCanceled\x12\x16\n\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n\x07message\x18\x02 \x01(\tR\x07message\x12\'\n\x0fresume_revision\x18\x03 \x01(\x04R\x0eresumeRevision\x12\'\n\x0foldest_revision\x18\x04 \x01(\x04R\x0eoldestRevision*R\n\tEventKind\x12\x1a\n\x16\x45VENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x45VENT_KIND_PUT\x10\x01\x12\x15\n\x11\x45VENT_KIND_DELETE\x10\x02\x32\x9f\x07\n\tKvService\x12\x43\n\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01\x12\x44\n\x03Get\x12\x15.kvraft.v1.GetRequest\x1a\x16.kvraft.v1.GetResponse\"\x0e\x90\x02\x01\xaa\xbb\x18\x07\n\x03key\x18\x01\x12L\n\x06\x44\x65lete\x12\x18.kvraft.v1.DeleteRequest\x1a\x19.kvraft.v1.DeleteResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x02\x12]\n\x0b\x44\x65leteRange\x12\x1d.kvraft.v1.DeleteRangeRequest\x1a\x1e.kvraft.v1.DeleteRangeResponse\"\x0f\xaa\xbb\x18\x0b\n\x05range\x18\x02 \x02\x12L\n\x05Range\x12\x17.kvraft.v1.RangeRequest\x1a\x18.kvraft.v1.RangeResponse\"\x10\x90\x02\x01\xaa\xbb\x18\t\n\x05range\x18\x01\x12`\n\x0bStreamRange\x12\x1d.kvraft.v1.StreamRangeRequest\x1a\x1e.kvraft.v1.StreamRangeResponse\"\x10\x90\x02\x01\xaa\xbb\x18\t\n\x05range\x18\x01\x30\x01\x12\x61\n\rCompareAndSet\x12\x1f.kvraft.v1.CompareAndSetRequest\x1a .kvraft.v1.CompareAndSetResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01\x12O\n\nBatchWrite\x12\x1c.kvraft.v1.BatchWriteRequest\x1a\x1d.kvraft.v1.BatchWriteResponse\"\x04\xaa\xbb\x18\x00\x12:\n\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12q\n\x10\x43ompactRevisions\x12\".kvraft.v1.CompactRevisionsRequest\x1a#.kvraft.v1.CompactRevisionsResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x05range\x18\x02 \x02(\x07\x12G\n\x05Watch\x12\x17.kvraft.v1.WatchRequest\x1a\x18.kvraft.v1.WatchResponse\"\x07\x90\x02\x01\xaa\xbb\x18\x00(\x01\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x12kvraft/v1/kv.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"x\n\x08KeyValue\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x03 \x01(\x04\x12\x14\n\x0cmod_revision\x18\x04 \x01(\x04\x12\x0f\n\x07version\x18\x05 \x01(\x04\x12\x10\n\x08lease_id\x18\x06 \x01(\x04\"}\n\nPutRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x17\n\x0freturn_previous\x18\x03 \x01(\x08\x12\x10\n\x08lease_id\x18\x04 \x01(\x04\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"_\n\x0bPutResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12%\n\x08previous\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\"\\\n\nGetRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"Y\n\x0bGetResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x02kv\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\"_\n\rDeleteRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x17\n\x0freturn_previous\x18\x02 \x01(\x08\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"s\n\x0e\x44\x65leteResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\x08\x12%\n\x08previous\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\"6\n\x08KeyRange\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\x0e\n\x06prefix\x18\x03 \x01(\x0c\"q\n\x12\x44\x65leteRangeRequest\x12\"\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRange\x12\r\n\x05limit\x18\x02 \x01(\r\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"_\n\x13\x44\x65leteRangeResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\r\x12\x0c\n\x04more\x18\x03 \x01(\x08\"y\n\x17\x43ompactRevisionsRequest\x12\"\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRange\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"E\n\x18\x43ompactRevisionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xd4\x01\n\x0cRangeRequest\x12\"\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRange\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\x0f\n\x07reverse\x18\x04 \x01(\x08\x12\x11\n\tkeys_only\x18\x05 \x01(\x08\x12\x12\n\ncount_only\x18\x06 \x01(\x08\x12+\n\x0b\x63onsistency\x18\x07 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x08 \x01(\x04\"\x84\x01\n\rRangeResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12 \n\x03kvs\x18\x02 \x03(\x0b\x32\x13.kvraft.v1.KeyValue\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\r\n\x05\x63ount\x18\x04 \x01(\x04\"\xae\x01\n\x12StreamRangeRequest\x12\"\n\x05range\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyRange\x12\r\n\x05limit\x18\x02 \x01(\x04\x12\x0f\n\x07reverse\x18\x03 \x01(\x08\x12\x11\n\tkeys_only\x18\x04 \x01(\x08\x12+\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x06 \x01(\x04\"\x82\x01\n\x13StreamRangeResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12 \n\x03kvs\x18\x02 \x03(\x0b\x32\x13.kvraft.v1.KeyValue\x12\x1e\n\x10\x63ompact_revision\x18\x03 \x01(\x04\x42\x04\xd8\xbb\x18\x07\"\xa7\x01\n\x14\x43ompareAndSetRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x19\n\x11\x65xpected_revision\x18\x02 \x01(\x04\x12\x0f\n\x05value\x18\x03 \x01(\x0cH\x00\x12\x10\n\x06\x64\x65lete\x18\x04 \x01(\x08H\x00\x12\x10\n\x08lease_id\x18\x05 \x01(\x04\x12(\n\nrequest_id\x18\x06 \x01(\x0b\x32\x14.kvraft.v1.RequestIdB\x08\n\x06update\"{\n\x15\x43ompareAndSetResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x11\n\tsucceeded\x18\x02 \x01(\x08\x12$\n\x07\x63urrent\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\"\x91\x01\n\x0eWriteOperation\x12\x35\n\x03put\x18\x01 \x01(\x0b\x32\x17.kvraft.v1.PutOperationB\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01H\x00\x12;\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x1a.kvraft.v1.DeleteOperationB\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x02H\x00\x42\x0b\n\toperation\"<\n\x0cPutOperation\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x10\n\x08lease_id\x18\x03 \x01(\x04\"\x1e\n\x0f\x44\x65leteOperation\x12\x0b\n\x03key\x18\x01 \x01(\x0c\"l\n\x11\x42\x61tchWriteRequest\x12-\n\noperations\x18\x01 \x03(\x0b\x32\x19.kvraft.v1.WriteOperation\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"P\n\x12\x42\x61tchWriteResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65xisted\x18\x02 \x03(\x08\"\xc4\x01\n\nTxnRequest\x12\x38\n\x08\x63ompares\x18\x01 \x03(\x0b\x32\x12.kvraft.v1.CompareB\x12\xaa\xbb\x18\x0e\n\x03key\n\x05range\x18\x01\x12(\n\x07success\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.TxnOperation\x12(\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32\x17.kvraft.v1.TxnOperation\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"\xfa\x02\n\x07\x43ompare\x12\r\n\x03key\x18\x01 \x01(\x0cH\x00\x12$\n\x05range\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00\x12-\n\x08relation\x18\x03 \x01(\x0e\x32\x1b.kvraft.v1.Compare.Relation\x12\x0f\n\x05value\x18\x04 \x01(\x0cH\x01\x12\x11\n\x07version\x18\x05 \x01(\x04H\x01\x12\x19\n\x0f\x63reate_revision\x18\x06 \x01(\x04H\x01\x12\x16\n\x0cmod_revision\x18\x07 \x01(\x04H\x01\x12\x12\n\x08lease_id\x18\x08 \x01(\x04H\x01\x12\x10\n\x06\x65xists\x18\t \x01(\x08H\x01\"y\n\x08Relation\x12\x18\n\x14RELATION_UNSPECIFIED\x10\x00\x12\x12\n\x0eRELATION_EQUAL\x10\x01\x12\x16\n\x12RELATION_NOT_EQUAL\x10\x02\x12\x11\n\rRELATION_LESS\x10\x03\x12\x14\n\x10RELATION_GREATER\x10\x04\x42\x08\n\x06targetB\t\n\x07operand\"\x9a\x02\n\x0cTxnOperation\x12$\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00\x12*\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00\x12\x35\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00\x12$\n\x03get\x18\x04 \x01(\x0b\x32\x15.kvraft.v1.GetRequestH\x00\x12(\n\x05range\x18\x05 \x01(\x0b\x32\x17.kvraft.v1.RangeRequestH\x00\x12$\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00\x42\x0b\n\toperation\"r\n\x0bTxnResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x11\n\tsucceeded\x18\x02 \x01(\x08\x12%\n\x07results\x18\x03 \x03(\x0b\x32\x14.kvraft.v1.TxnResult\"\x9a\x02\n\tTxnResult\x12%\n\x03put\x18\x01 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00\x12+\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00\x12\x36\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00\x12%\n\x03get\x18\x04 \x01(\x0b\x32\x16.kvraft.v1.GetResponseH\x00\x12)\n\x05range\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.RangeResponseH\x00\x12%\n\x03txn\x18\x06 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00\x42\x08\n\x06result\"\xbe\x01\n\x0cWatchRequest\x12\x37\n\x06\x63reate\x18\x01 \x01(\x0b\x32\x16.kvraft.v1.WatchCreateB\r\xaa\xbb\x18\t\n\x05range\x18\x01H\x00\x12\x32\n\x06\x63\x61ncel\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.WatchCancelB\x08\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00\x12\x36\n\x08progress\x18\x03 \x01(\x0b\x32\x18.kvraft.v1.WatchProgressB\x08\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00\x42\t\n\x07request\"\xad\x01\n\x0bWatchCreate\x12\x10\n\x08watch_id\x18\x01 \x01(\x04\x12\"\n\x05range\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRange\x12\x16\n\x0estart_revision\x18\x03 \x01(\x04\x12\x10\n\x08previous\x18\x04 \x01(\x08\x12%\n\x07\x65xclude\x18\x05 \x03(\x0e\x32\x14.kvraft.v1.EventKind\x12\x17\n\x0fprogress_notify\x18\x06 \x01(\x08\"\x1f\n\x0bWatchCancel\x12\x10\n\x08watch_id\x18\x01 \x01(\x04\"\x0f\n\rWatchProgress\"s\n\x05\x45vent\x12\"\n\x04kind\x18\x01 \x01(\x0e\x32\x14.kvraft.v1.EventKind\x12\x1f\n\x02kv\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\x12%\n\x08previous\x18\x03 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\"\xbd\x01\n\rWatchResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08watch_id\x18\x02 \x01(\x04\x12\x0f\n\x07\x63reated\x18\x03 \x01(\x08\x12*\n\x08\x63\x61nceled\x18\x04 \x01(\x0b\x32\x18.kvraft.v1.WatchCanceled\x12 \n\x06\x65vents\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Event\x12\x10\n\x08\x66ragment\x18\x06 \x01(\x08\"b\n\rWatchCanceled\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x17\n\x0fresume_revision\x18\x03 \x01(\x04\x12\x17\n\x0foldest_revision\x18\x04 \x01(\x04*R\n\tEventKind\x12\x1a\n\x16\x45VENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n\x0e\x45VENT_KIND_PUT\x10\x01\x12\x15\n\x11\x45VENT_KIND_DELETE\x10\x02\x32\x9f\x07\n\tKvService\x12\x43\n\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01\x12\x44\n\x03Get\x12\x15.kvraft.v1.GetRequest\x1a\x16.kvraft.v1.GetResponse\"\x0e\x90\x02\x01\xaa\xbb\x18\x07\n\x03key\x18\x01\x12L\n\x06\x44\x65lete\x12\x18.kvraft.v1.DeleteRequest\x1a\x19.kvraft.v1.DeleteResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x02\x12]\n\x0b\x44\x65leteRange\x12\x1d.kvraft.v1.DeleteRangeRequest\x1a\x1e.kvraft.v1.DeleteRangeResponse\"\x0f\xaa\xbb\x18\x0b\n\x05range\x18\x02 \x02\x12L\n\x05Range\x12\x17.kvraft.v1.RangeRequest\x1a\x18.kvraft.v1.RangeResponse\"\x10\x90\x02\x01\xaa\xbb\x18\t\n\x05range\x18\x01\x12`\n\x0bStreamRange\x12\x1d.kvraft.v1.StreamRangeRequest\x1a\x1e.kvraft.v1.StreamRangeResponse\"\x10\x90\x02\x01\xaa\xbb\x18\t\n\x05range\x18\x01\x30\x01\x12\x61\n\rCompareAndSet\x12\x1f.kvraft.v1.CompareAndSetRequest\x1a .kvraft.v1.CompareAndSetResponse\"\r\xaa\xbb\x18\t\n\x03key\x18\x02 \x01\x12O\n\nBatchWrite\x12\x1c.kvraft.v1.BatchWriteRequest\x1a\x1d.kvraft.v1.BatchWriteResponse\"\x04\xaa\xbb\x18\x00\x12:\n\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12q\n\x10\x43ompactRevisions\x12\".kvraft.v1.CompactRevisionsRequest\x1a#.kvraft.v1.CompactRevisionsResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x05range\x18\x02 \x02(\x07\x12G\n\x05Watch\x12\x17.kvraft.v1.WatchRequest\x1a\x18.kvraft.v1.WatchResponse\"\x07\x90\x02\x01\xaa\xbb\x18\x00(\x01\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -61,80 +61,80 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_KVSERVICE'].methods_by_name['CompactRevisions']._serialized_options = b'\220\002\002\252\273\030\r\n\005range\030\002 \002(\007'
   _globals['_KVSERVICE'].methods_by_name['Watch']._loaded_options = None
   _globals['_KVSERVICE'].methods_by_name['Watch']._serialized_options = b'\220\002\001\252\273\030\000'
-  _globals['_EVENTKIND']._serialized_start=5949
-  _globals['_EVENTKIND']._serialized_end=6031
-  _globals['_KEYVALUE']._serialized_start=85
-  _globals['_KEYVALUE']._serialized_end=264
-  _globals['_PUTREQUEST']._serialized_start=267
-  _globals['_PUTREQUEST']._serialized_end=440
-  _globals['_PUTRESPONSE']._serialized_start=442
-  _globals['_PUTRESPONSE']._serialized_end=555
-  _globals['_GETREQUEST']._serialized_start=557
-  _globals['_GETREQUEST']._serialized_end=680
-  _globals['_GETRESPONSE']._serialized_start=682
-  _globals['_GETRESPONSE']._serialized_end=783
-  _globals['_DELETEREQUEST']._serialized_start=785
-  _globals['_DELETEREQUEST']._serialized_end=912
-  _globals['_DELETERESPONSE']._serialized_start=915
-  _globals['_DELETERESPONSE']._serialized_end=1057
-  _globals['_KEYRANGE']._serialized_start=1059
-  _globals['_KEYRANGE']._serialized_end=1133
-  _globals['_DELETERANGEREQUEST']._serialized_start=1136
-  _globals['_DELETERANGEREQUEST']._serialized_end=1274
-  _globals['_DELETERANGERESPONSE']._serialized_start=1276
-  _globals['_DELETERANGERESPONSE']._serialized_end=1394
-  _globals['_COMPACTREVISIONSREQUEST']._serialized_start=1397
-  _globals['_COMPACTREVISIONSREQUEST']._serialized_end=1546
-  _globals['_COMPACTREVISIONSRESPONSE']._serialized_start=1548
-  _globals['_COMPACTREVISIONSRESPONSE']._serialized_end=1625
-  _globals['_RANGEREQUEST']._serialized_start=1628
-  _globals['_RANGEREQUEST']._serialized_end=1924
-  _globals['_RANGERESPONSE']._serialized_start=1927
-  _globals['_RANGERESPONSE']._serialized_end=2094
-  _globals['_STREAMRANGEREQUEST']._serialized_start=2097
-  _globals['_STREAMRANGEREQUEST']._serialized_end=2330
-  _globals['_STREAMRANGERESPONSE']._serialized_start=2333
-  _globals['_STREAMRANGERESPONSE']._serialized_end=2493
-  _globals['_COMPAREANDSETREQUEST']._serialized_start=2496
-  _globals['_COMPAREANDSETREQUEST']._serialized_end=2721
-  _globals['_COMPAREANDSETRESPONSE']._serialized_start=2724
-  _globals['_COMPAREANDSETRESPONSE']._serialized_end=2875
-  _globals['_WRITEOPERATION']._serialized_start=2878
-  _globals['_WRITEOPERATION']._serialized_end=3036
-  _globals['_PUTOPERATION']._serialized_start=3038
-  _globals['_PUTOPERATION']._serialized_end=3119
-  _globals['_DELETEOPERATION']._serialized_start=3121
-  _globals['_DELETEOPERATION']._serialized_end=3156
-  _globals['_BATCHWRITEREQUEST']._serialized_start=3159
-  _globals['_BATCHWRITEREQUEST']._serialized_end=3290
-  _globals['_BATCHWRITERESPONSE']._serialized_start=3292
-  _globals['_BATCHWRITERESPONSE']._serialized_end=3389
-  _globals['_TXNREQUEST']._serialized_start=3392
-  _globals['_TXNREQUEST']._serialized_end=3627
-  _globals['_COMPARE']._serialized_start=3630
-  _globals['_COMPARE']._serialized_end=4092
-  _globals['_COMPARE_RELATION']._serialized_start=3950
-  _globals['_COMPARE_RELATION']._serialized_end=4071
-  _globals['_TXNOPERATION']._serialized_start=4095
-  _globals['_TXNOPERATION']._serialized_end=4420
-  _globals['_TXNRESPONSE']._serialized_start=4423
-  _globals['_TXNRESPONSE']._serialized_end=4565
-  _globals['_TXNRESULT']._serialized_start=4568
-  _globals['_TXNRESULT']._serialized_end=4893
-  _globals['_WATCHREQUEST']._serialized_start=4896
-  _globals['_WATCHREQUEST']._serialized_end=5112
-  _globals['_WATCHCREATE']._serialized_start=5115
-  _globals['_WATCHCREATE']._serialized_end=5354
-  _globals['_WATCHCANCEL']._serialized_start=5356
-  _globals['_WATCHCANCEL']._serialized_end=5396
-  _globals['_WATCHPROGRESS']._serialized_start=5398
-  _globals['_WATCHPROGRESS']._serialized_end=5413
-  _globals['_EVENT']._serialized_start=5416
-  _globals['_EVENT']._serialized_end=5551
-  _globals['_WATCHRESPONSE']._serialized_start=5554
-  _globals['_WATCHRESPONSE']._serialized_end=5797
-  _globals['_WATCHCANCELED']._serialized_start=5800
-  _globals['_WATCHCANCELED']._serialized_end=5947
-  _globals['_KVSERVICE']._serialized_start=6034
-  _globals['_KVSERVICE']._serialized_end=6961
+  _globals['_EVENTKIND']._serialized_start=4774
+  _globals['_EVENTKIND']._serialized_end=4856
+  _globals['_KEYVALUE']._serialized_start=84
+  _globals['_KEYVALUE']._serialized_end=204
+  _globals['_PUTREQUEST']._serialized_start=206
+  _globals['_PUTREQUEST']._serialized_end=331
+  _globals['_PUTRESPONSE']._serialized_start=333
+  _globals['_PUTRESPONSE']._serialized_end=428
+  _globals['_GETREQUEST']._serialized_start=430
+  _globals['_GETREQUEST']._serialized_end=522
+  _globals['_GETRESPONSE']._serialized_start=524
+  _globals['_GETRESPONSE']._serialized_end=613
+  _globals['_DELETEREQUEST']._serialized_start=615
+  _globals['_DELETEREQUEST']._serialized_end=710
+  _globals['_DELETERESPONSE']._serialized_start=712
+  _globals['_DELETERESPONSE']._serialized_end=827
+  _globals['_KEYRANGE']._serialized_start=829
+  _globals['_KEYRANGE']._serialized_end=883
+  _globals['_DELETERANGEREQUEST']._serialized_start=885
+  _globals['_DELETERANGEREQUEST']._serialized_end=998
+  _globals['_DELETERANGERESPONSE']._serialized_start=1000
+  _globals['_DELETERANGERESPONSE']._serialized_end=1095
+  _globals['_COMPACTREVISIONSREQUEST']._serialized_start=1097
+  _globals['_COMPACTREVISIONSREQUEST']._serialized_end=1218
+  _globals['_COMPACTREVISIONSRESPONSE']._serialized_start=1220
+  _globals['_COMPACTREVISIONSRESPONSE']._serialized_end=1289
+  _globals['_RANGEREQUEST']._serialized_start=1292
+  _globals['_RANGEREQUEST']._serialized_end=1504
+  _globals['_RANGERESPONSE']._serialized_start=1507
+  _globals['_RANGERESPONSE']._serialized_end=1639
+  _globals['_STREAMRANGEREQUEST']._serialized_start=1642
+  _globals['_STREAMRANGEREQUEST']._serialized_end=1816
+  _globals['_STREAMRANGERESPONSE']._serialized_start=1819
+  _globals['_STREAMRANGERESPONSE']._serialized_end=1949
+  _globals['_COMPAREANDSETREQUEST']._serialized_start=1952
+  _globals['_COMPAREANDSETREQUEST']._serialized_end=2119
+  _globals['_COMPAREANDSETRESPONSE']._serialized_start=2121
+  _globals['_COMPAREANDSETRESPONSE']._serialized_end=2244
+  _globals['_WRITEOPERATION']._serialized_start=2247
+  _globals['_WRITEOPERATION']._serialized_end=2392
+  _globals['_PUTOPERATION']._serialized_start=2394
+  _globals['_PUTOPERATION']._serialized_end=2454
+  _globals['_DELETEOPERATION']._serialized_start=2456
+  _globals['_DELETEOPERATION']._serialized_end=2486
+  _globals['_BATCHWRITEREQUEST']._serialized_start=2488
+  _globals['_BATCHWRITEREQUEST']._serialized_end=2596
+  _globals['_BATCHWRITERESPONSE']._serialized_start=2598
+  _globals['_BATCHWRITERESPONSE']._serialized_end=2678
+  _globals['_TXNREQUEST']._serialized_start=2681
+  _globals['_TXNREQUEST']._serialized_end=2877
+  _globals['_COMPARE']._serialized_start=2880
+  _globals['_COMPARE']._serialized_end=3258
+  _globals['_COMPARE_RELATION']._serialized_start=3116
+  _globals['_COMPARE_RELATION']._serialized_end=3237
+  _globals['_TXNOPERATION']._serialized_start=3261
+  _globals['_TXNOPERATION']._serialized_end=3543
+  _globals['_TXNRESPONSE']._serialized_start=3545
+  _globals['_TXNRESPONSE']._serialized_end=3659
+  _globals['_TXNRESULT']._serialized_start=3662
+  _globals['_TXNRESULT']._serialized_end=3944
+  _globals['_WATCHREQUEST']._serialized_start=3947
+  _globals['_WATCHREQUEST']._serialized_end=4137
+  _globals['_WATCHCREATE']._serialized_start=4140
+  _globals['_WATCHCREATE']._serialized_end=4313
+  _globals['_WATCHCANCEL']._serialized_start=4315
+  _globals['_WATCHCANCEL']._serialized_end=4346
+  _globals['_WATCHPROGRESS']._serialized_start=4348
+  _globals['_WATCHPROGRESS']._serialized_end=4363
+  _globals['_EVENT']._serialized_start=4365
+  _globals['_EVENT']._serialized_end=4480
+  _globals['_WATCHRESPONSE']._serialized_start=4483
+  _globals['_WATCHRESPONSE']._serialized_end=4672
+  _globals['_WATCHCANCELED']._serialized_start=4674
+  _globals['_WATCHCANCELED']._serialized_end=4772
+  _globals['_KVSERVICE']._serialized_start=4859
+  _globals['_KVSERVICE']._serialized_end=5786
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15kvraft/v1/lease.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x85\x01\n\x05Lease\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\x12\x15\n\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x12!\n\x0cremaining_ms\x18\x03 \x01(\x04R\x0bremainingMs\x12\'\n\x0f\x63reate_revision\x18\x04 \x01(\x04R\x0e\x63reateRevision\"z\n\x11GrantLeaseRequest\x12\x15\n\x06ttl_ms\x18\x01 \x01(\x04R\x05ttlMs\x12\x19\n\x08lease_id\x18\x02 \x01(\x04R\x07leaseId\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"o\n\x12GrantLeaseResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.LeaseR\x05lease\"2\n\x15KeepAliveLeaseRequest\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\"b\n\x16KeepAliveLeaseResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x15\n\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"5\n\x16KeepAliveLeasesRequest\x12\x1b\n\tlease_ids\x18\x01 \x03(\x04R\x08leaseIds\"\xd1\x01\n\x17KeepAliveLeasesResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x46\n\x08renewals\x18\x02 \x03(\x0b\x32*.kvraft.v1.KeepAliveLeasesResponse.RenewalR\x08renewals\x1a;\n\x07Renewal\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\x12\x15\n\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"d\n\x12RevokeLeaseRequest\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\x12\x33\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"b\n\x13RevokeLeaseResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n\x07\x64\x65leted\x18\x02 \x01(\rR\x07\x64\x65leted\"\x9d\x01\n\x0fGetLeaseRequest\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\x12\x12\n\x04keys\x18\x02 \x01(\x08R\x04keys\x12\x38\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x04 \x01(\x04R\x0bminRevision\"\x9e\x01\n\x10GetLeaseResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.LeaseR\x05lease\x12\x12\n\x04keys\x18\x03 \x03(\x0cR\x04keys\x12\x1b\n\tmore_keys\x18\x04 \x01(\x08R\x08moreKeys\"\xac\x01\n\x11ListLeasesRequest\x12\x1b\n\tpage_size\x18\x01 \x01(\rR\x08pageSize\x12\x1d\n\npage_token\x18\x02 \x01(\tR\tpageToken\x12\x38\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x04 \x01(\x04R\x0bminRevision\"\x99\x01\n\x12ListLeasesResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12(\n\x06leases\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.LeaseR\x06leases\x12&\n\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken2\xe5\x04\n\x0cLeaseService\x12]\n\nGrantLease\x12\x1c.kvraft.v1.GrantLeaseRequest\x1a\x1d.kvraft.v1.GrantLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x01\x12l\n\x0eKeepAliveLease\x12 .kvraft.v1.KeepAliveLeaseRequest\x1a!.kvraft.v1.KeepAliveLeaseResponse\"\x15\x90\x02\x02\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12t\n\x0fKeepAliveLeases\x12!.kvraft.v1.KeepAliveLeasesRequest\x1a\".kvraft.v1.KeepAliveLeasesResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tlease_ids\x18\x02 \x02(\x01\x30\x01\x12`\n\x0bRevokeLease\x12\x1d.kvraft.v1.RevokeLeaseRequest\x1a\x1e.kvraft.v1.RevokeLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12X\n\x08GetLease\x12\x1a.kvraft.v1.GetLeaseRequest\x1a\x1b.kvraft.v1.GetLeaseResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08lease_id\x18\x01\x12V\n\nListLeases\x12\x1c.kvraft.v1.ListLeasesRequest\x1a\x1d.kvraft.v1.ListLeasesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/lease.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"X\n\x05Lease\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\x12\x14\n\x0cremaining_ms\x18\x03 \x01(\x04\x12\x17\n\x0f\x63reate_revision\x18\x04 \x01(\x04\"_\n\x11GrantLeaseRequest\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_id\x18\x02 \x01(\x04\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"`\n\x12GrantLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\")\n\x15KeepAliveLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\"S\n\x16KeepAliveLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"+\n\x16KeepAliveLeasesRequest\x12\x11\n\tlease_ids\x18\x01 \x03(\x04\"\xaf\x01\n\x17KeepAliveLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12<\n\x08renewals\x18\x02 \x03(\x0b\x32*.kvraft.v1.KeepAliveLeasesResponse.Renewal\x1a+\n\x07Renewal\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\"P\n\x12RevokeLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x13RevokeLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x64\x65leted\x18\x02 \x01(\r\"t\n\x0fGetLeaseRequest\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0c\n\x04keys\x18\x02 \x01(\x08\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x7f\n\x10GetLeaseResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05lease\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Lease\x12\x0c\n\x04keys\x18\x03 \x03(\x0c\x12\x11\n\tmore_keys\x18\x04 \x01(\x08\"}\n\x11ListLeasesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"z\n\x12ListLeasesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12 \n\x06leases\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Lease\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t2\xe5\x04\n\x0cLeaseService\x12]\n\nGrantLease\x12\x1c.kvraft.v1.GrantLeaseRequest\x1a\x1d.kvraft.v1.GrantLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x01\x12l\n\x0eKeepAliveLease\x12 .kvraft.v1.KeepAliveLeaseRequest\x1a!.kvraft.v1.KeepAliveLeaseResponse\"\x15\x90\x02\x02\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12t\n\x0fKeepAliveLeases\x12!.kvraft.v1.KeepAliveLeasesRequest\x1a\".kvraft.v1.KeepAliveLeasesResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\tlease_ids\x18\x02 \x02(\x01\x30\x01\x12`\n\x0bRevokeLease\x12\x1d.kvraft.v1.RevokeLeaseRequest\x1a\x1e.kvraft.v1.RevokeLeaseResponse\"\x12\xaa\xbb\x18\x0e\n\x08lease_id\x18\x02 \x02\x12X\n\x08GetLease\x12\x1a.kvraft.v1.GetLeaseRequest\x1a\x1b.kvraft.v1.GetLeaseResponse\"\x13\x90\x02\x01\xaa\xbb\x18\x0c\n\x08lease_id\x18\x01\x12V\n\nListLeases\x12\x1c.kvraft.v1.ListLeasesRequest\x1a\x1d.kvraft.v1.ListLeasesResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x01\x18\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,34 +37,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LEASESERVICE'].methods_by_name['GetLease']._serialized_options = b'\220\002\001\252\273\030\014\n\010lease_id\030\001'
   _globals['_LEASESERVICE'].methods_by_name['ListLeases']._loaded_options = None
   _globals['_LEASESERVICE'].methods_by_name['ListLeases']._serialized_options = b'\220\002\001\252\273\030\004\020\001\030\001'
-  _globals['_LEASE']._serialized_start=88
-  _globals['_LEASE']._serialized_end=221
-  _globals['_GRANTLEASEREQUEST']._serialized_start=223
-  _globals['_GRANTLEASEREQUEST']._serialized_end=345
-  _globals['_GRANTLEASERESPONSE']._serialized_start=347
-  _globals['_GRANTLEASERESPONSE']._serialized_end=458
-  _globals['_KEEPALIVELEASEREQUEST']._serialized_start=460
-  _globals['_KEEPALIVELEASEREQUEST']._serialized_end=510
-  _globals['_KEEPALIVELEASERESPONSE']._serialized_start=512
-  _globals['_KEEPALIVELEASERESPONSE']._serialized_end=610
-  _globals['_KEEPALIVELEASESREQUEST']._serialized_start=612
-  _globals['_KEEPALIVELEASESREQUEST']._serialized_end=665
-  _globals['_KEEPALIVELEASESRESPONSE']._serialized_start=668
-  _globals['_KEEPALIVELEASESRESPONSE']._serialized_end=877
-  _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_start=818
-  _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_end=877
-  _globals['_REVOKELEASEREQUEST']._serialized_start=879
-  _globals['_REVOKELEASEREQUEST']._serialized_end=979
-  _globals['_REVOKELEASERESPONSE']._serialized_start=981
-  _globals['_REVOKELEASERESPONSE']._serialized_end=1079
-  _globals['_GETLEASEREQUEST']._serialized_start=1082
-  _globals['_GETLEASEREQUEST']._serialized_end=1239
-  _globals['_GETLEASERESPONSE']._serialized_start=1242
-  _globals['_GETLEASERESPONSE']._serialized_end=1400
-  _globals['_LISTLEASESREQUEST']._serialized_start=1403
-  _globals['_LISTLEASESREQUEST']._serialized_end=1575
-  _globals['_LISTLEASESRESPONSE']._serialized_start=1578
-  _globals['_LISTLEASESRESPONSE']._serialized_end=1731
-  _globals['_LEASESERVICE']._serialized_start=1734
-  _globals['_LEASESERVICE']._serialized_end=2347
+  _globals['_LEASE']._serialized_start=87
+  _globals['_LEASE']._serialized_end=175
+  _globals['_GRANTLEASEREQUEST']._serialized_start=177
+  _globals['_GRANTLEASEREQUEST']._serialized_end=272
+  _globals['_GRANTLEASERESPONSE']._serialized_start=274
+  _globals['_GRANTLEASERESPONSE']._serialized_end=370
+  _globals['_KEEPALIVELEASEREQUEST']._serialized_start=372
+  _globals['_KEEPALIVELEASEREQUEST']._serialized_end=413
+  _globals['_KEEPALIVELEASERESPONSE']._serialized_start=415
+  _globals['_KEEPALIVELEASERESPONSE']._serialized_end=498
+  _globals['_KEEPALIVELEASESREQUEST']._serialized_start=500
+  _globals['_KEEPALIVELEASESREQUEST']._serialized_end=543
+  _globals['_KEEPALIVELEASESRESPONSE']._serialized_start=546
+  _globals['_KEEPALIVELEASESRESPONSE']._serialized_end=721
+  _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_start=678
+  _globals['_KEEPALIVELEASESRESPONSE_RENEWAL']._serialized_end=721
+  _globals['_REVOKELEASEREQUEST']._serialized_start=723
+  _globals['_REVOKELEASEREQUEST']._serialized_end=803
+  _globals['_REVOKELEASERESPONSE']._serialized_start=805
+  _globals['_REVOKELEASERESPONSE']._serialized_end=886
+  _globals['_GETLEASEREQUEST']._serialized_start=888
+  _globals['_GETLEASEREQUEST']._serialized_end=1004
+  _globals['_GETLEASERESPONSE']._serialized_start=1006
+  _globals['_GETLEASERESPONSE']._serialized_end=1133
+  _globals['_LISTLEASESREQUEST']._serialized_start=1135
+  _globals['_LISTLEASESREQUEST']._serialized_end=1260
+  _globals['_LISTLEASESRESPONSE']._serialized_start=1262
+  _globals['_LISTLEASESRESPONSE']._serialized_end=1384
+  _globals['_LEASESERVICE']._serialized_start=1387
+  _globals['_LEASESERVICE']._serialized_end=2000
 # @@protoc_insertion_point(module_scope)

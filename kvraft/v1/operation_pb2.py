@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -16,7 +16,7 @@ _sym_db = _symbol_database.Default()
 from google.protobuf import descriptor_pb2 as google_dot_protobuf_dot_descriptor__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kvraft/v1/operation.proto\x12\tkvraft.v1\x1a google/protobuf/descriptor.proto\"\xe7\x01\n\tOperation\x12\x14\n\x05owner\x18\x01 \x03(\tR\x05owner\x12/\n\x08resource\x18\x02 \x01(\x0e\x32\x13.kvraft.v1.ResourceR\x08resource\x12)\n\x06\x61\x63\x63\x65ss\x18\x03 \x01(\x0e\x32\x11.kvraft.v1.AccessR\x06\x61\x63\x63\x65ss\x12&\n\x05space\x18\x04 \x01(\x0e\x32\x10.kvraft.v1.SpaceR\x05space\x12\x14\n\x05since\x18\x05 \x01(\rR\x05since\x12\x14\n\x05\x61\x63tor\x18\x06 \x03(\tR\x05\x61\x63tor\x12\x14\n\x05party\x18\x07 \x03(\tR\x05party*\xbe\x01\n\x08Resource\x12\x18\n\x14RESOURCE_UNSPECIFIED\x10\x00\x12\x14\n\x10RESOURCE_CLUSTER\x10\x01\x12\x11\n\rRESOURCE_NODE\x10\x02\x12\x13\n\x0fRESOURCE_STREAM\x10\x03\x12\x11\n\rRESOURCE_AUTH\x10\x04\x12\x15\n\x11RESOURCE_ALL_DATA\x10\x05\x12\x16\n\x12RESOURCE_PUSH_FEED\x10\x06\x12\x18\n\x14RESOURCE_CHANGE_FEED\x10\x07*f\n\x06\x41\x63\x63\x65ss\x12\x16\n\x12\x41\x43\x43\x45SS_UNSPECIFIED\x10\x00\x12\x0f\n\x0b\x41\x43\x43\x45SS_READ\x10\x01\x12\x10\n\x0c\x41\x43\x43\x45SS_WRITE\x10\x02\x12\x10\n\x0c\x41\x43\x43\x45SS_ADMIN\x10\x03\x12\x0f\n\x0b\x41\x43\x43\x45SS_NODE\x10\x04*T\n\x05Space\x12\x15\n\x11SPACE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bSPACE_GROWS\x10\x01\x12\x0f\n\x0bSPACE_FREES\x10\x02\x12\x12\n\x0eSPACE_PROTECTS\x10\x03:T\n\toperation\x12\x1e.google.protobuf.MethodOptions\x18\xb5\x87\x03 \x01(\x0b\x32\x14.kvraft.v1.OperationR\toperation:I\n\x04part\x12\x1d.google.protobuf.FieldOptions\x18\xb5\x87\x03 \x01(\x0b\x32\x14.kvraft.v1.OperationR\x04part:<\n\tmax_bytes\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\rR\x08maxBytes:A\n\x0cmay_be_empty\x12\x1d.google.protobuf.FieldOptions\x18\xb7\x87\x03 \x01(\x08R\nmayBeEmpty:6\n\x06new_id\x12\x1d.google.protobuf.FieldOptions\x18\xb8\x87\x03 \x01(\x08R\x05newId:>\n\nzero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\tR\tzeroError:5\n\x05since\x12\x1d.google.protobuf.FieldOptions\x18\xba\x87\x03 \x01(\rR\x05since:H\n\x0f\x65\x66\x66\x65\x63tive_since\x12\x1d.google.protobuf.FieldOptions\x18\xbb\x87\x03 \x01(\rR\x0e\x65\x66\x66\x65\x63tiveSinceB3\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x19kvraft/v1/operation.proto\x12\tkvraft.v1\x1a google/protobuf/descriptor.proto\"\xb2\x01\n\tOperation\x12\r\n\x05owner\x18\x01 \x03(\t\x12%\n\x08resource\x18\x02 \x01(\x0e\x32\x13.kvraft.v1.Resource\x12!\n\x06\x61\x63\x63\x65ss\x18\x03 \x01(\x0e\x32\x11.kvraft.v1.Access\x12\x1f\n\x05space\x18\x04 \x01(\x0e\x32\x10.kvraft.v1.Space\x12\r\n\x05since\x18\x05 \x01(\r\x12\r\n\x05\x61\x63tor\x18\x06 \x03(\t\x12\r\n\x05party\x18\x07 \x03(\t*\xbe\x01\n\x08Resource\x12\x18\n\x14RESOURCE_UNSPECIFIED\x10\x00\x12\x14\n\x10RESOURCE_CLUSTER\x10\x01\x12\x11\n\rRESOURCE_NODE\x10\x02\x12\x13\n\x0fRESOURCE_STREAM\x10\x03\x12\x11\n\rRESOURCE_AUTH\x10\x04\x12\x15\n\x11RESOURCE_ALL_DATA\x10\x05\x12\x16\n\x12RESOURCE_PUSH_FEED\x10\x06\x12\x18\n\x14RESOURCE_CHANGE_FEED\x10\x07*f\n\x06\x41\x63\x63\x65ss\x12\x16\n\x12\x41\x43\x43\x45SS_UNSPECIFIED\x10\x00\x12\x0f\n\x0b\x41\x43\x43\x45SS_READ\x10\x01\x12\x10\n\x0c\x41\x43\x43\x45SS_WRITE\x10\x02\x12\x10\n\x0c\x41\x43\x43\x45SS_ADMIN\x10\x03\x12\x0f\n\x0b\x41\x43\x43\x45SS_NODE\x10\x04*T\n\x05Space\x12\x15\n\x11SPACE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bSPACE_GROWS\x10\x01\x12\x0f\n\x0bSPACE_FREES\x10\x02\x12\x12\n\x0eSPACE_PROTECTS\x10\x03:I\n\toperation\x12\x1e.google.protobuf.MethodOptions\x18\xb5\x87\x03 \x01(\x0b\x32\x14.kvraft.v1.Operation:C\n\x04part\x12\x1d.google.protobuf.FieldOptions\x18\xb5\x87\x03 \x01(\x0b\x32\x14.kvraft.v1.Operation:2\n\tmax_bytes\x12\x1d.google.protobuf.FieldOptions\x18\xb6\x87\x03 \x01(\r:5\n\x0cmay_be_empty\x12\x1d.google.protobuf.FieldOptions\x18\xb7\x87\x03 \x01(\x08:/\n\x06new_id\x12\x1d.google.protobuf.FieldOptions\x18\xb8\x87\x03 \x01(\x08:3\n\nzero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\t:.\n\x05since\x12\x1d.google.protobuf.FieldOptions\x18\xba\x87\x03 \x01(\r:8\n\x0f\x65\x66\x66\x65\x63tive_since\x12\x1d.google.protobuf.FieldOptions\x18\xbb\x87\x03 \x01(\rB3\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -24,12 +24,12 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.operation_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
-  _globals['_RESOURCE']._serialized_start=309
-  _globals['_RESOURCE']._serialized_end=499
-  _globals['_ACCESS']._serialized_start=501
-  _globals['_ACCESS']._serialized_end=603
-  _globals['_SPACE']._serialized_start=605
-  _globals['_SPACE']._serialized_end=689
+  _globals['_RESOURCE']._serialized_start=256
+  _globals['_RESOURCE']._serialized_end=446
+  _globals['_ACCESS']._serialized_start=448
+  _globals['_ACCESS']._serialized_end=550
+  _globals['_SPACE']._serialized_start=552
+  _globals['_SPACE']._serialized_end=636
   _globals['_OPERATION']._serialized_start=75
-  _globals['_OPERATION']._serialized_end=306
+  _globals['_OPERATION']._serialized_end=253
 # @@protoc_insertion_point(module_scope)

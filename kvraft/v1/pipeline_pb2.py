@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -20,7 +20,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 from kvraft.v1 import user_data_pb2 as kvraft_dot_v1_dot_user__data__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\x84\x02\n\x0fPipelineRequest\x12\x10\n\x03tag\x18\x01 \x01(\x04R\x03tag\x12/\n\x06writes\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.WriteBatchH\x00R\x06writes\x12:\n\x05reads\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.ReadBatchB\x0c\xaa\xbb\x18\x08\n\x04keys\x18\x01H\x00R\x05reads\x12#\n\rtrace_parents\x18\x04 \x03(\tR\x0ctraceParents\x12\x1d\n\ntimeout_ms\x18\x05 \x01(\rR\ttimeoutMs\x12%\n\x0e\x64ropped_writes\x18\x06 \x01(\rR\rdroppedWritesB\x07\n\x05\x62\x61tch\"\xc0\x01\n\nWriteBatch\x12\x33\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\x12\x33\n\x08\x63ommands\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.WriteCommandR\x08\x63ommands\x12#\n\rallow_partial\x18\x03 \x01(\x08R\x0c\x61llowPartial\x12#\n\rallow_interim\x18\x04 \x01(\x08R\x0c\x61llowInterim\"\xb3\x04\n\x0cWriteCommand\x12)\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00R\x03put\x12\x32\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00R\x06\x64\x65lete\x12\x42\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00R\x0b\x64\x65leteRange\x12I\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.CompareAndSetRequestH\x00R\rcompareAndSet\x12?\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32\x1c.kvraft.v1.BatchWriteRequestH\x00R\nbatchWrite\x12)\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00R\x03txn\x12?\n\x0bgrant_lease\x18\x07 \x01(\x0b\x32\x1c.kvraft.v1.GrantLeaseRequestH\x00R\ngrantLease\x12\x42\n\x0crevoke_lease\x18\x08 \x01(\x0b\x32\x1d.kvraft.v1.RevokeLeaseRequestH\x00R\x0brevokeLease\x12\x39\n\tuser_data\x18\t \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00R\x08userDataB\t\n\x07\x63ommand\"|\n\tReadBatch\x12\x12\n\x04keys\x18\x01 \x03(\x0cR\x04keys\x12\x38\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x03 \x01(\x04R\x0bminRevision\"\xa0\x02\n\x10PipelineResponse\x12\x10\n\x03tag\x18\x01 \x01(\x04R\x03tag\x12\x31\n\x06header\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x30\n\x07results\x18\x03 \x03(\x0b\x32\x16.kvraft.v1.WriteResultR\x07results\x12-\n\x06values\x18\x04 \x03(\x0b\x32\x15.kvraft.v1.ReadResultR\x06values\x12.\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.PipelineErrorR\x05\x65rror\x12\x18\n\x07interim\x18\x06 \x01(\x08R\x07interim\x12\x1c\n\tpositions\x18\x07 \x03(\rR\tpositions\"\x88\x05\n\x0bWriteResult\x12\x1a\n\x08revision\x18\x01 \x01(\x04R\x08revision\x12*\n\x03put\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00R\x03put\x12\x33\n\x06\x64\x65lete\x18\x03 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00R\x06\x64\x65lete\x12\x43\n\x0c\x64\x65lete_range\x18\x04 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00R\x0b\x64\x65leteRange\x12J\n\x0f\x63ompare_and_set\x18\x05 \x01(\x0b\x32 .kvraft.v1.CompareAndSetResponseH\x00R\rcompareAndSet\x12@\n\x0b\x62\x61tch_write\x18\x06 \x01(\x0b\x32\x1d.kvraft.v1.BatchWriteResponseH\x00R\nbatchWrite\x12*\n\x03txn\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00R\x03txn\x12@\n\x0bgrant_lease\x18\t \x01(\x0b\x32\x1d.kvraft.v1.GrantLeaseResponseH\x00R\ngrantLease\x12\x43\n\x0crevoke_lease\x18\n \x01(\x0b\x32\x1e.kvraft.v1.RevokeLeaseResponseH\x00R\x0brevokeLease\x12:\n\tuser_data\x18\x0b \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00R\x08userData\x12\x30\n\x05\x65rror\x18\x08 \x01(\x0b\x32\x18.kvraft.v1.PipelineErrorH\x00R\x05\x65rrorB\x08\n\x06result\"K\n\nReadResult\x12#\n\x02kv\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyValueR\x02kv\x12\x18\n\x07omitted\x18\x02 \x01(\x08R\x07omitted\"\xe4\x02\n\rPipelineError\x12\x12\n\x04\x63ode\x18\x01 \x01(\x05R\x04\x63ode\x12\x16\n\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n\x07message\x18\x03 \x01(\tR\x07message\x12#\n\rmaybe_applied\x18\x04 \x01(\x08R\x0cmaybeApplied\x12$\n\x0eretry_after_ms\x18\x05 \x01(\x04R\x0cretryAfterMs\x12\x14\n\x05\x66ield\x18\x06 \x01(\tR\x05\x66ield\x12+\n\x11refused_positions\x18\x07 \x03(\rR\x10refusedPositions\x12\x42\n\x08metadata\x18\x08 \x03(\x0b\x32&.kvraft.v1.PipelineError.MetadataEntryR\x08metadata\x1a;\n\rMetadataEntry\x12\x10\n\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n\x05value\x18\x02 \x01(\tR\x05value:\x02\x38\x01\"\xa7\x01\n\x10\x42\x61tchCallRequest\x12\x36\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32 .kvraft.v1.BatchCallRequest.CallR\x05\x63\x61lls\x1a[\n\x04\x43\x61ll\x12\x16\n\x06method\x18\x01 \x01(\tR\x06method\x12\x18\n\x07request\x18\x02 \x01(\x0cR\x07request\x12!\n\x0ctrace_parent\x18\x03 \x01(\tR\x0btraceParent\"\xbb\x01\n\x11\x42\x61tchCallResponse\x12=\n\x07\x61nswers\x18\x01 \x03(\x0b\x32#.kvraft.v1.BatchCallResponse.AnswerR\x07\x61nswers\x1ag\n\x06\x41nswer\x12\x1a\n\x08position\x18\x01 \x01(\rR\x08position\x12\x1c\n\x08response\x18\x02 \x01(\x0cH\x00R\x08response\x12\x18\n\x06status\x18\x03 \x01(\x0cH\x00R\x06statusB\t\n\x07outcome2\xb0\x01\n\x0fPipelineService\x12M\n\x08Pipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x12N\n\tBatchCall\x12\x1b.kvraft.v1.BatchCallRequest\x1a\x1c.kvraft.v1.BatchCallResponse\"\x04\xaa\xbb\x18\x00\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\xc8\x01\n\x0fPipelineRequest\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12\'\n\x06writes\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.WriteBatchH\x00\x12\x33\n\x05reads\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.ReadBatchB\x0c\xaa\xbb\x18\x08\n\x04keys\x18\x01H\x00\x12\x15\n\rtrace_parents\x18\x04 \x03(\t\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\x12\x16\n\x0e\x64ropped_writes\x18\x06 \x01(\rB\x07\n\x05\x62\x61tch\"\x8f\x01\n\nWriteBatch\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12)\n\x08\x63ommands\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.WriteCommand\x12\x15\n\rallow_partial\x18\x03 \x01(\x08\x12\x15\n\rallow_interim\x18\x04 \x01(\x08\"\xd6\x03\n\x0cWriteCommand\x12$\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00\x12*\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00\x12\x35\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00\x12:\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.CompareAndSetRequestH\x00\x12\x33\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32\x1c.kvraft.v1.BatchWriteRequestH\x00\x12$\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00\x12\x33\n\x0bgrant_lease\x18\x07 \x01(\x0b\x32\x1c.kvraft.v1.GrantLeaseRequestH\x00\x12\x35\n\x0crevoke_lease\x18\x08 \x01(\x0b\x32\x1d.kvraft.v1.RevokeLeaseRequestH\x00\x12/\n\tuser_data\x18\t \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00\x42\t\n\x07\x63ommand\"\\\n\tReadBatch\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"\xe7\x01\n\x10PipelineResponse\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12)\n\x06header\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07results\x18\x03 \x03(\x0b\x32\x16.kvraft.v1.WriteResult\x12%\n\x06values\x18\x04 \x03(\x0b\x32\x15.kvraft.v1.ReadResult\x12\'\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.PipelineError\x12\x0f\n\x07interim\x18\x06 \x01(\x08\x12\x11\n\tpositions\x18\x07 \x03(\r\"\x9a\x04\n\x0bWriteResult\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12%\n\x03put\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00\x12+\n\x06\x64\x65lete\x18\x03 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00\x12\x36\n\x0c\x64\x65lete_range\x18\x04 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00\x12;\n\x0f\x63ompare_and_set\x18\x05 \x01(\x0b\x32 .kvraft.v1.CompareAndSetResponseH\x00\x12\x34\n\x0b\x62\x61tch_write\x18\x06 \x01(\x0b\x32\x1d.kvraft.v1.BatchWriteResponseH\x00\x12%\n\x03txn\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00\x12\x34\n\x0bgrant_lease\x18\t \x01(\x0b\x32\x1d.kvraft.v1.GrantLeaseResponseH\x00\x12\x36\n\x0crevoke_lease\x18\n \x01(\x0b\x32\x1e.kvraft.v1.RevokeLeaseResponseH\x00\x12\x30\n\tuser_data\x18\x0b \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00\x12)\n\x05\x65rror\x18\x08 \x01(\x0b\x32\x18.kvraft.v1.PipelineErrorH\x00\x42\x08\n\x06result\">\n\nReadResult\x12\x1f\n\x02kv\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\x12\x0f\n\x07omitted\x18\x02 \x01(\x08\"\x82\x02\n\rPipelineError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x15\n\rmaybe_applied\x18\x04 \x01(\x08\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\x04\x12\r\n\x05\x66ield\x18\x06 \x01(\t\x12\x19\n\x11refused_positions\x18\x07 \x03(\r\x12\x38\n\x08metadata\x18\x08 \x03(\x0b\x32&.kvraft.v1.PipelineError.MetadataEntry\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x82\x01\n\x10\x42\x61tchCallRequest\x12/\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32 .kvraft.v1.BatchCallRequest.Call\x1a=\n\x04\x43\x61ll\x12\x0e\n\x06method\x18\x01 \x01(\t\x12\x0f\n\x07request\x18\x02 \x01(\x0c\x12\x14\n\x0ctrace_parent\x18\x03 \x01(\t\"\x96\x01\n\x11\x42\x61tchCallResponse\x12\x34\n\x07\x61nswers\x18\x01 \x03(\x0b\x32#.kvraft.v1.BatchCallResponse.Answer\x1aK\n\x06\x41nswer\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12\x10\n\x06status\x18\x03 \x01(\x0cH\x00\x42\t\n\x07outcome2\xb0\x01\n\x0fPipelineService\x12M\n\x08Pipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x12N\n\tBatchCall\x12\x1b.kvraft.v1.BatchCallRequest\x1a\x1c.kvraft.v1.BatchCallResponse\"\x04\xaa\xbb\x18\x00\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,31 +37,31 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PIPELINESERVICE'].methods_by_name['BatchCall']._loaded_options = None
   _globals['_PIPELINESERVICE'].methods_by_name['BatchCall']._serialized_options = b'\252\273\030\000'
   _globals['_PIPELINEREQUEST']._serialized_start=161
-  _globals['_PIPELINEREQUEST']._serialized_end=421
-  _globals['_WRITEBATCH']._serialized_start=424
-  _globals['_WRITEBATCH']._serialized_end=616
-  _globals['_WRITECOMMAND']._serialized_start=619
-  _globals['_WRITECOMMAND']._serialized_end=1182
-  _globals['_READBATCH']._serialized_start=1184
-  _globals['_READBATCH']._serialized_end=1308
-  _globals['_PIPELINERESPONSE']._serialized_start=1311
-  _globals['_PIPELINERESPONSE']._serialized_end=1599
-  _globals['_WRITERESULT']._serialized_start=1602
-  _globals['_WRITERESULT']._serialized_end=2250
-  _globals['_READRESULT']._serialized_start=2252
-  _globals['_READRESULT']._serialized_end=2327
-  _globals['_PIPELINEERROR']._serialized_start=2330
-  _globals['_PIPELINEERROR']._serialized_end=2686
-  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_start=2627
-  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_end=2686
-  _globals['_BATCHCALLREQUEST']._serialized_start=2689
-  _globals['_BATCHCALLREQUEST']._serialized_end=2856
-  _globals['_BATCHCALLREQUEST_CALL']._serialized_start=2765
-  _globals['_BATCHCALLREQUEST_CALL']._serialized_end=2856
-  _globals['_BATCHCALLRESPONSE']._serialized_start=2859
-  _globals['_BATCHCALLRESPONSE']._serialized_end=3046
-  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_start=2943
-  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_end=3046
-  _globals['_PIPELINESERVICE']._serialized_start=3049
-  _globals['_PIPELINESERVICE']._serialized_end=3225
+  _globals['_PIPELINEREQUEST']._serialized_end=361
+  _globals['_WRITEBATCH']._serialized_start=364
+  _globals['_WRITEBATCH']._serialized_end=507
+  _globals['_WRITECOMMAND']._serialized_start=510
+  _globals['_WRITECOMMAND']._serialized_end=980
+  _globals['_READBATCH']._serialized_start=982
+  _globals['_READBATCH']._serialized_end=1074
+  _globals['_PIPELINERESPONSE']._serialized_start=1077
+  _globals['_PIPELINERESPONSE']._serialized_end=1308
+  _globals['_WRITERESULT']._serialized_start=1311
+  _globals['_WRITERESULT']._serialized_end=1849
+  _globals['_READRESULT']._serialized_start=1851
+  _globals['_READRESULT']._serialized_end=1913
+  _globals['_PIPELINEERROR']._serialized_start=1916
+  _globals['_PIPELINEERROR']._serialized_end=2174
+  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_start=2127
+  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_end=2174
+  _globals['_BATCHCALLREQUEST']._serialized_start=2177
+  _globals['_BATCHCALLREQUEST']._serialized_end=2307
+  _globals['_BATCHCALLREQUEST_CALL']._serialized_start=2246
+  _globals['_BATCHCALLREQUEST_CALL']._serialized_end=2307
+  _globals['_BATCHCALLRESPONSE']._serialized_start=2310
+  _globals['_BATCHCALLRESPONSE']._serialized_end=2460
+  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_start=2385
+  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_end=2460
+  _globals['_PIPELINESERVICE']._serialized_start=2463
+  _globals['_PIPELINESERVICE']._serialized_end=2639
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -20,7 +20,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 from kvraft.v1.message_pb2 import *
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xaa\x01\n\x15ListPushTokensRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12\x38\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x04 \x01(\x04R\x0bminRevision\"\xd9\x07\n\x16ListPushTokensResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x45\n\x06tokens\x18\x02 \x03(\x0b\x32-.kvraft.v1.ListPushTokensResponse.DeviceTokenR\x06tokens\x12L\n\x0blost_tokens\x18\x03 \x03(\x0b\x32+.kvraft.v1.ListPushTokensResponse.LostTokenR\nlostTokens\x1a\xb2\x04\n\x0b\x44\x65viceToken\x12\x1b\n\tdevice_id\x18\x01 \x01(\tR\x08\x64\x65viceId\x12*\n\x05token\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.PushTokenR\x05token\x12\x18\n\x07pending\x18\x03 \x01(\x08R\x07pending\x12\x33\n\nvoip_token\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.PushTokenR\tvoipToken\x12*\n\x05state\x18\x05 \x01(\x0e\x32\x14.kvraft.v1.PushStateR\x05state\x12\x1a\n\x08\x61ttempts\x18\x06 \x01(\rR\x08\x61ttempts\x12=\n\x0cpending_time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x0bpendingTime\x12;\n\x0breturn_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nreturnTime\x12\x46\n\x11last_attempt_time\x18\t \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x0flastAttemptTime\x12\x39\n\x0clast_outcome\x18\n \x01(\x0e\x32\x16.kvraft.v1.PushOutcomeR\x0blastOutcome\x12!\n\x0clast_alerted\x18\x0b \x01(\x08R\x0blastAlerted\x12!\n\x0clast_dropped\x18\x0c \x01(\x08R\x0blastDropped\x1a\xc1\x01\n\tLostToken\x12\x1b\n\tdevice_id\x18\x01 \x01(\tR\x08\x64\x65viceId\x12,\n\x04kind\x18\x02 \x01(\x0e\x32\x18.kvraft.v1.PushTokenKindR\x04kind\x12\x30\n\x06reason\x18\x03 \x01(\x0e\x32\x18.kvraft.v1.PushTokenLossR\x06reason\x12\x37\n\tlose_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x08loseTime*\x9a\x01\n\tPushState\x12\x1a\n\x16PUSH_STATE_UNSPECIFIED\x10\x00\x12\x15\n\x11PUSH_STATE_ONLINE\x10\x01\x12\x13\n\x0fPUSH_STATE_IDLE\x10\x02\x12\x16\n\x12PUSH_STATE_WAITING\x10\x03\x12\x15\n\x11PUSH_STATE_LEASED\x10\x04\x12\x16\n\x12PUSH_STATE_DELAYED\x10\x05*n\n\rPushTokenLoss\x12\x1f\n\x1bPUSH_TOKEN_LOSS_UNSPECIFIED\x10\x00\x12\x1c\n\x18PUSH_TOKEN_LOSS_REJECTED\x10\x01\x12\x1e\n\x1aPUSH_TOKEN_LOSS_TAKEN_OVER\x10\x02\x32\xb7\x04\n\x0bPushService\x12\x64\n\x0cSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12m\n\x0f\x44\x65letePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12k\n\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12i\n\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x12{\n\x16\x41\x63knowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x14kvraft/v1/push.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"~\n\x15ListPushTokensRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\x94\x06\n\x16ListPushTokensResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12=\n\x06tokens\x18\x02 \x03(\x0b\x32-.kvraft.v1.ListPushTokensResponse.DeviceToken\x12@\n\x0blost_tokens\x18\x03 \x03(\x0b\x32+.kvraft.v1.ListPushTokensResponse.LostToken\x1a\xab\x03\n\x0b\x44\x65viceToken\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12#\n\x05token\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12\x0f\n\x07pending\x18\x03 \x01(\x08\x12(\n\nvoip_token\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.PushToken\x12#\n\x05state\x18\x05 \x01(\x0e\x32\x14.kvraft.v1.PushState\x12\x10\n\x08\x61ttempts\x18\x06 \x01(\r\x12\x30\n\x0cpending_time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0breturn_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x35\n\x11last_attempt_time\x18\t \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12,\n\x0clast_outcome\x18\n \x01(\x0e\x32\x16.kvraft.v1.PushOutcome\x12\x14\n\x0clast_alerted\x18\x0b \x01(\x08\x12\x14\n\x0clast_dropped\x18\x0c \x01(\x08\x1a\x9f\x01\n\tLostToken\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12&\n\x04kind\x18\x02 \x01(\x0e\x32\x18.kvraft.v1.PushTokenKind\x12(\n\x06reason\x18\x03 \x01(\x0e\x32\x18.kvraft.v1.PushTokenLoss\x12-\n\tlose_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp*\x9a\x01\n\tPushState\x12\x1a\n\x16PUSH_STATE_UNSPECIFIED\x10\x00\x12\x15\n\x11PUSH_STATE_ONLINE\x10\x01\x12\x13\n\x0fPUSH_STATE_IDLE\x10\x02\x12\x16\n\x12PUSH_STATE_WAITING\x10\x03\x12\x15\n\x11PUSH_STATE_LEASED\x10\x04\x12\x16\n\x12PUSH_STATE_DELAYED\x10\x05*n\n\rPushTokenLoss\x12\x1f\n\x1bPUSH_TOKEN_LOSS_UNSPECIFIED\x10\x00\x12\x1c\n\x18PUSH_TOKEN_LOSS_REJECTED\x10\x01\x12\x1e\n\x1aPUSH_TOKEN_LOSS_TAKEN_OVER\x10\x02\x32\xb7\x04\n\x0bPushService\x12\x64\n\x0cSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02\x12m\n\x0f\x44\x65letePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12k\n\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12i\n\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x12{\n\x16\x41\x63knowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\x0c\xaa\xbb\x18\x08\x10\x06\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,18 +38,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUSHSERVICE'].methods_by_name['LeasePushEntries']._serialized_options = b'\252\273\030\010\020\006\030\002 \002(\002'
   _globals['_PUSHSERVICE'].methods_by_name['AcknowledgePushEntries']._loaded_options = None
   _globals['_PUSHSERVICE'].methods_by_name['AcknowledgePushEntries']._serialized_options = b'\252\273\030\010\020\006\030\002 \002(\002'
-  _globals['_PUSHSTATE']._serialized_start=1306
-  _globals['_PUSHSTATE']._serialized_end=1460
-  _globals['_PUSHTOKENLOSS']._serialized_start=1462
-  _globals['_PUSHTOKENLOSS']._serialized_end=1572
-  _globals['_LISTPUSHTOKENSREQUEST']._serialized_start=145
-  _globals['_LISTPUSHTOKENSREQUEST']._serialized_end=315
-  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_start=318
-  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_end=1303
-  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_start=545
-  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_end=1107
-  _globals['_LISTPUSHTOKENSRESPONSE_LOSTTOKEN']._serialized_start=1110
-  _globals['_LISTPUSHTOKENSRESPONSE_LOSTTOKEN']._serialized_end=1303
-  _globals['_PUSHSERVICE']._serialized_start=1575
-  _globals['_PUSHSERVICE']._serialized_end=2142
+  _globals['_PUSHSTATE']._serialized_start=1064
+  _globals['_PUSHSTATE']._serialized_end=1218
+  _globals['_PUSHTOKENLOSS']._serialized_start=1220
+  _globals['_PUSHTOKENLOSS']._serialized_end=1330
+  _globals['_LISTPUSHTOKENSREQUEST']._serialized_start=144
+  _globals['_LISTPUSHTOKENSREQUEST']._serialized_end=270
+  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_start=273
+  _globals['_LISTPUSHTOKENSRESPONSE']._serialized_end=1061
+  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_start=472
+  _globals['_LISTPUSHTOKENSRESPONSE_DEVICETOKEN']._serialized_end=899
+  _globals['_LISTPUSHTOKENSRESPONSE_LOSTTOKEN']._serialized_start=902
+  _globals['_LISTPUSHTOKENSRESPONSE_LOSTTOKEN']._serialized_end=1061
+  _globals['_PUSHSERVICE']._serialized_start=1333
+  _globals['_PUSHSERVICE']._serialized_end=1900
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -18,7 +18,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x85\x03\n\x06\x44\x65vice\x12\x1b\n\tdevice_id\x18\x01 \x01(\tR\x08\x64\x65viceId\x12\x14\n\x05label\x18\x02 \x01(\tR\x05label\x12\'\n\x0f\x63reate_revision\x18\x03 \x01(\x04R\x0e\x63reateRevision\x12;\n\x0b\x63reate_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\ncreateTime\x12;\n\x0brevoke_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nrevokeTime\x12\x46\n\x0elast_seen_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x04\xd8\xbb\x18\x04R\x0clastSeenTime\x12\x1c\n\tconnected\x18\x07 \x01(\x08R\tconnected\x12?\n\nlogin_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x04\xd8\xbb\x18\x07R\tloginTime\"\xe6\x01\n\x07Session\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12\x14\n\x05\x65poch\x18\x03 \x01(\x04R\x05\x65poch\x12\x19\n\x08lease_id\x18\x04 \x01(\x04R\x07leaseId\x12\'\n\x0fgateway_address\x18\x05 \x01(\tR\x0egatewayAddress\x12\x12\n\x04info\x18\x06 \x01(\x0cR\x04info\x12\x37\n\topen_time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x08openTime\"\xaa\x01\n\x15RegisterDeviceRequest\x12\x1d\n\x07user_id\x18\x01 \x01(\tB\x04\xc0\xbb\x18\x01R\x06userId\x12!\n\tdevice_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01R\x08\x64\x65viceId\x12\x1a\n\x05label\x18\x03 \x01(\tB\x04\xb0\xbb\x18@R\x05label\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\xc0\x01\n\x16RegisterDeviceResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n\x06\x64\x65vice\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.DeviceR\x06\x64\x65vice\x12\x18\n\x07\x63reated\x18\x03 \x01(\x08R\x07\x63reated\x12.\n\x13\x64\x65vice_set_revision\x18\x04 \x01(\x04R\x11\x64\x65viceSetRevision\"\x8a\x01\n\x12ListDevicesRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x38\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x03 \x01(\x04R\x0bminRevision\"\xe2\x01\n\x13ListDevicesResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12+\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x11.kvraft.v1.DeviceR\x07\x64\x65vices\x12.\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04R\x11\x64\x65viceSetRevision\x12;\n\x0brevoke_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nrevokeTime\"\xa5\x01\n\x13RemoveDeviceRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\x12#\n\nmay_return\x18\x04 \x01(\x08\x42\x04\xd8\xbb\x18\x07R\tmayReturn\"\xa2\x01\n\x14RemoveDeviceResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\'\n\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04R\x11\x64\x65viceSetRevision\"\xa1\x02\n\x12OpenSessionRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12,\n\x08lease_id\x18\x03 \x01(\x04\x42\x11\xca\xbb\x18\rmust not be 0R\x07leaseId\x12.\n\x0fgateway_address\x18\x04 \x01(\tB\x05\xb0\xbb\x18\xff\x01R\x0egatewayAddress\x12\'\n\x04mode\x18\x05 \x01(\x0e\x32\x13.kvraft.v1.OpenModeR\x04mode\x12\x19\n\x04info\x18\x06 \x01(\x0c\x42\x05\xb0\xbb\x18\x80\x08R\x04info\x12\x33\n\nrequest_id\x18\x07 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"\x9d\x01\n\x13OpenSessionResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.SessionR\x07session\x12%\n\x0ereplaced_epoch\x18\x03 \x01(\x04R\rreplacedEpoch\"\xa9\x01\n\x13\x43loseSessionRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12\'\n\x05\x65poch\x18\x03 \x01(\x04\x42\x11\xca\xbb\x18\rmust not be 0R\x05\x65poch\x12\x33\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\"a\n\x14\x43loseSessionResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n\x06\x63losed\x18\x02 \x01(\x08R\x06\x63losed\"\xa6\x01\n\x15RevokeSessionsRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12!\n\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\x08\x64\x65viceId\x12\x33\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n\x06stolen\x18\x04 \x01(\x08\x42\x04\xd0\xbb\x18\x07R\x06stolen\"\xf3\x01\n\x16RevokeSessionsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\'\n\x0f\x63losed_sessions\x18\x02 \x01(\rR\x0e\x63losedSessions\x12;\n\x0brevoke_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\nrevokeTime\x12.\n\rlogin_unknown\x18\x04 \x01(\x08\x42\x04\xd8\xbb\x18\x07H\x00R\x0cloginUnknown\x88\x01\x01\x42\x10\n\x0e_login_unknown\"\xa6\x01\n\x11GetSessionRequest\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n\tdevice_id\x18\x02 \x01(\tR\x08\x64\x65viceId\x12\x38\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x04 \x01(\x04R\x0bminRevision\"u\n\x12GetSessionResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.SessionR\x07session\"\x94\x02\n\x13ListSessionsRequest\x12\x19\n\x07user_id\x18\x01 \x01(\tH\x00R\x06userId\x12\x1b\n\x08lease_id\x18\x02 \x01(\x04H\x00R\x07leaseId\x12\x1b\n\tpage_size\x18\x03 \x01(\rR\x08pageSize\x12\x1d\n\npage_token\x18\x04 \x01(\tR\tpageToken\x12\x38\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x06 \x01(\x04R\x0bminRevision\x12#\n\rallow_partial\x18\x07 \x01(\x08R\x0c\x61llowPartialB\x07\n\x05owner\"\xd3\x01\n\x14ListSessionsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n\x08sessions\x18\x02 \x03(\x0b\x32\x12.kvraft.v1.SessionR\x08sessions\x12&\n\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x30\n\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"q\n\x14WatchSessionsRequest\x12\x19\n\x08user_ids\x18\x01 \x03(\tR\x07userIds\x12\x19\n\x08lease_id\x18\x02 \x01(\x04R\x07leaseId\x12#\n\rfrom_revision\x18\x03 \x01(\x04R\x0c\x66romRevision\"\x97\x01\n\x15WatchSessionsResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12/\n\x06\x65vents\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.SessionEventR\x06\x65vents\x12\x1a\n\x08\x66ragment\x18\x03 \x01(\x08R\x08\x66ragment\"\xa8\x02\n\x0cSessionEvent\x12\x30\n\x04kind\x18\x01 \x01(\x0e\x32\x1c.kvraft.v1.SessionEvent.KindR\x04kind\x12,\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.SessionR\x07session\x12\x1a\n\x08revision\x18\x03 \x01(\x04R\x08revision\x12%\n\x0ereplaced_epoch\x18\x04 \x01(\x04R\rreplacedEpoch\"u\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n\x0bKIND_OPENED\x10\x01\x12\x11\n\rKIND_REPLACED\x10\x02\x12\x0f\n\x0bKIND_CLOSED\x10\x03\x12\x10\n\x0cKIND_REVOKED\x10\x04\x12\x10\n\x0cKIND_EXPIRED\x10\x05\"\xa9\x01\n\x12GetPresenceRequest\x12\x1b\n\tviewer_id\x18\x01 \x01(\tR\x08viewerId\x12\x19\n\x08user_ids\x18\x02 \x03(\tR\x07userIds\x12\x38\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.ConsistencyR\x0b\x63onsistency\x12!\n\x0cmin_revision\x18\x04 \x01(\x04R\x0bminRevision\"\xaf\x02\n\x13GetPresenceResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x45\n\tpresences\x18\x02 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences\x1a\x9d\x01\n\x08Presence\x12\x17\n\x07user_id\x18\x01 \x01(\tR\x06userId\x12\x16\n\x06online\x18\x02 \x01(\x08R\x06online\x12>\n\rlast_seen_day\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.TimestampR\x0blastSeenDay\x12 \n\x0bunavailable\x18\x04 \x01(\x08R\x0bunavailable\"N\n\x14WatchPresenceRequest\x12\x1b\n\tviewer_id\x18\x01 \x01(\tR\x08viewerId\x12\x19\n\x08user_ids\x18\x02 \x03(\tR\x07userIds\"\x91\x01\n\x15WatchPresenceResponse\x12\x31\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x45\n\tpresences\x18\x02 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences*Z\n\x08OpenMode\x12\x19\n\x15OPEN_MODE_UNSPECIFIED\x10\x00\x12\x17\n\x13OPEN_MODE_TAKE_OVER\x10\x01\x12\x1a\n\x16OPEN_MODE_FAIL_IF_OPEN\x10\x02\x32\x98\t\n\x0eSessionService\x12h\n\x0eRegisterDevice\x12 .kvraft.v1.RegisterDeviceRequest\x1a!.kvraft.v1.RegisterDeviceResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12`\n\x0bListDevices\x12\x1d.kvraft.v1.ListDevicesRequest\x1a\x1e.kvraft.v1.ListDevicesResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x62\n\x0cRemoveDevice\x12\x1e.kvraft.v1.RemoveDeviceRequest\x1a\x1f.kvraft.v1.RemoveDeviceResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12_\n\x0bOpenSession\x12\x1d.kvraft.v1.OpenSessionRequest\x1a\x1e.kvraft.v1.OpenSessionResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12\x62\n\x0c\x43loseSession\x12\x1e.kvraft.v1.CloseSessionRequest\x1a\x1f.kvraft.v1.CloseSessionResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12h\n\x0eRevokeSessions\x12 .kvraft.v1.RevokeSessionsRequest\x1a!.kvraft.v1.RevokeSessionsResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12]\n\nGetSession\x12\x1c.kvraft.v1.GetSessionRequest\x1a\x1d.kvraft.v1.GetSessionResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12m\n\x0cListSessions\x12\x1e.kvraft.v1.ListSessionsRequest\x1a\x1f.kvraft.v1.ListSessionsResponse\"\x1c\x90\x02\x01\xaa\xbb\x18\x15\n\x07user_id\n\x08lease_id\x18\x01\x12s\n\rWatchSessions\x12\x1f.kvraft.v1.WatchSessionsRequest\x1a .kvraft.v1.WatchSessionsResponse\"\x1d\x90\x02\x01\xaa\xbb\x18\x16\n\x08user_ids\n\x08lease_id\x18\x01\x30\x01\x12l\n\x0bGetPresence\x12\x1d.kvraft.v1.GetPresenceRequest\x1a\x1e.kvraft.v1.GetPresenceResponse\"\x1e\x90\x02\x01\xaa\xbb\x18\x17\n\x08user_ids\x18\x01\x32\tviewer_id\x12v\n\rWatchPresence\x12\x1f.kvraft.v1.WatchPresenceRequest\x1a .kvraft.v1.WatchPresenceResponse\" \x90\x02\x01\xaa\xbb\x18\x19\n\x08user_ids\x18\x01(\x02\x32\tviewer_id0\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xa8\x02\n\x06\x44\x65vice\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12\r\n\x05label\x18\x02 \x01(\t\x12\x17\n\x0f\x63reate_revision\x18\x03 \x01(\x04\x12/\n\x0b\x63reate_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0brevoke_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x38\n\x0elast_seen_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x04\xd8\xbb\x18\x04\x12\x11\n\tconnected\x18\x07 \x01(\x08\x12\x34\n\nlogin_time\x18\x08 \x01(\x0b\x32\x1a.google.protobuf.TimestampB\x04\xd8\xbb\x18\x07\"\xa4\x01\n\x07Session\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\r\n\x05\x65poch\x18\x03 \x01(\x04\x12\x10\n\x08lease_id\x18\x04 \x01(\x04\x12\x17\n\x0fgateway_address\x18\x05 \x01(\t\x12\x0c\n\x04info\x18\x06 \x01(\x0c\x12-\n\topen_time\x18\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x86\x01\n\x15RegisterDeviceRequest\x12\x15\n\x07user_id\x18\x01 \x01(\tB\x04\xc0\xbb\x18\x01\x12\x17\n\tdevice_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01\x12\x13\n\x05label\x18\x03 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"\x94\x01\n\x16RegisterDeviceResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12!\n\x06\x64\x65vice\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Device\x12\x0f\n\x07\x63reated\x18\x03 \x01(\x08\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x04 \x01(\x04\"h\n\x12ListDevicesRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"\xb2\x01\n\x13ListDevicesResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\"\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x11.kvraft.v1.Device\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04\x12/\n\x0brevoke_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"}\n\x13RemoveDeviceRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12\x18\n\nmay_return\x18\x04 \x01(\x08\x42\x04\xd8\xbb\x18\x07\"w\n\x14RemoveDeviceResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x17\n\x0fpurged_messages\x18\x02 \x01(\r\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04\"\xdf\x01\n\x12OpenSessionRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12#\n\x08lease_id\x18\x03 \x01(\x04\x42\x11\xca\xbb\x18\rmust not be 0\x12\x1e\n\x0fgateway_address\x18\x04 \x01(\tB\x05\xb0\xbb\x18\xff\x01\x12!\n\x04mode\x18\x05 \x01(\x0e\x32\x13.kvraft.v1.OpenMode\x12\x13\n\x04info\x18\x06 \x01(\x0c\x42\x05\xb0\xbb\x18\x80\x08\x12(\n\nrequest_id\x18\x07 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"}\n\x13OpenSessionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Session\x12\x16\n\x0ereplaced_epoch\x18\x03 \x01(\x04\"\x85\x01\n\x13\x43loseSessionRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12 \n\x05\x65poch\x18\x03 \x01(\x04\x42\x11\xca\xbb\x18\rmust not be 0\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"Q\n\x14\x43loseSessionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0e\n\x06\x63losed\x18\x02 \x01(\x08\"\x81\x01\n\x15RevokeSessionsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x17\n\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01\x12(\n\nrequest_id\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12\x14\n\x06stolen\x18\x04 \x01(\x08\x42\x04\xd0\xbb\x18\x07\"\xc1\x01\n\x16RevokeSessionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x17\n\x0f\x63losed_sessions\x18\x02 \x01(\r\x12/\n\x0brevoke_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12 \n\rlogin_unknown\x18\x04 \x01(\x08\x42\x04\xd8\xbb\x18\x07H\x00\x88\x01\x01\x42\x10\n\x0e_login_unknown\"z\n\x11GetSessionRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"d\n\x12GetSessionResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12#\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Session\"\xc6\x01\n\x13ListSessionsRequest\x12\x11\n\x07user_id\x18\x01 \x01(\tH\x00\x12\x12\n\x08lease_id\x18\x02 \x01(\x04H\x00\x12\x11\n\tpage_size\x18\x03 \x01(\r\x12\x12\n\npage_token\x18\x04 \x01(\t\x12+\n\x0b\x63onsistency\x18\x05 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x06 \x01(\x04\x12\x15\n\rallow_partial\x18\x07 \x01(\x08\x42\x07\n\x05owner\"\x9e\x01\n\x14ListSessionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12$\n\x08sessions\x18\x02 \x03(\x0b\x32\x12.kvraft.v1.Session\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\x1c\n\x14unavailable_cell_ids\x18\x04 \x03(\r\"Q\n\x14WatchSessionsRequest\x12\x10\n\x08user_ids\x18\x01 \x03(\t\x12\x10\n\x08lease_id\x18\x02 \x01(\x04\x12\x15\n\rfrom_revision\x18\x03 \x01(\x04\"}\n\x15WatchSessionsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x06\x65vents\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.SessionEvent\x12\x10\n\x08\x66ragment\x18\x03 \x01(\x08\"\x80\x02\n\x0cSessionEvent\x12*\n\x04kind\x18\x01 \x01(\x0e\x32\x1c.kvraft.v1.SessionEvent.Kind\x12#\n\x07session\x18\x02 \x01(\x0b\x32\x12.kvraft.v1.Session\x12\x10\n\x08revision\x18\x03 \x01(\x04\x12\x16\n\x0ereplaced_epoch\x18\x04 \x01(\x04\"u\n\x04Kind\x12\x14\n\x10KIND_UNSPECIFIED\x10\x00\x12\x0f\n\x0bKIND_OPENED\x10\x01\x12\x11\n\rKIND_REPLACED\x10\x02\x12\x0f\n\x0bKIND_CLOSED\x10\x03\x12\x10\n\x0cKIND_REVOKED\x10\x04\x12\x10\n\x0cKIND_EXPIRED\x10\x05\"|\n\x12GetPresenceRequest\x12\x11\n\tviewer_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\x12+\n\x0b\x63onsistency\x18\x03 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x04 \x01(\x04\"\xf1\x01\n\x13GetPresenceResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12:\n\tpresences\x18\x02 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.Presence\x1as\n\x08Presence\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x0e\n\x06online\x18\x02 \x01(\x08\x12\x31\n\rlast_seen_day\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x13\n\x0bunavailable\x18\x04 \x01(\x08\";\n\x14WatchPresenceRequest\x12\x11\n\tviewer_id\x18\x01 \x01(\t\x12\x10\n\x08user_ids\x18\x02 \x03(\t\"~\n\x15WatchPresenceResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12:\n\tpresences\x18\x02 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.Presence*Z\n\x08OpenMode\x12\x19\n\x15OPEN_MODE_UNSPECIFIED\x10\x00\x12\x17\n\x13OPEN_MODE_TAKE_OVER\x10\x01\x12\x1a\n\x16OPEN_MODE_FAIL_IF_OPEN\x10\x02\x32\x98\t\n\x0eSessionService\x12h\n\x0eRegisterDevice\x12 .kvraft.v1.RegisterDeviceRequest\x1a!.kvraft.v1.RegisterDeviceResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12`\n\x0bListDevices\x12\x1d.kvraft.v1.ListDevicesRequest\x1a\x1e.kvraft.v1.ListDevicesResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x62\n\x0cRemoveDevice\x12\x1e.kvraft.v1.RemoveDeviceRequest\x1a\x1f.kvraft.v1.RemoveDeviceResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12_\n\x0bOpenSession\x12\x1d.kvraft.v1.OpenSessionRequest\x1a\x1e.kvraft.v1.OpenSessionResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12\x62\n\x0c\x43loseSession\x12\x1e.kvraft.v1.CloseSessionRequest\x1a\x1f.kvraft.v1.CloseSessionResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12h\n\x0eRevokeSessions\x12 .kvraft.v1.RevokeSessionsRequest\x1a!.kvraft.v1.RevokeSessionsResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12]\n\nGetSession\x12\x1c.kvraft.v1.GetSessionRequest\x1a\x1d.kvraft.v1.GetSessionResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12m\n\x0cListSessions\x12\x1e.kvraft.v1.ListSessionsRequest\x1a\x1f.kvraft.v1.ListSessionsResponse\"\x1c\x90\x02\x01\xaa\xbb\x18\x15\n\x07user_id\n\x08lease_id\x18\x01\x12s\n\rWatchSessions\x12\x1f.kvraft.v1.WatchSessionsRequest\x1a .kvraft.v1.WatchSessionsResponse\"\x1d\x90\x02\x01\xaa\xbb\x18\x16\n\x08user_ids\n\x08lease_id\x18\x01\x30\x01\x12l\n\x0bGetPresence\x12\x1d.kvraft.v1.GetPresenceRequest\x1a\x1e.kvraft.v1.GetPresenceResponse\"\x1e\x90\x02\x01\xaa\xbb\x18\x17\n\x08user_ids\x18\x01\x32\tviewer_id\x12v\n\rWatchPresence\x12\x1f.kvraft.v1.WatchPresenceRequest\x1a .kvraft.v1.WatchPresenceResponse\" \x90\x02\x01\xaa\xbb\x18\x19\n\x08user_ids\x18\x01(\x02\x32\tviewer_id0\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -74,62 +74,62 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SESSIONSERVICE'].methods_by_name['GetPresence']._serialized_options = b'\220\002\001\252\273\030\027\n\010user_ids\030\0012\tviewer_id'
   _globals['_SESSIONSERVICE'].methods_by_name['WatchPresence']._loaded_options = None
   _globals['_SESSIONSERVICE'].methods_by_name['WatchPresence']._serialized_options = b'\220\002\001\252\273\030\031\n\010user_ids\030\001(\0022\tviewer_id'
-  _globals['_OPENMODE']._serialized_start=5011
-  _globals['_OPENMODE']._serialized_end=5101
+  _globals['_OPENMODE']._serialized_start=3927
+  _globals['_OPENMODE']._serialized_end=4017
   _globals['_DEVICE']._serialized_start=123
-  _globals['_DEVICE']._serialized_end=512
-  _globals['_SESSION']._serialized_start=515
-  _globals['_SESSION']._serialized_end=745
-  _globals['_REGISTERDEVICEREQUEST']._serialized_start=748
-  _globals['_REGISTERDEVICEREQUEST']._serialized_end=918
-  _globals['_REGISTERDEVICERESPONSE']._serialized_start=921
-  _globals['_REGISTERDEVICERESPONSE']._serialized_end=1113
-  _globals['_LISTDEVICESREQUEST']._serialized_start=1116
-  _globals['_LISTDEVICESREQUEST']._serialized_end=1254
-  _globals['_LISTDEVICESRESPONSE']._serialized_start=1257
-  _globals['_LISTDEVICESRESPONSE']._serialized_end=1483
-  _globals['_REMOVEDEVICEREQUEST']._serialized_start=1486
-  _globals['_REMOVEDEVICEREQUEST']._serialized_end=1651
-  _globals['_REMOVEDEVICERESPONSE']._serialized_start=1654
-  _globals['_REMOVEDEVICERESPONSE']._serialized_end=1816
-  _globals['_OPENSESSIONREQUEST']._serialized_start=1819
-  _globals['_OPENSESSIONREQUEST']._serialized_end=2108
-  _globals['_OPENSESSIONRESPONSE']._serialized_start=2111
-  _globals['_OPENSESSIONRESPONSE']._serialized_end=2268
-  _globals['_CLOSESESSIONREQUEST']._serialized_start=2271
-  _globals['_CLOSESESSIONREQUEST']._serialized_end=2440
-  _globals['_CLOSESESSIONRESPONSE']._serialized_start=2442
-  _globals['_CLOSESESSIONRESPONSE']._serialized_end=2539
-  _globals['_REVOKESESSIONSREQUEST']._serialized_start=2542
-  _globals['_REVOKESESSIONSREQUEST']._serialized_end=2708
-  _globals['_REVOKESESSIONSRESPONSE']._serialized_start=2711
-  _globals['_REVOKESESSIONSRESPONSE']._serialized_end=2954
-  _globals['_GETSESSIONREQUEST']._serialized_start=2957
-  _globals['_GETSESSIONREQUEST']._serialized_end=3123
-  _globals['_GETSESSIONRESPONSE']._serialized_start=3125
-  _globals['_GETSESSIONRESPONSE']._serialized_end=3242
-  _globals['_LISTSESSIONSREQUEST']._serialized_start=3245
-  _globals['_LISTSESSIONSREQUEST']._serialized_end=3521
-  _globals['_LISTSESSIONSRESPONSE']._serialized_start=3524
-  _globals['_LISTSESSIONSRESPONSE']._serialized_end=3735
-  _globals['_WATCHSESSIONSREQUEST']._serialized_start=3737
-  _globals['_WATCHSESSIONSREQUEST']._serialized_end=3850
-  _globals['_WATCHSESSIONSRESPONSE']._serialized_start=3853
-  _globals['_WATCHSESSIONSRESPONSE']._serialized_end=4004
-  _globals['_SESSIONEVENT']._serialized_start=4007
-  _globals['_SESSIONEVENT']._serialized_end=4303
-  _globals['_SESSIONEVENT_KIND']._serialized_start=4186
-  _globals['_SESSIONEVENT_KIND']._serialized_end=4303
-  _globals['_GETPRESENCEREQUEST']._serialized_start=4306
-  _globals['_GETPRESENCEREQUEST']._serialized_end=4475
-  _globals['_GETPRESENCERESPONSE']._serialized_start=4478
-  _globals['_GETPRESENCERESPONSE']._serialized_end=4781
-  _globals['_GETPRESENCERESPONSE_PRESENCE']._serialized_start=4624
-  _globals['_GETPRESENCERESPONSE_PRESENCE']._serialized_end=4781
-  _globals['_WATCHPRESENCEREQUEST']._serialized_start=4783
-  _globals['_WATCHPRESENCEREQUEST']._serialized_end=4861
-  _globals['_WATCHPRESENCERESPONSE']._serialized_start=4864
-  _globals['_WATCHPRESENCERESPONSE']._serialized_end=5009
-  _globals['_SESSIONSERVICE']._serialized_start=5104
-  _globals['_SESSIONSERVICE']._serialized_end=6280
+  _globals['_DEVICE']._serialized_end=419
+  _globals['_SESSION']._serialized_start=422
+  _globals['_SESSION']._serialized_end=586
+  _globals['_REGISTERDEVICEREQUEST']._serialized_start=589
+  _globals['_REGISTERDEVICEREQUEST']._serialized_end=723
+  _globals['_REGISTERDEVICERESPONSE']._serialized_start=726
+  _globals['_REGISTERDEVICERESPONSE']._serialized_end=874
+  _globals['_LISTDEVICESREQUEST']._serialized_start=876
+  _globals['_LISTDEVICESREQUEST']._serialized_end=980
+  _globals['_LISTDEVICESRESPONSE']._serialized_start=983
+  _globals['_LISTDEVICESRESPONSE']._serialized_end=1161
+  _globals['_REMOVEDEVICEREQUEST']._serialized_start=1163
+  _globals['_REMOVEDEVICEREQUEST']._serialized_end=1288
+  _globals['_REMOVEDEVICERESPONSE']._serialized_start=1290
+  _globals['_REMOVEDEVICERESPONSE']._serialized_end=1409
+  _globals['_OPENSESSIONREQUEST']._serialized_start=1412
+  _globals['_OPENSESSIONREQUEST']._serialized_end=1635
+  _globals['_OPENSESSIONRESPONSE']._serialized_start=1637
+  _globals['_OPENSESSIONRESPONSE']._serialized_end=1762
+  _globals['_CLOSESESSIONREQUEST']._serialized_start=1765
+  _globals['_CLOSESESSIONREQUEST']._serialized_end=1898
+  _globals['_CLOSESESSIONRESPONSE']._serialized_start=1900
+  _globals['_CLOSESESSIONRESPONSE']._serialized_end=1981
+  _globals['_REVOKESESSIONSREQUEST']._serialized_start=1984
+  _globals['_REVOKESESSIONSREQUEST']._serialized_end=2113
+  _globals['_REVOKESESSIONSRESPONSE']._serialized_start=2116
+  _globals['_REVOKESESSIONSRESPONSE']._serialized_end=2309
+  _globals['_GETSESSIONREQUEST']._serialized_start=2311
+  _globals['_GETSESSIONREQUEST']._serialized_end=2433
+  _globals['_GETSESSIONRESPONSE']._serialized_start=2435
+  _globals['_GETSESSIONRESPONSE']._serialized_end=2535
+  _globals['_LISTSESSIONSREQUEST']._serialized_start=2538
+  _globals['_LISTSESSIONSREQUEST']._serialized_end=2736
+  _globals['_LISTSESSIONSRESPONSE']._serialized_start=2739
+  _globals['_LISTSESSIONSRESPONSE']._serialized_end=2897
+  _globals['_WATCHSESSIONSREQUEST']._serialized_start=2899
+  _globals['_WATCHSESSIONSREQUEST']._serialized_end=2980
+  _globals['_WATCHSESSIONSRESPONSE']._serialized_start=2982
+  _globals['_WATCHSESSIONSRESPONSE']._serialized_end=3107
+  _globals['_SESSIONEVENT']._serialized_start=3110
+  _globals['_SESSIONEVENT']._serialized_end=3366
+  _globals['_SESSIONEVENT_KIND']._serialized_start=3249
+  _globals['_SESSIONEVENT_KIND']._serialized_end=3366
+  _globals['_GETPRESENCEREQUEST']._serialized_start=3368
+  _globals['_GETPRESENCEREQUEST']._serialized_end=3492
+  _globals['_GETPRESENCERESPONSE']._serialized_start=3495
+  _globals['_GETPRESENCERESPONSE']._serialized_end=3736
+  _globals['_GETPRESENCERESPONSE_PRESENCE']._serialized_start=3621
+  _globals['_GETPRESENCERESPONSE_PRESENCE']._serialized_end=3736
+  _globals['_WATCHPRESENCEREQUEST']._serialized_start=3738
+  _globals['_WATCHPRESENCEREQUEST']._serialized_end=3797
+  _globals['_WATCHPRESENCERESPONSE']._serialized_start=3799
+  _globals['_WATCHPRESENCERESPONSE']._serialized_end=3925
+  _globals['_SESSIONSERVICE']._serialized_start=4020
+  _globals['_SESSIONSERVICE']._serialized_end=5196
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.etcd.v3 import kv_pb2 as kvraft_dot_etcd_dot_v3_dot_kv__pb2
 from kvraft.etcd.v3 import rpc_pb2 as kvraft_dot_etcd_dot_v3_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkvraft/etcd/v3/election.proto\x12\x0cv3electionpb\x1a\x17kvraft/etcd/v3/kv.proto\x1a\x18kvraft/etcd/v3/rpc.proto\"Q\n\x0f\x43\x61mpaignRequest\x12\x12\n\x04name\x18\x01 \x01(\x0cR\x04name\x12\x14\n\x05lease\x18\x02 \x01(\x03R\x05lease\x12\x14\n\x05value\x18\x03 \x01(\x0cR\x05value\"y\n\x10\x43\x61mpaignResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header\x12/\n\x06leader\x18\x02 \x01(\x0b\x32\x17.v3electionpb.LeaderKeyR\x06leader\"Y\n\tLeaderKey\x12\x12\n\x04name\x18\x01 \x01(\x0cR\x04name\x12\x10\n\x03key\x18\x02 \x01(\x0cR\x03key\x12\x10\n\x03rev\x18\x03 \x01(\x03R\x03rev\x12\x14\n\x05lease\x18\x04 \x01(\x03R\x05lease\"#\n\rLeaderRequest\x12\x12\n\x04name\x18\x01 \x01(\x0cR\x04name\"h\n\x0eLeaderResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header\x12 \n\x02kv\x18\x02 \x01(\x0b\x32\x10.mvccpb.KeyValueR\x02kv\"@\n\rResignRequest\x12/\n\x06leader\x18\x01 \x01(\x0b\x32\x17.v3electionpb.LeaderKeyR\x06leader\"F\n\x0eResignResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header\"X\n\x0fProclaimRequest\x12/\n\x06leader\x18\x01 \x01(\x0b\x32\x17.v3electionpb.LeaderKeyR\x06leader\x12\x14\n\x05value\x18\x02 \x01(\x0cR\x05value\"H\n\x10ProclaimResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header2\xf2\x02\n\x08\x45lection\x12I\n\x08\x43\x61mpaign\x12\x1d.v3electionpb.CampaignRequest\x1a\x1e.v3electionpb.CampaignResponse\x12I\n\x08Proclaim\x12\x1d.v3electionpb.ProclaimRequest\x1a\x1e.v3electionpb.ProclaimResponse\x12\x43\n\x06Leader\x12\x1b.v3electionpb.LeaderRequest\x1a\x1c.v3electionpb.LeaderResponse\x12\x46\n\x07Observe\x12\x1b.v3electionpb.LeaderRequest\x1a\x1c.v3electionpb.LeaderResponse0\x01\x12\x43\n\x06Resign\x12\x1b.v3electionpb.ResignRequest\x1a\x1c.v3electionpb.ResignResponseb\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x1dkvraft/etcd/v3/election.proto\x12\x0cv3electionpb\x1a\x17kvraft/etcd/v3/kv.proto\x1a\x18kvraft/etcd/v3/rpc.proto\"=\n\x0f\x43\x61mpaignRequest\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05lease\x18\x02 \x01(\x03\x12\r\n\x05value\x18\x03 \x01(\x0c\"i\n\x10\x43\x61mpaignResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\'\n\x06leader\x18\x02 \x01(\x0b\x32\x17.v3electionpb.LeaderKey\"B\n\tLeaderKey\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\x0b\n\x03key\x18\x02 \x01(\x0c\x12\x0b\n\x03rev\x18\x03 \x01(\x03\x12\r\n\x05lease\x18\x04 \x01(\x03\"\x1d\n\rLeaderRequest\x12\x0c\n\x04name\x18\x01 \x01(\x0c\"\\\n\x0eLeaderResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x1c\n\x02kv\x18\x02 \x01(\x0b\x32\x10.mvccpb.KeyValue\"8\n\rResignRequest\x12\'\n\x06leader\x18\x01 \x01(\x0b\x32\x17.v3electionpb.LeaderKey\">\n\x0eResignResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\"I\n\x0fProclaimRequest\x12\'\n\x06leader\x18\x01 \x01(\x0b\x32\x17.v3electionpb.LeaderKey\x12\r\n\x05value\x18\x02 \x01(\x0c\"@\n\x10ProclaimResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader2\xf2\x02\n\x08\x45lection\x12I\n\x08\x43\x61mpaign\x12\x1d.v3electionpb.CampaignRequest\x1a\x1e.v3electionpb.CampaignResponse\x12I\n\x08Proclaim\x12\x1d.v3electionpb.ProclaimRequest\x1a\x1e.v3electionpb.ProclaimResponse\x12\x43\n\x06Leader\x12\x1b.v3electionpb.LeaderRequest\x1a\x1c.v3electionpb.LeaderResponse\x12\x46\n\x07Observe\x12\x1b.v3electionpb.LeaderRequest\x1a\x1c.v3electionpb.LeaderResponse0\x01\x12\x43\n\x06Resign\x12\x1b.v3electionpb.ResignRequest\x1a\x1c.v3electionpb.ResignResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,23 +25,23 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.etcd.v3.election_pb2
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CAMPAIGNREQUEST']._serialized_start=98
-  _globals['_CAMPAIGNREQUEST']._serialized_end=179
-  _globals['_CAMPAIGNRESPONSE']._serialized_start=181
-  _globals['_CAMPAIGNRESPONSE']._serialized_end=302
-  _globals['_LEADERKEY']._serialized_start=304
-  _globals['_LEADERKEY']._serialized_end=393
-  _globals['_LEADERREQUEST']._serialized_start=395
-  _globals['_LEADERREQUEST']._serialized_end=430
-  _globals['_LEADERRESPONSE']._serialized_start=432
-  _globals['_LEADERRESPONSE']._serialized_end=536
-  _globals['_RESIGNREQUEST']._serialized_start=538
-  _globals['_RESIGNREQUEST']._serialized_end=602
-  _globals['_RESIGNRESPONSE']._serialized_start=604
-  _globals['_RESIGNRESPONSE']._serialized_end=674
-  _globals['_PROCLAIMREQUEST']._serialized_start=676
-  _globals['_PROCLAIMREQUEST']._serialized_end=764
-  _globals['_PROCLAIMRESPONSE']._serialized_start=766
-  _globals['_PROCLAIMRESPONSE']._serialized_end=838
-  _globals['_ELECTION']._serialized_start=841
-  _globals['_ELECTION']._serialized_end=1211
+  _globals['_CAMPAIGNREQUEST']._serialized_end=159
+  _globals['_CAMPAIGNRESPONSE']._serialized_start=161
+  _globals['_CAMPAIGNRESPONSE']._serialized_end=266
+  _globals['_LEADERKEY']._serialized_start=268
+  _globals['_LEADERKEY']._serialized_end=334
+  _globals['_LEADERREQUEST']._serialized_start=336
+  _globals['_LEADERREQUEST']._serialized_end=365
+  _globals['_LEADERRESPONSE']._serialized_start=367
+  _globals['_LEADERRESPONSE']._serialized_end=459
+  _globals['_RESIGNREQUEST']._serialized_start=461
+  _globals['_RESIGNREQUEST']._serialized_end=517
+  _globals['_RESIGNRESPONSE']._serialized_start=519
+  _globals['_RESIGNRESPONSE']._serialized_end=581
+  _globals['_PROCLAIMREQUEST']._serialized_start=583
+  _globals['_PROCLAIMREQUEST']._serialized_end=656
+  _globals['_PROCLAIMRESPONSE']._serialized_start=658
+  _globals['_PROCLAIMRESPONSE']._serialized_end=722
+  _globals['_ELECTION']._serialized_start=725
+  _globals['_ELECTION']._serialized_end=1095
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -16,7 +16,7 @@ _sym_db = _symbol_database.Default()
 from kvraft.etcd.v3 import rpc_pb2 as kvraft_dot_etcd_dot_v3_dot_rpc__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19kvraft/etcd/v3/lock.proto\x12\x08v3lockpb\x1a\x18kvraft/etcd/v3/rpc.proto\"7\n\x0bLockRequest\x12\x12\n\x04name\x18\x01 \x01(\x0cR\x04name\x12\x14\n\x05lease\x18\x02 \x01(\x03R\x05lease\"V\n\x0cLockResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header\x12\x10\n\x03key\x18\x02 \x01(\x0cR\x03key\"!\n\rUnlockRequest\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\"F\n\x0eUnlockResponse\x12\x34\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeaderR\x06header2z\n\x04Lock\x12\x35\n\x04Lock\x12\x15.v3lockpb.LockRequest\x1a\x16.v3lockpb.LockResponse\x12;\n\x06Unlock\x12\x17.v3lockpb.UnlockRequest\x1a\x18.v3lockpb.UnlockResponseb\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x19kvraft/etcd/v3/lock.proto\x12\x08v3lockpb\x1a\x18kvraft/etcd/v3/rpc.proto\"*\n\x0bLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\x0c\x12\r\n\x05lease\x18\x02 \x01(\x03\"I\n\x0cLockResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader\x12\x0b\n\x03key\x18\x02 \x01(\x0c\"\x1c\n\rUnlockRequest\x12\x0b\n\x03key\x18\x01 \x01(\x0c\">\n\x0eUnlockResponse\x12,\n\x06header\x18\x01 \x01(\x0b\x32\x1c.etcdserverpb.ResponseHeader2z\n\x04Lock\x12\x35\n\x04Lock\x12\x15.v3lockpb.LockRequest\x1a\x16.v3lockpb.LockResponse\x12;\n\x06Unlock\x12\x17.v3lockpb.UnlockRequest\x1a\x18.v3lockpb.UnlockResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -24,13 +24,13 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.etcd.v3.lock_pb2', _
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_LOCKREQUEST']._serialized_start=65
-  _globals['_LOCKREQUEST']._serialized_end=120
-  _globals['_LOCKRESPONSE']._serialized_start=122
-  _globals['_LOCKRESPONSE']._serialized_end=208
-  _globals['_UNLOCKREQUEST']._serialized_start=210
-  _globals['_UNLOCKREQUEST']._serialized_end=243
-  _globals['_UNLOCKRESPONSE']._serialized_start=245
-  _globals['_UNLOCKRESPONSE']._serialized_end=315
-  _globals['_LOCK']._serialized_start=317
-  _globals['_LOCK']._serialized_end=439
+  _globals['_LOCKREQUEST']._serialized_end=107
+  _globals['_LOCKRESPONSE']._serialized_start=109
+  _globals['_LOCKRESPONSE']._serialized_end=182
+  _globals['_UNLOCKREQUEST']._serialized_start=184
+  _globals['_UNLOCKREQUEST']._serialized_end=212
+  _globals['_UNLOCKRESPONSE']._serialized_start=214
+  _globals['_UNLOCKRESPONSE']._serialized_end=276
+  _globals['_LOCK']._serialized_start=278
+  _globals['_LOCK']._serialized_end=400
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -18,7 +18,7 @@ from kvraft.v1 import cell_pb2 as kvraft_dot_v1_dot_cell__pb2
 from kvraft.v1 import cluster_pb2 as kvraft_dot_v1_dot_cluster__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/cell_peer.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x14kvraft/v1/cell.proto\x1a\x17kvraft/v1/cluster.proto\"\xa3\x02\n\x0c\x43\x65llEnvelope\x12\x17\n\x07\x63\x65ll_id\x18\x01 \x01(\rR\x06\x63\x65llId\x12\x16\n\x06secret\x18\x02 \x01(\x0cR\x06secret\x12!\n\x0c\x63luster_name\x18\x03 \x01(\tR\x0b\x63lusterName\x12)\n\x0esource_cell_id\x18\x04 \x01(\rH\x00R\x0csourceCellId\x88\x01\x01\x12-\n\x12source_incarnation\x18\x05 \x01(\x04R\x11sourceIncarnation\x12%\n\x0bincarnation\x18\x06 \x01(\x04H\x01R\x0bincarnation\x88\x01\x01\x12\x1b\n\tmay_relay\x18\x07 \x01(\x08R\x08mayRelayB\x11\n\x0f_source_cell_idB\x0e\n\x0c_incarnation\"b\n\tCellError\x12\x16\n\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n\x07message\x18\x02 \x01(\tR\x07message\x12#\n\rmaybe_applied\x18\x03 \x01(\x08R\x0cmaybeApplied\"\x8c\x01\n\tCellReply\x12\x33\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellErrorR\x05\x65rror\x12%\n\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12#\n\rsuperseded_by\x18\x03 \x01(\x04R\x0csupersededBy\"\xcd\x01\n\x0eProposeRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x18\n\x07\x63ommand\x18\x02 \x01(\x0cR\x07\x63ommand\x12\x1f\n\x0bgrows_state\x18\x03 \x01(\x08R\ngrowsState\x12#\n\rtrace_parents\x18\x04 \x03(\tR\x0ctraceParents\x12\x1d\n\ntimeout_ms\x18\x05 \x01(\rR\ttimeoutMs\"\x96\x02\n\x0fProposeResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x16\n\x06\x61nswer\x18\x02 \x01(\x0cR\x06\x61nswer\x12\x44\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32*.kvraft.internal.v1.ProposeResponse.DetailR\x07\x64\x65tails\x1ap\n\x06\x44\x65tail\x12\x1a\n\x08position\x18\x01 \x01(\rR\x08position\x12\x12\n\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n\x08metadata\x18\x03 \x03(\tR\x08metadata\x12\x1a\n\x08response\x18\x04 \x01(\x0cR\x08response\"\xe5\x02\n\x11ProposeAllRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12L\n\tproposals\x18\x02 \x03(\x0b\x32..kvraft.internal.v1.ProposeAllRequest.ProposalR\tproposals\x1a\xc3\x01\n\x08Proposal\x12\x18\n\x07\x63ommand\x18\x01 \x01(\x0cR\x07\x63ommand\x12\x1f\n\x0bgrows_state\x18\x02 \x01(\x08R\ngrowsState\x12#\n\rtrace_parents\x18\x03 \x03(\tR\x0ctraceParents\x12\x16\n\x06source\x18\x04 \x01(\rR\x06source\x12 \n\x0b\x64\x65stination\x18\x05 \x01(\rR\x0b\x64\x65stination\x12\x1d\n\ntimeout_ms\x18\x06 \x01(\rR\ttimeoutMs\"\x90\x02\n\x12ProposeAllResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12G\n\x07results\x18\x02 \x03(\x0b\x32-.kvraft.internal.v1.ProposeAllResponse.ResultR\x07results\x1a|\n\x06Result\x12?\n\x08response\x18\x01 \x01(\x0b\x32#.kvraft.internal.v1.ProposeResponseR\x08response\x12\"\n\nlast_entry\x18\x02 \x01(\x04H\x00R\tlastEntry\x88\x01\x01\x42\r\n\x0b_last_entry\"\xb2\x02\n\x0fReadRowsRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x12\n\x04keys\x18\x02 \x03(\x0cR\x04keys\x12\x41\n\x06ranges\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsRequest.RangeR\x06ranges\x12)\n\x10without_contents\x18\x04 \x01(\x08R\x0fwithoutContents\x1a_\n\x05Range\x12\x14\n\x05start\x18\x01 \x01(\x0cR\x05start\x12\x10\n\x03\x65nd\x18\x02 \x01(\x0cR\x03\x65nd\x12\x18\n\x07reverse\x18\x03 \x01(\x08R\x07reverse\x12\x14\n\x05limit\x18\x04 \x01(\rR\x05limit\"\xa4\x02\n\x10ReadRowsResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x30\n\x04rows\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRowR\x04rows\x12?\n\x05pages\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsResponse.PageR\x05pages\x12\x1a\n\x08revision\x18\x04 \x01(\x04R\x08revision\x1aL\n\x04Page\x12\x30\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRowR\x04rows\x12\x12\n\x04more\x18\x02 \x01(\x08R\x04more\"\x8f\x06\n\x05\x46rame\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x33\n\x05reply\x18\x02 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x18\n\x07\x65ntries\x18\x03 \x01(\x0cR\x07\x65ntries\x12#\n\rentry_numbers\x18\x04 \x03(\x04R\x0c\x65ntryNumbers\x12\x18\n\x07\x61pplied\x18\x05 \x03(\x04R\x07\x61pplied\x12\x16\n\x06\x66\x61iled\x18\x06 \x03(\x04R\x06\x66\x61iled\x12\x37\n\x06writes\x18\x07 \x03(\x0b\x32\x1f.kvraft.internal.v1.Frame.WriteR\x06writes\x12:\n\x07results\x18\x08 \x03(\x0b\x32 .kvraft.internal.v1.Frame.ResultR\x07results\x12\x1d\n\nis_retired\x18\t \x01(\x08R\tisRetired\x12\x19\n\x08slack_ms\x18\n \x01(\rR\x07slackMs\x1a\x89\x02\n\x05Write\x12\x16\n\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n\x07\x63ommand\x18\x02 \x01(\x0cR\x07\x63ommand\x12\x1f\n\x0bgrows_state\x18\x03 \x01(\x08R\ngrowsState\x12\x12\n\x04work\x18\x04 \x01(\rR\x04work\x12#\n\rtrace_parents\x18\x05 \x03(\tR\x0ctraceParents\x12\x16\n\x06source\x18\x06 \x01(\rR\x06source\x12 \n\x0b\x64\x65stination\x18\x07 \x01(\rR\x0b\x64\x65stination\x12\x1b\n\tafter_seq\x18\x08 \x01(\x04R\x08\x61\x66terSeq\x12\x1d\n\ntimeout_ms\x18\t \x01(\rR\ttimeoutMs\x1ag\n\x06Result\x12\x16\n\x06number\x18\x01 \x01(\x04R\x06number\x12\x45\n\x06result\x18\x02 \x01(\x0b\x32-.kvraft.internal.v1.ProposeAllResponse.ResultR\x06result\"\xc3\x02\n\x0f\x45xchangeRequest\x12>\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32(.kvraft.internal.v1.ExchangeRequest.CallR\x05\x63\x61lls\x1a\xef\x01\n\x04\x43\x61ll\x12\x0e\n\x02id\x18\x01 \x01(\x04R\x02id\x12>\n\x07propose\x18\x02 \x01(\x0b\x32\".kvraft.internal.v1.ProposeRequestH\x00R\x07propose\x12H\n\x0bpropose_all\x18\x03 \x01(\x0b\x32%.kvraft.internal.v1.ProposeAllRequestH\x00R\nproposeAll\x12\x42\n\tread_rows\x18\x04 \x01(\x0b\x32#.kvraft.internal.v1.ReadRowsRequestH\x00R\x08readRowsB\t\n\x07request\"\xd1\x02\n\x10\x45xchangeResponse\x12\x45\n\x07results\x18\x01 \x03(\x0b\x32+.kvraft.internal.v1.ExchangeResponse.ResultR\x07results\x1a\xf5\x01\n\x06Result\x12\x0e\n\x02id\x18\x01 \x01(\x04R\x02id\x12?\n\x07propose\x18\x02 \x01(\x0b\x32#.kvraft.internal.v1.ProposeResponseH\x00R\x07propose\x12I\n\x0bpropose_all\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.ProposeAllResponseH\x00R\nproposeAll\x12\x43\n\tread_rows\x18\x04 \x01(\x0b\x32$.kvraft.internal.v1.ReadRowsResponseH\x00R\x08readRowsB\n\n\x08response\"O\n\x0f\x44\x65scribeRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\"\xcd\x02\n\x10\x44\x65scribeResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12-\n\x06status\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.CellStatusR\x06status\x12\x16\n\x06joined\x18\x03 \x01(\x08R\x06joined\x12+\n\x07members\x18\x04 \x03(\x0b\x32\x11.kvraft.v1.MemberR\x07members\x12\x1f\n\x0bis_refusing\x18\x05 \x01(\x08R\nisRefusing\x12\x17\n\x07lead_ms\x18\x06 \x01(\x12R\x06leadMs\x12\"\n\nroom_bytes\x18\x07 \x01(\x04H\x00R\troomBytes\x88\x01\x01\x12#\n\rdeployment_id\x18\x08 \x01(\x06R\x0c\x64\x65ploymentIdB\r\n\x0b_room_bytes\"\xbe\x04\n\rTunnelRequest\x12\x43\n\x07opening\x18\x01 \x01(\x0b\x32).kvraft.internal.v1.TunnelRequest.OpeningR\x07opening\x12\x1d\n\x07request\x18\x02 \x01(\x0cH\x00R\x07request\x88\x01\x01\x12\x17\n\x07is_last\x18\x03 \x01(\x08R\x06isLast\x12#\n\rrenewed_token\x18\x04 \x01(\tR\x0crenewedToken\x12\"\n\rhas_client_id\x18\x05 \x01(\x08R\x0bhasClientId\x1a\xda\x02\n\x07Opening\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x16\n\x06method\x18\x02 \x01(\tR\x06method\x12!\n\x0cneeds_leader\x18\x03 \x01(\x08R\x0bneedsLeader\x12\x1e\n\nconnection\x18\x04 \x01(\tR\nconnection\x12\x14\n\x05token\x18\x05 \x01(\tR\x05token\x12 \n\x0b\x63\x65rtificate\x18\x06 \x01(\tR\x0b\x63\x65rtificate\x12\x19\n\x08is_local\x18\x07 \x01(\x08R\x07isLocal\x12#\n\rtrace_parents\x18\x08 \x03(\tR\x0ctraceParents\x12\x1f\n\x0b\x66ollower_id\x18\t \x01(\x04R\nfollowerId\x12\x1d\n\ncluster_id\x18\n \x01(\x06R\tclusterIdB\n\n\x08_request\"\xc2\x01\n\x0eTunnelResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12%\n\x0ewants_requests\x18\x02 \x01(\x08R\rwantsRequests\x12\x1f\n\x08response\x18\x03 \x01(\x0cH\x00R\x08response\x88\x01\x01\x12\x1b\n\x06status\x18\x04 \x01(\x0cH\x01R\x06status\x88\x01\x01\x42\x0b\n\t_responseB\t\n\x07_status\"\x88\x01\n\x0fHandOverRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x18\n\x07message\x18\x02 \x01(\x0cR\x07message\x12\x1d\n\nmember_ids\x18\x03 \x03(\tR\tmemberIds\"\x9b\x01\n\x10HandOverResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x1c\n\taccepting\x18\x02 \x01(\rR\taccepting\x12\x1a\n\x08\x62locking\x18\x03 \x01(\rR\x08\x62locking\x12\x18\n\x07reached\x18\x04 \x01(\rR\x07reached\"\x8e\x01\n\rRejoinRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x18\n\x07\x61pprove\x18\x02 \x01(\x08R\x07\x61pprove\x12%\n\x05\x63\x65lls\x18\x03 \x03(\x0b\x32\x0f.kvraft.v1.CellR\x05\x63\x65lls\"\xeb\x01\n\x0eRejoinResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x1d\n\nis_waiting\x18\x02 \x01(\x08R\tisWaiting\x12 \n\x0bincarnation\x18\x03 \x01(\x04R\x0bincarnation\x12\x1f\n\x0bis_approved\x18\x04 \x01(\x08R\nisApproved\x12\x16\n\x06shards\x18\x05 \x03(\rR\x06shards\x12*\n\x11\x66\x65\x61ture_level_max\x18\x06 \x01(\rR\x0f\x66\x65\x61tureLevelMax\"l\n\rBackUpRequest\x12<\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelopeR\x08\x65nvelope\x12\x1d\n\npartial_id\x18\x02 \x01(\x04R\tpartialId\"Y\n\x0e\x42\x61\x63kUpResponse\x12\x33\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReplyR\x05reply\x12\x12\n\x04part\x18\x02 \x01(\x0cR\x04part2\xdf\x06\n\x0f\x43\x65llPeerService\x12R\n\x07Propose\x12\".kvraft.internal.v1.ProposeRequest\x1a#.kvraft.internal.v1.ProposeResponse\x12[\n\nProposeAll\x12%.kvraft.internal.v1.ProposeAllRequest\x1a&.kvraft.internal.v1.ProposeAllResponse\x12U\n\x08ReadRows\x12#.kvraft.internal.v1.ReadRowsRequest\x1a$.kvraft.internal.v1.ReadRowsResponse\x12Y\n\x08\x45xchange\x12#.kvraft.internal.v1.ExchangeRequest\x1a$.kvraft.internal.v1.ExchangeResponse(\x01\x30\x01\x12\x42\n\x06\x46rames\x12\x19.kvraft.internal.v1.Frame\x1a\x19.kvraft.internal.v1.Frame(\x01\x30\x01\x12U\n\x08\x44\x65scribe\x12#.kvraft.internal.v1.DescribeRequest\x1a$.kvraft.internal.v1.DescribeResponse\x12S\n\x06Tunnel\x12!.kvraft.internal.v1.TunnelRequest\x1a\".kvraft.internal.v1.TunnelResponse(\x01\x30\x01\x12U\n\x08HandOver\x12#.kvraft.internal.v1.HandOverRequest\x1a$.kvraft.internal.v1.HandOverResponse\x12Q\n\x06\x42\x61\x63kUp\x12!.kvraft.internal.v1.BackUpRequest\x1a\".kvraft.internal.v1.BackUpResponse0\x01\x12O\n\x06Rejoin\x12!.kvraft.internal.v1.RejoinRequest\x1a\".kvraft.internal.v1.RejoinResponseb\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\"kvraft/internal/v1/cell_peer.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x14kvraft/v1/cell.proto\x1a\x17kvraft/v1/cluster.proto\"\xce\x01\n\x0c\x43\x65llEnvelope\x12\x0f\n\x07\x63\x65ll_id\x18\x01 \x01(\r\x12\x0e\n\x06secret\x18\x02 \x01(\x0c\x12\x14\n\x0c\x63luster_name\x18\x03 \x01(\t\x12\x1b\n\x0esource_cell_id\x18\x04 \x01(\rH\x00\x88\x01\x01\x12\x1a\n\x12source_incarnation\x18\x05 \x01(\x04\x12\x18\n\x0bincarnation\x18\x06 \x01(\x04H\x01\x88\x01\x01\x12\x11\n\tmay_relay\x18\x07 \x01(\x08\x42\x11\n\x0f_source_cell_idB\x0e\n\x0c_incarnation\"C\n\tCellError\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x15\n\rmaybe_applied\x18\x03 \x01(\x08\"h\n\tCellReply\x12,\n\x05\x65rror\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellError\x12\x16\n\x0eleader_address\x18\x02 \x01(\t\x12\x15\n\rsuperseded_by\x18\x03 \x01(\x04\"\x95\x01\n\x0eProposeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x03 \x01(\x08\x12\x15\n\rtrace_parents\x18\x04 \x03(\t\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\"\xda\x01\n\x0fProposeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0e\n\x06\x61nswer\x18\x02 \x01(\x0c\x12;\n\x07\x64\x65tails\x18\x03 \x03(\x0b\x32*.kvraft.internal.v1.ProposeResponse.Detail\x1aL\n\x06\x44\x65tail\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x10\n\x08metadata\x18\x03 \x03(\t\x12\x10\n\x08response\x18\x04 \x01(\x0c\"\x8d\x02\n\x11ProposeAllRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x41\n\tproposals\x18\x02 \x03(\x0b\x32..kvraft.internal.v1.ProposeAllRequest.Proposal\x1a\x80\x01\n\x08Proposal\x12\x0f\n\x07\x63ommand\x18\x01 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x02 \x01(\x08\x12\x15\n\rtrace_parents\x18\x03 \x03(\t\x12\x0e\n\x06source\x18\x04 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x05 \x01(\r\x12\x12\n\ntimeout_ms\x18\x06 \x01(\r\"\xeb\x01\n\x12ProposeAllResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12>\n\x07results\x18\x02 \x03(\x0b\x32-.kvraft.internal.v1.ProposeAllResponse.Result\x1ag\n\x06Result\x12\x35\n\x08response\x18\x01 \x01(\x0b\x32#.kvraft.internal.v1.ProposeResponse\x12\x17\n\nlast_entry\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\r\n\x0b_last_entry\"\xed\x01\n\x0fReadRowsRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0c\n\x04keys\x18\x02 \x03(\x0c\x12\x39\n\x06ranges\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsRequest.Range\x12\x18\n\x10without_contents\x18\x04 \x01(\x08\x1a\x43\n\x05Range\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\x0f\n\x07reverse\x18\x03 \x01(\x08\x12\r\n\x05limit\x18\x04 \x01(\r\"\xfa\x01\n\x10ReadRowsResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12*\n\x04rows\x18\x02 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x38\n\x05pages\x18\x03 \x03(\x0b\x32).kvraft.internal.v1.ReadRowsResponse.Page\x12\x10\n\x08revision\x18\x04 \x01(\x04\x1a@\n\x04Page\x12*\n\x04rows\x18\x01 \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x0c\n\x04more\x18\x02 \x01(\x08\"\xc6\x04\n\x05\x46rame\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12,\n\x05reply\x18\x02 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0f\n\x07\x65ntries\x18\x03 \x01(\x0c\x12\x15\n\rentry_numbers\x18\x04 \x03(\x04\x12\x0f\n\x07\x61pplied\x18\x05 \x03(\x04\x12\x0e\n\x06\x66\x61iled\x18\x06 \x03(\x04\x12/\n\x06writes\x18\x07 \x03(\x0b\x32\x1f.kvraft.internal.v1.Frame.Write\x12\x31\n\x07results\x18\x08 \x03(\x0b\x32 .kvraft.internal.v1.Frame.Result\x12\x12\n\nis_retired\x18\t \x01(\x08\x12\x10\n\x08slack_ms\x18\n \x01(\r\x1a\xae\x01\n\x05Write\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x02 \x01(\x0c\x12\x13\n\x0bgrows_state\x18\x03 \x01(\x08\x12\x0c\n\x04work\x18\x04 \x01(\r\x12\x15\n\rtrace_parents\x18\x05 \x03(\t\x12\x0e\n\x06source\x18\x06 \x01(\r\x12\x13\n\x0b\x64\x65stination\x18\x07 \x01(\r\x12\x11\n\tafter_seq\x18\x08 \x01(\x04\x12\x12\n\ntimeout_ms\x18\t \x01(\r\x1aW\n\x06Result\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12=\n\x06result\x18\x02 \x01(\x0b\x32-.kvraft.internal.v1.ProposeAllResponse.Result\"\x99\x02\n\x0f\x45xchangeRequest\x12\x37\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32(.kvraft.internal.v1.ExchangeRequest.Call\x1a\xcc\x01\n\x04\x43\x61ll\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x35\n\x07propose\x18\x02 \x01(\x0b\x32\".kvraft.internal.v1.ProposeRequestH\x00\x12<\n\x0bpropose_all\x18\x03 \x01(\x0b\x32%.kvraft.internal.v1.ProposeAllRequestH\x00\x12\x38\n\tread_rows\x18\x04 \x01(\x0b\x32#.kvraft.internal.v1.ReadRowsRequestH\x00\x42\t\n\x07request\"\xa5\x02\n\x10\x45xchangeResponse\x12<\n\x07results\x18\x01 \x03(\x0b\x32+.kvraft.internal.v1.ExchangeResponse.Result\x1a\xd2\x01\n\x06Result\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x36\n\x07propose\x18\x02 \x01(\x0b\x32#.kvraft.internal.v1.ProposeResponseH\x00\x12=\n\x0bpropose_all\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.ProposeAllResponseH\x00\x12\x39\n\tread_rows\x18\x04 \x01(\x0b\x32$.kvraft.internal.v1.ReadRowsResponseH\x00\x42\n\n\x08response\"E\n\x0f\x44\x65scribeRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\"\x80\x02\n\x10\x44\x65scribeResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12%\n\x06status\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.CellStatus\x12\x0e\n\x06joined\x18\x03 \x01(\x08\x12\"\n\x07members\x18\x04 \x03(\x0b\x32\x11.kvraft.v1.Member\x12\x13\n\x0bis_refusing\x18\x05 \x01(\x08\x12\x0f\n\x07lead_ms\x18\x06 \x01(\x12\x12\x17\n\nroom_bytes\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12\x15\n\rdeployment_id\x18\x08 \x01(\x06\x42\r\n\x0b_room_bytes\"\x9c\x03\n\rTunnelRequest\x12:\n\x07opening\x18\x01 \x01(\x0b\x32).kvraft.internal.v1.TunnelRequest.Opening\x12\x14\n\x07request\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x12\x0f\n\x07is_last\x18\x03 \x01(\x08\x12\x15\n\rrenewed_token\x18\x04 \x01(\t\x12\x15\n\rhas_client_id\x18\x05 \x01(\x08\x1a\xed\x01\n\x07Opening\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x14\n\x0cneeds_leader\x18\x03 \x01(\x08\x12\x12\n\nconnection\x18\x04 \x01(\t\x12\r\n\x05token\x18\x05 \x01(\t\x12\x13\n\x0b\x63\x65rtificate\x18\x06 \x01(\t\x12\x10\n\x08is_local\x18\x07 \x01(\x08\x12\x15\n\rtrace_parents\x18\x08 \x03(\t\x12\x13\n\x0b\x66ollower_id\x18\t \x01(\x04\x12\x12\n\ncluster_id\x18\n \x01(\x06\x42\n\n\x08_request\"\x9a\x01\n\x0eTunnelResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x16\n\x0ewants_requests\x18\x02 \x01(\x08\x12\x15\n\x08response\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x13\n\x06status\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x42\x0b\n\t_responseB\t\n\x07_status\"j\n\x0fHandOverRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07message\x18\x02 \x01(\x0c\x12\x12\n\nmember_ids\x18\x03 \x03(\t\"v\n\x10HandOverResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x11\n\taccepting\x18\x02 \x01(\r\x12\x10\n\x08\x62locking\x18\x03 \x01(\r\x12\x0f\n\x07reached\x18\x04 \x01(\r\"t\n\rRejoinRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x0f\n\x07\x61pprove\x18\x02 \x01(\x08\x12\x1e\n\x05\x63\x65lls\x18\x03 \x03(\x0b\x32\x0f.kvraft.v1.Cell\"\xa7\x01\n\x0eRejoinResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x12\n\nis_waiting\x18\x02 \x01(\x08\x12\x13\n\x0bincarnation\x18\x03 \x01(\x04\x12\x13\n\x0bis_approved\x18\x04 \x01(\x08\x12\x0e\n\x06shards\x18\x05 \x03(\r\x12\x19\n\x11\x66\x65\x61ture_level_max\x18\x06 \x01(\r\"W\n\rBackUpRequest\x12\x32\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32 .kvraft.internal.v1.CellEnvelope\x12\x12\n\npartial_id\x18\x02 \x01(\x04\"L\n\x0e\x42\x61\x63kUpResponse\x12,\n\x05reply\x18\x01 \x01(\x0b\x32\x1d.kvraft.internal.v1.CellReply\x12\x0c\n\x04part\x18\x02 \x01(\x0c\x32\xdf\x06\n\x0f\x43\x65llPeerService\x12R\n\x07Propose\x12\".kvraft.internal.v1.ProposeRequest\x1a#.kvraft.internal.v1.ProposeResponse\x12[\n\nProposeAll\x12%.kvraft.internal.v1.ProposeAllRequest\x1a&.kvraft.internal.v1.ProposeAllResponse\x12U\n\x08ReadRows\x12#.kvraft.internal.v1.ReadRowsRequest\x1a$.kvraft.internal.v1.ReadRowsResponse\x12Y\n\x08\x45xchange\x12#.kvraft.internal.v1.ExchangeRequest\x1a$.kvraft.internal.v1.ExchangeResponse(\x01\x30\x01\x12\x42\n\x06\x46rames\x12\x19.kvraft.internal.v1.Frame\x1a\x19.kvraft.internal.v1.Frame(\x01\x30\x01\x12U\n\x08\x44\x65scribe\x12#.kvraft.internal.v1.DescribeRequest\x1a$.kvraft.internal.v1.DescribeResponse\x12S\n\x06Tunnel\x12!.kvraft.internal.v1.TunnelRequest\x1a\".kvraft.internal.v1.TunnelResponse(\x01\x30\x01\x12U\n\x08HandOver\x12#.kvraft.internal.v1.HandOverRequest\x1a$.kvraft.internal.v1.HandOverResponse\x12Q\n\x06\x42\x61\x63kUp\x12!.kvraft.internal.v1.BackUpRequest\x1a\".kvraft.internal.v1.BackUpResponse0\x01\x12O\n\x06Rejoin\x12!.kvraft.internal.v1.RejoinRequest\x1a\".kvraft.internal.v1.RejoinResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -26,69 +26,69 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.cell_pee
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_CELLENVELOPE']._serialized_start=137
-  _globals['_CELLENVELOPE']._serialized_end=428
-  _globals['_CELLERROR']._serialized_start=430
-  _globals['_CELLERROR']._serialized_end=528
-  _globals['_CELLREPLY']._serialized_start=531
-  _globals['_CELLREPLY']._serialized_end=671
-  _globals['_PROPOSEREQUEST']._serialized_start=674
-  _globals['_PROPOSEREQUEST']._serialized_end=879
-  _globals['_PROPOSERESPONSE']._serialized_start=882
-  _globals['_PROPOSERESPONSE']._serialized_end=1160
-  _globals['_PROPOSERESPONSE_DETAIL']._serialized_start=1048
-  _globals['_PROPOSERESPONSE_DETAIL']._serialized_end=1160
-  _globals['_PROPOSEALLREQUEST']._serialized_start=1163
-  _globals['_PROPOSEALLREQUEST']._serialized_end=1520
-  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_start=1325
-  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_end=1520
-  _globals['_PROPOSEALLRESPONSE']._serialized_start=1523
-  _globals['_PROPOSEALLRESPONSE']._serialized_end=1795
-  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_start=1671
-  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_end=1795
-  _globals['_READROWSREQUEST']._serialized_start=1798
-  _globals['_READROWSREQUEST']._serialized_end=2104
-  _globals['_READROWSREQUEST_RANGE']._serialized_start=2009
-  _globals['_READROWSREQUEST_RANGE']._serialized_end=2104
-  _globals['_READROWSRESPONSE']._serialized_start=2107
-  _globals['_READROWSRESPONSE']._serialized_end=2399
-  _globals['_READROWSRESPONSE_PAGE']._serialized_start=2323
-  _globals['_READROWSRESPONSE_PAGE']._serialized_end=2399
-  _globals['_FRAME']._serialized_start=2402
-  _globals['_FRAME']._serialized_end=3185
-  _globals['_FRAME_WRITE']._serialized_start=2815
-  _globals['_FRAME_WRITE']._serialized_end=3080
-  _globals['_FRAME_RESULT']._serialized_start=3082
-  _globals['_FRAME_RESULT']._serialized_end=3185
-  _globals['_EXCHANGEREQUEST']._serialized_start=3188
-  _globals['_EXCHANGEREQUEST']._serialized_end=3511
-  _globals['_EXCHANGEREQUEST_CALL']._serialized_start=3272
-  _globals['_EXCHANGEREQUEST_CALL']._serialized_end=3511
-  _globals['_EXCHANGERESPONSE']._serialized_start=3514
-  _globals['_EXCHANGERESPONSE']._serialized_end=3851
-  _globals['_EXCHANGERESPONSE_RESULT']._serialized_start=3606
-  _globals['_EXCHANGERESPONSE_RESULT']._serialized_end=3851
-  _globals['_DESCRIBEREQUEST']._serialized_start=3853
-  _globals['_DESCRIBEREQUEST']._serialized_end=3932
-  _globals['_DESCRIBERESPONSE']._serialized_start=3935
-  _globals['_DESCRIBERESPONSE']._serialized_end=4268
-  _globals['_TUNNELREQUEST']._serialized_start=4271
-  _globals['_TUNNELREQUEST']._serialized_end=4845
-  _globals['_TUNNELREQUEST_OPENING']._serialized_start=4487
-  _globals['_TUNNELREQUEST_OPENING']._serialized_end=4833
-  _globals['_TUNNELRESPONSE']._serialized_start=4848
-  _globals['_TUNNELRESPONSE']._serialized_end=5042
-  _globals['_HANDOVERREQUEST']._serialized_start=5045
-  _globals['_HANDOVERREQUEST']._serialized_end=5181
-  _globals['_HANDOVERRESPONSE']._serialized_start=5184
-  _globals['_HANDOVERRESPONSE']._serialized_end=5339
-  _globals['_REJOINREQUEST']._serialized_start=5342
-  _globals['_REJOINREQUEST']._serialized_end=5484
-  _globals['_REJOINRESPONSE']._serialized_start=5487
-  _globals['_REJOINRESPONSE']._serialized_end=5722
-  _globals['_BACKUPREQUEST']._serialized_start=5724
-  _globals['_BACKUPREQUEST']._serialized_end=5832
-  _globals['_BACKUPRESPONSE']._serialized_start=5834
-  _globals['_BACKUPRESPONSE']._serialized_end=5923
-  _globals['_CELLPEERSERVICE']._serialized_start=5926
-  _globals['_CELLPEERSERVICE']._serialized_end=6789
+  _globals['_CELLENVELOPE']._serialized_end=343
+  _globals['_CELLERROR']._serialized_start=345
+  _globals['_CELLERROR']._serialized_end=412
+  _globals['_CELLREPLY']._serialized_start=414
+  _globals['_CELLREPLY']._serialized_end=518
+  _globals['_PROPOSEREQUEST']._serialized_start=521
+  _globals['_PROPOSEREQUEST']._serialized_end=670
+  _globals['_PROPOSERESPONSE']._serialized_start=673
+  _globals['_PROPOSERESPONSE']._serialized_end=891
+  _globals['_PROPOSERESPONSE_DETAIL']._serialized_start=815
+  _globals['_PROPOSERESPONSE_DETAIL']._serialized_end=891
+  _globals['_PROPOSEALLREQUEST']._serialized_start=894
+  _globals['_PROPOSEALLREQUEST']._serialized_end=1163
+  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_start=1035
+  _globals['_PROPOSEALLREQUEST_PROPOSAL']._serialized_end=1163
+  _globals['_PROPOSEALLRESPONSE']._serialized_start=1166
+  _globals['_PROPOSEALLRESPONSE']._serialized_end=1401
+  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_start=1298
+  _globals['_PROPOSEALLRESPONSE_RESULT']._serialized_end=1401
+  _globals['_READROWSREQUEST']._serialized_start=1404
+  _globals['_READROWSREQUEST']._serialized_end=1641
+  _globals['_READROWSREQUEST_RANGE']._serialized_start=1574
+  _globals['_READROWSREQUEST_RANGE']._serialized_end=1641
+  _globals['_READROWSRESPONSE']._serialized_start=1644
+  _globals['_READROWSRESPONSE']._serialized_end=1894
+  _globals['_READROWSRESPONSE_PAGE']._serialized_start=1830
+  _globals['_READROWSRESPONSE_PAGE']._serialized_end=1894
+  _globals['_FRAME']._serialized_start=1897
+  _globals['_FRAME']._serialized_end=2479
+  _globals['_FRAME_WRITE']._serialized_start=2216
+  _globals['_FRAME_WRITE']._serialized_end=2390
+  _globals['_FRAME_RESULT']._serialized_start=2392
+  _globals['_FRAME_RESULT']._serialized_end=2479
+  _globals['_EXCHANGEREQUEST']._serialized_start=2482
+  _globals['_EXCHANGEREQUEST']._serialized_end=2763
+  _globals['_EXCHANGEREQUEST_CALL']._serialized_start=2559
+  _globals['_EXCHANGEREQUEST_CALL']._serialized_end=2763
+  _globals['_EXCHANGERESPONSE']._serialized_start=2766
+  _globals['_EXCHANGERESPONSE']._serialized_end=3059
+  _globals['_EXCHANGERESPONSE_RESULT']._serialized_start=2849
+  _globals['_EXCHANGERESPONSE_RESULT']._serialized_end=3059
+  _globals['_DESCRIBEREQUEST']._serialized_start=3061
+  _globals['_DESCRIBEREQUEST']._serialized_end=3130
+  _globals['_DESCRIBERESPONSE']._serialized_start=3133
+  _globals['_DESCRIBERESPONSE']._serialized_end=3389
+  _globals['_TUNNELREQUEST']._serialized_start=3392
+  _globals['_TUNNELREQUEST']._serialized_end=3804
+  _globals['_TUNNELREQUEST_OPENING']._serialized_start=3555
+  _globals['_TUNNELREQUEST_OPENING']._serialized_end=3792
+  _globals['_TUNNELRESPONSE']._serialized_start=3807
+  _globals['_TUNNELRESPONSE']._serialized_end=3961
+  _globals['_HANDOVERREQUEST']._serialized_start=3963
+  _globals['_HANDOVERREQUEST']._serialized_end=4069
+  _globals['_HANDOVERRESPONSE']._serialized_start=4071
+  _globals['_HANDOVERRESPONSE']._serialized_end=4189
+  _globals['_REJOINREQUEST']._serialized_start=4191
+  _globals['_REJOINREQUEST']._serialized_end=4307
+  _globals['_REJOINRESPONSE']._serialized_start=4310
+  _globals['_REJOINRESPONSE']._serialized_end=4477
+  _globals['_BACKUPREQUEST']._serialized_start=4479
+  _globals['_BACKUPREQUEST']._serialized_end=4566
+  _globals['_BACKUPRESPONSE']._serialized_start=4568
+  _globals['_BACKUPRESPONSE']._serialized_end=4644
+  _globals['_CELLPEERSERVICE']._serialized_start=4647
+  _globals['_CELLPEERSERVICE']._serialized_end=5510
 # @@protoc_insertion_point(module_scope)

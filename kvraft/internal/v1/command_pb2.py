@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.internal.v1 import cell_pb2 as kvraft_dot_internal_dot_v1_dot_cell__
 from kvraft.v1 import user_data_pb2 as kvraft_dot_v1_dot_user__data__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n kvraft/internal/v1/command.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x19kvraft/v1/user_data.proto\"\xc0\x01\n\x0c\x43ommandBatch\x12\x18\n\x07version\x18\x01 \x01(\rR\x07version\x12\x17\n\x07time_ms\x18\x02 \x01(\x04R\x06timeMs\x12\x38\n\x06groups\x18\x03 \x03(\x0b\x32 .kvraft.internal.v1.CommandGroupR\x06groups\x12\x43\n\ncorrection\x18\x04 \x01(\x0b\x32#.kvraft.internal.v1.ClockCorrectionR\ncorrection\"C\n\x0f\x43lockCorrection\x12\x17\n\x07lead_ms\x18\x01 \x01(\x12R\x06leadMs\x12\x17\n\x07leap_ms\x18\x02 \x01(\x04R\x06leapMs\"b\n\x0c\x43ommandGroup\x12\x1b\n\torigin_id\x18\x01 \x01(\x04R\x08originId\x12\x19\n\x08group_id\x18\x02 \x01(\x06R\x07groupId\x12\x1a\n\x08\x63ommands\x18\x03 \x03(\x0cR\x08\x63ommands\"\xae\x0c\n\x07\x43ommand\x12\x32\n\x03put\x18\x01 \x01(\x0b\x32\x1e.kvraft.internal.v1.PutCommandH\x00R\x03put\x12;\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.DeleteCommandH\x00R\x06\x64\x65lete\x12K\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.DeleteRangeCommandH\x00R\x0b\x64\x65leteRange\x12R\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32(.kvraft.internal.v1.CompareAndSetCommandH\x00R\rcompareAndSet\x12H\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32%.kvraft.internal.v1.BatchWriteCommandH\x00R\nbatchWrite\x12\x32\n\x03txn\x18\x06 \x01(\x0b\x32\x1e.kvraft.internal.v1.TxnCommandH\x00R\x03txn\x12\x35\n\x04list\x18\x07 \x01(\x0b\x32\x1f.kvraft.internal.v1.CommandListH\x00R\x04list\x12T\n\x0fregister_client\x18\x08 \x01(\x0b\x32).kvraft.internal.v1.RegisterClientCommandH\x00R\x0eregisterClient\x12Z\n\x11unregister_client\x18\t \x01(\x0b\x32+.kvraft.internal.v1.UnregisterClientCommandH\x00R\x10unregisterClient\x12H\n\x0bgrant_lease\x18\n \x01(\x0b\x32%.kvraft.internal.v1.GrantLeaseCommandH\x00R\ngrantLease\x12K\n\x0crenew_leases\x18\x0b \x01(\x0b\x32&.kvraft.internal.v1.RenewLeasesCommandH\x00R\x0brenewLeases\x12K\n\x0crevoke_lease\x18\x0c \x01(\x0b\x32&.kvraft.internal.v1.RevokeLeaseCommandH\x00R\x0brevokeLease\x12;\n\x06\x65xpire\x18\r \x01(\x0b\x32!.kvraft.internal.v1.ExpireCommandH\x00R\x06\x65xpire\x12\x39\n\tuser_data\x18\x0e \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00R\x08userData\x12\x35\n\x04\x63\x65ll\x18\x12 \x01(\x0b\x32\x1f.kvraft.internal.v1.CellCommandH\x00R\x04\x63\x65ll\x12+\n\x10\x63ompact_revision\x18\x13 \x01(\x04H\x00R\x0f\x63ompactRevision\x12\x1b\n\tclient_id\x18\x15 \x01(\x06R\x08\x63lientId\x12\x1a\n\x08sequence\x18\x16 \x01(\x04R\x08sequence\x12\x31\n\x14\x66irst_unacknowledged\x18\x17 \x01(\x04R\x13\x66irstUnacknowledged\x12\x1c\n\tprincipal\x18\x18 \x01(\tR\tprincipal\x12\x1f\n\x0bis_operator\x18\x19 \x01(\x08R\nisOperator\x12\'\n\x0frights_revision\x18\x1a \x01(\x04R\x0erightsRevision\x12\'\n\x0fidempotency_key\x18\x1b \x01(\x0cR\x0eidempotencyKey\x12\x1b\n\tshard_key\x18\x1c \x01(\x0cR\x08shardKey\x12?\n\x0c\x66oreign_rows\x18\x1d \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRowR\x0b\x66oreignRows\x12)\n\x10\x66oreign_revision\x18\x1e \x01(\x04R\x0f\x66oreignRevision\x12,\n\x12lacks_foreign_rows\x18\x1f \x01(\x08R\x10lacksForeignRowsB\t\n\x07\x63ommandJ\x04\x08\x0f\x10\x10J\x04\x08\x10\x10\x11J\x04\x08\x11\x10\x12R\x05shardR\x07lettersR\tdirectory\"F\n\x0b\x43ommandList\x12\x37\n\x08\x63ommands\x18\x01 \x03(\x0b\x32\x1b.kvraft.internal.v1.CommandR\x08\x63ommands\"\x17\n\x15RegisterClientCommand\"6\n\x17UnregisterClientCommand\x12\x1b\n\tclient_id\x18\x01 \x01(\x06R\x08\x63lientId\"E\n\x11GrantLeaseCommand\x12\x15\n\x06ttl_ms\x18\x01 \x01(\x04R\x05ttlMs\x12\x19\n\x08lease_id\x18\x02 \x01(\x04R\x07leaseId\"1\n\x12RenewLeasesCommand\x12\x1b\n\tlease_ids\x18\x01 \x03(\x04R\x08leaseIds\"/\n\x12RevokeLeaseCommand\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\"\xcf\x01\n\rExpireCommand\x12\x12\n\x04term\x18\x01 \x01(\x04R\x04term\x12\x1b\n\tlease_ids\x18\x02 \x03(\x04R\x08leaseIds\x12\x1d\n\nclient_ids\x18\x03 \x03(\x06R\tclientIds\x12\x1b\n\tuser_data\x18\x04 \x01(\x08R\x08userData\x12%\n\x0e\x61nswers_before\x18\x05 \x01(\x04R\ranswersBefore\x12*\n\x11gateway_lease_ids\x18\x06 \x03(\x04R\x0fgatewayLeaseIds\"x\n\nPutCommand\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\x14\n\x05value\x18\x02 \x01(\x0cR\x05value\x12\'\n\x0freturn_previous\x18\x03 \x01(\x08R\x0ereturnPrevious\x12\x19\n\x08lease_id\x18\x04 \x01(\x04R\x07leaseId\"J\n\rDeleteCommand\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12\'\n\x0freturn_previous\x18\x02 \x01(\x08R\x0ereturnPrevious\"R\n\x12\x44\x65leteRangeCommand\x12\x14\n\x05start\x18\x01 \x01(\x0cR\x05start\x12\x10\n\x03\x65nd\x18\x02 \x01(\x0cR\x03\x65nd\x12\x14\n\x05limit\x18\x03 \x01(\rR\x05limit\"\x9e\x01\n\x14\x43ompareAndSetCommand\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12+\n\x11\x65xpected_revision\x18\x02 \x01(\x04R\x10\x65xpectedRevision\x12\x14\n\x05value\x18\x03 \x01(\x0cR\x05value\x12\x16\n\x06\x64\x65lete\x18\x04 \x01(\x08R\x06\x64\x65lete\x12\x19\n\x08lease_id\x18\x05 \x01(\x04R\x07leaseId\"v\n\x11\x42\x61tchWriteCommand\x12\x12\n\x04keys\x18\x01 \x03(\x0cR\x04keys\x12\x16\n\x06values\x18\x02 \x03(\x0cR\x06values\x12\x18\n\x07\x64\x65letes\x18\x03 \x03(\rR\x07\x64\x65letes\x12\x1b\n\tlease_ids\x18\x04 \x03(\x04R\x08leaseIds\"\xc3\x08\n\nTxnCommand\x12\x42\n\x08\x63ompares\x18\x01 \x03(\x0b\x32&.kvraft.internal.v1.TxnCommand.CompareR\x08\x63ompares\x12\x42\n\x07success\x18\x02 \x03(\x0b\x32(.kvraft.internal.v1.TxnCommand.OperationR\x07success\x12\x42\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32(.kvraft.internal.v1.TxnCommand.OperationR\x07\x66\x61ilure\x1a\xae\x02\n\x07\x43ompare\x12\x14\n\x05start\x18\x01 \x01(\x0cR\x05start\x12\x10\n\x03\x65nd\x18\x02 \x01(\x0cR\x03\x65nd\x12\x19\n\x08is_range\x18\x03 \x01(\x08R\x07isRange\x12\x1a\n\x08relation\x18\x04 \x01(\rR\x08relation\x12\x16\n\x05value\x18\x05 \x01(\x0cH\x00R\x05value\x12\x1a\n\x07version\x18\x06 \x01(\x04H\x00R\x07version\x12)\n\x0f\x63reate_revision\x18\x07 \x01(\x04H\x00R\x0e\x63reateRevision\x12#\n\x0cmod_revision\x18\x08 \x01(\x04H\x00R\x0bmodRevision\x12\x1b\n\x08lease_id\x18\t \x01(\x04H\x00R\x07leaseId\x12\x18\n\x06\x65xists\x18\n \x01(\x08H\x00R\x06\x65xistsB\t\n\x07operand\x1a\x80\x03\n\tOperation\x12\x32\n\x03put\x18\x01 \x01(\x0b\x32\x1e.kvraft.internal.v1.PutCommandH\x00R\x03put\x12;\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.DeleteCommandH\x00R\x06\x64\x65lete\x12K\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.DeleteRangeCommandH\x00R\x0b\x64\x65leteRange\x12\x36\n\x03get\x18\x04 \x01(\x0b\x32\".kvraft.internal.v1.TxnCommand.GetH\x00R\x03get\x12<\n\x05range\x18\x05 \x01(\x0b\x32$.kvraft.internal.v1.TxnCommand.RangeH\x00R\x05range\x12\x32\n\x03txn\x18\x06 \x01(\x0b\x32\x1e.kvraft.internal.v1.TxnCommandH\x00R\x03txnB\x0b\n\toperation\x1a\x17\n\x03Get\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x1a\x9b\x01\n\x05Range\x12\x14\n\x05start\x18\x01 \x01(\x0cR\x05start\x12\x10\n\x03\x65nd\x18\x02 \x01(\x0cR\x03\x65nd\x12\x14\n\x05limit\x18\x03 \x01(\rR\x05limit\x12\x18\n\x07reverse\x18\x04 \x01(\x08R\x07reverse\x12\x1b\n\tkeys_only\x18\x05 \x01(\x08R\x08keysOnly\x12\x1d\n\ncount_only\x18\x06 \x01(\x08R\tcountOnly\"\xa2\x12\n\x0cStoredAnswer\x12\x1a\n\x08revision\x18\x01 \x01(\x04R\x08revision\x12\x1a\n\x08repeated\x18\x02 \x01(\rR\x08repeated\x12\x38\n\x03put\x18\x03 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.PutH\x00R\x03put\x12\x41\n\x06\x64\x65lete\x18\x04 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.DeleteH\x00R\x06\x64\x65lete\x12Q\n\x0c\x64\x65lete_range\x18\x05 \x01(\x0b\x32,.kvraft.internal.v1.StoredAnswer.DeleteRangeH\x00R\x0b\x64\x65leteRange\x12S\n\x0f\x63ompare_and_set\x18\x06 \x01(\x0b\x32).kvraft.internal.v1.StoredAnswer.ComparedH\x00R\rcompareAndSet\x12N\n\x0b\x62\x61tch_write\x18\x07 \x01(\x0b\x32+.kvraft.internal.v1.StoredAnswer.BatchWriteH\x00R\nbatchWrite\x12;\n\x04list\x18\x08 \x01(\x0b\x32%.kvraft.internal.v1.StoredAnswer.ListH\x00R\x04list\x12Z\n\x0fregister_client\x18\t \x01(\x0b\x32/.kvraft.internal.v1.StoredAnswer.RegisterClientH\x00R\x0eregisterClient\x12;\n\x04\x64one\x18\n \x01(\x0b\x32%.kvraft.internal.v1.StoredAnswer.DoneH\x00R\x04\x64one\x12\x41\n\x06\x66\x61iled\x18\x0b \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.FailedH\x00R\x06\x66\x61iled\x12\x38\n\x03txn\x18\x14 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.TxnH\x00R\x03txn\x12\x38\n\x03get\x18\x15 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.GetH\x00R\x03get\x12>\n\x05range\x18\x16 \x01(\x0b\x32&.kvraft.internal.v1.StoredAnswer.RangeH\x00R\x05range\x12N\n\x0bgrant_lease\x18\r \x01(\x0b\x32+.kvraft.internal.v1.StoredAnswer.GrantLeaseH\x00R\ngrantLease\x12Q\n\x0crevoke_lease\x18\x0e \x01(\x0b\x32,.kvraft.internal.v1.StoredAnswer.RevokeLeaseH\x00R\x0brevokeLease\x12:\n\tuser_data\x18\x17 \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00R\x08userData\x12\x14\n\x04send\x18\x18 \x01(\x0cH\x00R\x04send\x1a\x9f\x01\n\x06Record\x12\x14\n\x05value\x18\x01 \x01(\x0cR\x05value\x12\'\n\x0f\x63reate_revision\x18\x02 \x01(\x04R\x0e\x63reateRevision\x12!\n\x0cmod_revision\x18\x03 \x01(\x04R\x0bmodRevision\x12\x18\n\x07version\x18\x04 \x01(\x04R\x07version\x12\x19\n\x08lease_id\x18\x05 \x01(\x04R\x07leaseId\x1a\x46\n\x03Put\x12?\n\x06record\x18\x01 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.RecordR\x06record\x1a\x63\n\x06\x44\x65lete\x12\x18\n\x07\x64\x65leted\x18\x01 \x01(\x08R\x07\x64\x65leted\x12?\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.RecordR\x06record\x1a;\n\x0b\x44\x65leteRange\x12\x18\n\x07\x64\x65leted\x18\x01 \x01(\rR\x07\x64\x65leted\x12\x12\n\x04more\x18\x02 \x01(\x08R\x04more\x1ai\n\x08\x43ompared\x12\x1c\n\tsucceeded\x18\x01 \x01(\x08R\tsucceeded\x12?\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.RecordR\x06record\x1a&\n\nBatchWrite\x12\x18\n\x07\x65xisted\x18\x01 \x03(\x08R\x07\x65xisted\x1a\x42\n\x04List\x12:\n\x07\x61nswers\x18\x01 \x03(\x0b\x32 .kvraft.internal.v1.StoredAnswerR\x07\x61nswers\x1a_\n\x03Txn\x12\x1c\n\tsucceeded\x18\x01 \x01(\x08R\tsucceeded\x12:\n\x07results\x18\x02 \x03(\x0b\x32 .kvraft.internal.v1.StoredAnswerR\x07results\x1a\x46\n\x03Get\x12?\n\x06record\x18\x01 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.RecordR\x06record\x1aW\n\x05Range\x12\x38\n\x04rows\x18\x01 \x03(\x0b\x32$.kvraft.internal.v1.StoredAnswer.RowR\x04rows\x12\x14\n\x05\x63ount\x18\x02 \x01(\rR\x05\x63ount\x1aX\n\x03Row\x12\x10\n\x03key\x18\x01 \x01(\x0cR\x03key\x12?\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.RecordR\x06record\x1a-\n\x0eRegisterClient\x12\x1b\n\tclient_id\x18\x01 \x01(\x06R\x08\x63lientId\x1a>\n\nGrantLease\x12\x19\n\x08lease_id\x18\x01 \x01(\x04R\x07leaseId\x12\x15\n\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\x1a\'\n\x0bRevokeLease\x12\x18\n\x07\x64\x65leted\x18\x01 \x01(\rR\x07\x64\x65leted\x1a\x06\n\x04\x44one\x1a:\n\x06\x46\x61iled\x12\x16\n\x06reason\x18\x01 \x01(\rR\x06reason\x12\x18\n\x07subject\x18\x02 \x01(\x06R\x07subjectB\x08\n\x06resultb\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n kvraft/internal/v1/command.proto\x12\x12kvraft.internal.v1\x1a\x1dkvraft/internal/v1/cell.proto\x1a\x19kvraft/v1/user_data.proto\"\x9b\x01\n\x0c\x43ommandBatch\x12\x0f\n\x07version\x18\x01 \x01(\r\x12\x0f\n\x07time_ms\x18\x02 \x01(\x04\x12\x30\n\x06groups\x18\x03 \x03(\x0b\x32 .kvraft.internal.v1.CommandGroup\x12\x37\n\ncorrection\x18\x04 \x01(\x0b\x32#.kvraft.internal.v1.ClockCorrection\"3\n\x0f\x43lockCorrection\x12\x0f\n\x07lead_ms\x18\x01 \x01(\x12\x12\x0f\n\x07leap_ms\x18\x02 \x01(\x04\"E\n\x0c\x43ommandGroup\x12\x11\n\torigin_id\x18\x01 \x01(\x04\x12\x10\n\x08group_id\x18\x02 \x01(\x06\x12\x10\n\x08\x63ommands\x18\x03 \x03(\x0c\"\xe3\t\n\x07\x43ommand\x12-\n\x03put\x18\x01 \x01(\x0b\x32\x1e.kvraft.internal.v1.PutCommandH\x00\x12\x33\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.DeleteCommandH\x00\x12>\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.DeleteRangeCommandH\x00\x12\x43\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32(.kvraft.internal.v1.CompareAndSetCommandH\x00\x12<\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32%.kvraft.internal.v1.BatchWriteCommandH\x00\x12-\n\x03txn\x18\x06 \x01(\x0b\x32\x1e.kvraft.internal.v1.TxnCommandH\x00\x12/\n\x04list\x18\x07 \x01(\x0b\x32\x1f.kvraft.internal.v1.CommandListH\x00\x12\x44\n\x0fregister_client\x18\x08 \x01(\x0b\x32).kvraft.internal.v1.RegisterClientCommandH\x00\x12H\n\x11unregister_client\x18\t \x01(\x0b\x32+.kvraft.internal.v1.UnregisterClientCommandH\x00\x12<\n\x0bgrant_lease\x18\n \x01(\x0b\x32%.kvraft.internal.v1.GrantLeaseCommandH\x00\x12>\n\x0crenew_leases\x18\x0b \x01(\x0b\x32&.kvraft.internal.v1.RenewLeasesCommandH\x00\x12>\n\x0crevoke_lease\x18\x0c \x01(\x0b\x32&.kvraft.internal.v1.RevokeLeaseCommandH\x00\x12\x33\n\x06\x65xpire\x18\r \x01(\x0b\x32!.kvraft.internal.v1.ExpireCommandH\x00\x12/\n\tuser_data\x18\x0e \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00\x12/\n\x04\x63\x65ll\x18\x12 \x01(\x0b\x32\x1f.kvraft.internal.v1.CellCommandH\x00\x12\x1a\n\x10\x63ompact_revision\x18\x13 \x01(\x04H\x00\x12\x11\n\tclient_id\x18\x15 \x01(\x06\x12\x10\n\x08sequence\x18\x16 \x01(\x04\x12\x1c\n\x14\x66irst_unacknowledged\x18\x17 \x01(\x04\x12\x11\n\tprincipal\x18\x18 \x01(\t\x12\x13\n\x0bis_operator\x18\x19 \x01(\x08\x12\x17\n\x0frights_revision\x18\x1a \x01(\x04\x12\x17\n\x0fidempotency_key\x18\x1b \x01(\x0c\x12\x11\n\tshard_key\x18\x1c \x01(\x0c\x12\x32\n\x0c\x66oreign_rows\x18\x1d \x03(\x0b\x32\x1c.kvraft.internal.v1.StateRow\x12\x18\n\x10\x66oreign_revision\x18\x1e \x01(\x04\x12\x1a\n\x12lacks_foreign_rows\x18\x1f \x01(\x08\x42\t\n\x07\x63ommandJ\x04\x08\x0f\x10\x10J\x04\x08\x10\x10\x11J\x04\x08\x11\x10\x12R\x05shardR\x07lettersR\tdirectory\"<\n\x0b\x43ommandList\x12-\n\x08\x63ommands\x18\x01 \x03(\x0b\x32\x1b.kvraft.internal.v1.Command\"\x17\n\x15RegisterClientCommand\",\n\x17UnregisterClientCommand\x12\x11\n\tclient_id\x18\x01 \x01(\x06\"5\n\x11GrantLeaseCommand\x12\x0e\n\x06ttl_ms\x18\x01 \x01(\x04\x12\x10\n\x08lease_id\x18\x02 \x01(\x04\"\'\n\x12RenewLeasesCommand\x12\x11\n\tlease_ids\x18\x01 \x03(\x04\"&\n\x12RevokeLeaseCommand\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\"\x8a\x01\n\rExpireCommand\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x11\n\tlease_ids\x18\x02 \x03(\x04\x12\x12\n\nclient_ids\x18\x03 \x03(\x06\x12\x11\n\tuser_data\x18\x04 \x01(\x08\x12\x16\n\x0e\x61nswers_before\x18\x05 \x01(\x04\x12\x19\n\x11gateway_lease_ids\x18\x06 \x03(\x04\"S\n\nPutCommand\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x17\n\x0freturn_previous\x18\x03 \x01(\x08\x12\x10\n\x08lease_id\x18\x04 \x01(\x04\"5\n\rDeleteCommand\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x17\n\x0freturn_previous\x18\x02 \x01(\x08\"?\n\x12\x44\x65leteRangeCommand\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\r\n\x05limit\x18\x03 \x01(\r\"o\n\x14\x43ompareAndSetCommand\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x19\n\x11\x65xpected_revision\x18\x02 \x01(\x04\x12\r\n\x05value\x18\x03 \x01(\x0c\x12\x0e\n\x06\x64\x65lete\x18\x04 \x01(\x08\x12\x10\n\x08lease_id\x18\x05 \x01(\x04\"U\n\x11\x42\x61tchWriteCommand\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\x12\x0f\n\x07\x64\x65letes\x18\x03 \x03(\r\x12\x11\n\tlease_ids\x18\x04 \x03(\x04\"\xe8\x06\n\nTxnCommand\x12\x38\n\x08\x63ompares\x18\x01 \x03(\x0b\x32&.kvraft.internal.v1.TxnCommand.Compare\x12\x39\n\x07success\x18\x02 \x03(\x0b\x32(.kvraft.internal.v1.TxnCommand.Operation\x12\x39\n\x07\x66\x61ilure\x18\x03 \x03(\x0b\x32(.kvraft.internal.v1.TxnCommand.Operation\x1a\xd1\x01\n\x07\x43ompare\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\x10\n\x08is_range\x18\x03 \x01(\x08\x12\x10\n\x08relation\x18\x04 \x01(\r\x12\x0f\n\x05value\x18\x05 \x01(\x0cH\x00\x12\x11\n\x07version\x18\x06 \x01(\x04H\x00\x12\x19\n\x0f\x63reate_revision\x18\x07 \x01(\x04H\x00\x12\x16\n\x0cmod_revision\x18\x08 \x01(\x04H\x00\x12\x12\n\x08lease_id\x18\t \x01(\x04H\x00\x12\x10\n\x06\x65xists\x18\n \x01(\x08H\x00\x42\t\n\x07operand\x1a\xd5\x02\n\tOperation\x12-\n\x03put\x18\x01 \x01(\x0b\x32\x1e.kvraft.internal.v1.PutCommandH\x00\x12\x33\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.DeleteCommandH\x00\x12>\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32&.kvraft.internal.v1.DeleteRangeCommandH\x00\x12\x31\n\x03get\x18\x04 \x01(\x0b\x32\".kvraft.internal.v1.TxnCommand.GetH\x00\x12\x35\n\x05range\x18\x05 \x01(\x0b\x32$.kvraft.internal.v1.TxnCommand.RangeH\x00\x12-\n\x03txn\x18\x06 \x01(\x0b\x32\x1e.kvraft.internal.v1.TxnCommandH\x00\x42\x0b\n\toperation\x1a\x12\n\x03Get\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x1aj\n\x05Range\x12\r\n\x05start\x18\x01 \x01(\x0c\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x0c\x12\r\n\x05limit\x18\x03 \x01(\r\x12\x0f\n\x07reverse\x18\x04 \x01(\x08\x12\x11\n\tkeys_only\x18\x05 \x01(\x08\x12\x12\n\ncount_only\x18\x06 \x01(\x08\"\x8d\x0f\n\x0cStoredAnswer\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x10\n\x08repeated\x18\x02 \x01(\r\x12\x33\n\x03put\x18\x03 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.PutH\x00\x12\x39\n\x06\x64\x65lete\x18\x04 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.DeleteH\x00\x12\x44\n\x0c\x64\x65lete_range\x18\x05 \x01(\x0b\x32,.kvraft.internal.v1.StoredAnswer.DeleteRangeH\x00\x12\x44\n\x0f\x63ompare_and_set\x18\x06 \x01(\x0b\x32).kvraft.internal.v1.StoredAnswer.ComparedH\x00\x12\x42\n\x0b\x62\x61tch_write\x18\x07 \x01(\x0b\x32+.kvraft.internal.v1.StoredAnswer.BatchWriteH\x00\x12\x35\n\x04list\x18\x08 \x01(\x0b\x32%.kvraft.internal.v1.StoredAnswer.ListH\x00\x12J\n\x0fregister_client\x18\t \x01(\x0b\x32/.kvraft.internal.v1.StoredAnswer.RegisterClientH\x00\x12\x35\n\x04\x64one\x18\n \x01(\x0b\x32%.kvraft.internal.v1.StoredAnswer.DoneH\x00\x12\x39\n\x06\x66\x61iled\x18\x0b \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.FailedH\x00\x12\x33\n\x03txn\x18\x14 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.TxnH\x00\x12\x33\n\x03get\x18\x15 \x01(\x0b\x32$.kvraft.internal.v1.StoredAnswer.GetH\x00\x12\x37\n\x05range\x18\x16 \x01(\x0b\x32&.kvraft.internal.v1.StoredAnswer.RangeH\x00\x12\x42\n\x0bgrant_lease\x18\r \x01(\x0b\x32+.kvraft.internal.v1.StoredAnswer.GrantLeaseH\x00\x12\x44\n\x0crevoke_lease\x18\x0e \x01(\x0b\x32,.kvraft.internal.v1.StoredAnswer.RevokeLeaseH\x00\x12\x30\n\tuser_data\x18\x17 \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00\x12\x0e\n\x04send\x18\x18 \x01(\x0cH\x00\x1ai\n\x06Record\x12\r\n\x05value\x18\x01 \x01(\x0c\x12\x17\n\x0f\x63reate_revision\x18\x02 \x01(\x04\x12\x14\n\x0cmod_revision\x18\x03 \x01(\x04\x12\x0f\n\x07version\x18\x04 \x01(\x04\x12\x10\n\x08lease_id\x18\x05 \x01(\x04\x1a>\n\x03Put\x12\x37\n\x06record\x18\x01 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.Record\x1aR\n\x06\x44\x65lete\x12\x0f\n\x07\x64\x65leted\x18\x01 \x01(\x08\x12\x37\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.Record\x1a,\n\x0b\x44\x65leteRange\x12\x0f\n\x07\x64\x65leted\x18\x01 \x01(\r\x12\x0c\n\x04more\x18\x02 \x01(\x08\x1aV\n\x08\x43ompared\x12\x11\n\tsucceeded\x18\x01 \x01(\x08\x12\x37\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.Record\x1a\x1d\n\nBatchWrite\x12\x0f\n\x07\x65xisted\x18\x01 \x03(\x08\x1a\x39\n\x04List\x12\x31\n\x07\x61nswers\x18\x01 \x03(\x0b\x32 .kvraft.internal.v1.StoredAnswer\x1aK\n\x03Txn\x12\x11\n\tsucceeded\x18\x01 \x01(\x08\x12\x31\n\x07results\x18\x02 \x03(\x0b\x32 .kvraft.internal.v1.StoredAnswer\x1a>\n\x03Get\x12\x37\n\x06record\x18\x01 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.Record\x1aJ\n\x05Range\x12\x32\n\x04rows\x18\x01 \x03(\x0b\x32$.kvraft.internal.v1.StoredAnswer.Row\x12\r\n\x05\x63ount\x18\x02 \x01(\r\x1aK\n\x03Row\x12\x0b\n\x03key\x18\x01 \x01(\x0c\x12\x37\n\x06record\x18\x02 \x01(\x0b\x32\'.kvraft.internal.v1.StoredAnswer.Record\x1a#\n\x0eRegisterClient\x12\x11\n\tclient_id\x18\x01 \x01(\x06\x1a.\n\nGrantLease\x12\x10\n\x08lease_id\x18\x01 \x01(\x04\x12\x0e\n\x06ttl_ms\x18\x02 \x01(\x04\x1a\x1e\n\x0bRevokeLease\x12\x0f\n\x07\x64\x65leted\x18\x01 \x01(\r\x1a\x06\n\x04\x44one\x1a)\n\x06\x46\x61iled\x12\x0e\n\x06reason\x18\x01 \x01(\r\x12\x0f\n\x07subject\x18\x02 \x01(\x06\x42\x08\n\x06resultb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,79 +25,79 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.command_
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_COMMANDBATCH']._serialized_start=115
-  _globals['_COMMANDBATCH']._serialized_end=307
-  _globals['_CLOCKCORRECTION']._serialized_start=309
-  _globals['_CLOCKCORRECTION']._serialized_end=376
-  _globals['_COMMANDGROUP']._serialized_start=378
-  _globals['_COMMANDGROUP']._serialized_end=476
-  _globals['_COMMAND']._serialized_start=479
-  _globals['_COMMAND']._serialized_end=2061
-  _globals['_COMMANDLIST']._serialized_start=2063
-  _globals['_COMMANDLIST']._serialized_end=2133
-  _globals['_REGISTERCLIENTCOMMAND']._serialized_start=2135
-  _globals['_REGISTERCLIENTCOMMAND']._serialized_end=2158
-  _globals['_UNREGISTERCLIENTCOMMAND']._serialized_start=2160
-  _globals['_UNREGISTERCLIENTCOMMAND']._serialized_end=2214
-  _globals['_GRANTLEASECOMMAND']._serialized_start=2216
-  _globals['_GRANTLEASECOMMAND']._serialized_end=2285
-  _globals['_RENEWLEASESCOMMAND']._serialized_start=2287
-  _globals['_RENEWLEASESCOMMAND']._serialized_end=2336
-  _globals['_REVOKELEASECOMMAND']._serialized_start=2338
-  _globals['_REVOKELEASECOMMAND']._serialized_end=2385
-  _globals['_EXPIRECOMMAND']._serialized_start=2388
-  _globals['_EXPIRECOMMAND']._serialized_end=2595
-  _globals['_PUTCOMMAND']._serialized_start=2597
-  _globals['_PUTCOMMAND']._serialized_end=2717
-  _globals['_DELETECOMMAND']._serialized_start=2719
-  _globals['_DELETECOMMAND']._serialized_end=2793
-  _globals['_DELETERANGECOMMAND']._serialized_start=2795
-  _globals['_DELETERANGECOMMAND']._serialized_end=2877
-  _globals['_COMPAREANDSETCOMMAND']._serialized_start=2880
-  _globals['_COMPAREANDSETCOMMAND']._serialized_end=3038
-  _globals['_BATCHWRITECOMMAND']._serialized_start=3040
-  _globals['_BATCHWRITECOMMAND']._serialized_end=3158
-  _globals['_TXNCOMMAND']._serialized_start=3161
-  _globals['_TXNCOMMAND']._serialized_end=4252
-  _globals['_TXNCOMMAND_COMPARE']._serialized_start=3380
-  _globals['_TXNCOMMAND_COMPARE']._serialized_end=3682
-  _globals['_TXNCOMMAND_OPERATION']._serialized_start=3685
-  _globals['_TXNCOMMAND_OPERATION']._serialized_end=4069
-  _globals['_TXNCOMMAND_GET']._serialized_start=4071
-  _globals['_TXNCOMMAND_GET']._serialized_end=4094
-  _globals['_TXNCOMMAND_RANGE']._serialized_start=4097
-  _globals['_TXNCOMMAND_RANGE']._serialized_end=4252
-  _globals['_STOREDANSWER']._serialized_start=4255
-  _globals['_STOREDANSWER']._serialized_end=6593
-  _globals['_STOREDANSWER_RECORD']._serialized_start=5407
-  _globals['_STOREDANSWER_RECORD']._serialized_end=5566
-  _globals['_STOREDANSWER_PUT']._serialized_start=5568
-  _globals['_STOREDANSWER_PUT']._serialized_end=5638
-  _globals['_STOREDANSWER_DELETE']._serialized_start=5640
-  _globals['_STOREDANSWER_DELETE']._serialized_end=5739
-  _globals['_STOREDANSWER_DELETERANGE']._serialized_start=5741
-  _globals['_STOREDANSWER_DELETERANGE']._serialized_end=5800
-  _globals['_STOREDANSWER_COMPARED']._serialized_start=5802
-  _globals['_STOREDANSWER_COMPARED']._serialized_end=5907
-  _globals['_STOREDANSWER_BATCHWRITE']._serialized_start=5909
-  _globals['_STOREDANSWER_BATCHWRITE']._serialized_end=5947
-  _globals['_STOREDANSWER_LIST']._serialized_start=5949
-  _globals['_STOREDANSWER_LIST']._serialized_end=6015
-  _globals['_STOREDANSWER_TXN']._serialized_start=6017
-  _globals['_STOREDANSWER_TXN']._serialized_end=6112
-  _globals['_STOREDANSWER_GET']._serialized_start=6114
-  _globals['_STOREDANSWER_GET']._serialized_end=6184
-  _globals['_STOREDANSWER_RANGE']._serialized_start=6186
-  _globals['_STOREDANSWER_RANGE']._serialized_end=6273
-  _globals['_STOREDANSWER_ROW']._serialized_start=6275
-  _globals['_STOREDANSWER_ROW']._serialized_end=6363
-  _globals['_STOREDANSWER_REGISTERCLIENT']._serialized_start=6365
-  _globals['_STOREDANSWER_REGISTERCLIENT']._serialized_end=6410
-  _globals['_STOREDANSWER_GRANTLEASE']._serialized_start=6412
-  _globals['_STOREDANSWER_GRANTLEASE']._serialized_end=6474
-  _globals['_STOREDANSWER_REVOKELEASE']._serialized_start=6476
-  _globals['_STOREDANSWER_REVOKELEASE']._serialized_end=6515
-  _globals['_STOREDANSWER_DONE']._serialized_start=6517
-  _globals['_STOREDANSWER_DONE']._serialized_end=6523
-  _globals['_STOREDANSWER_FAILED']._serialized_start=6525
-  _globals['_STOREDANSWER_FAILED']._serialized_end=6583
+  _globals['_COMMANDBATCH']._serialized_end=270
+  _globals['_CLOCKCORRECTION']._serialized_start=272
+  _globals['_CLOCKCORRECTION']._serialized_end=323
+  _globals['_COMMANDGROUP']._serialized_start=325
+  _globals['_COMMANDGROUP']._serialized_end=394
+  _globals['_COMMAND']._serialized_start=397
+  _globals['_COMMAND']._serialized_end=1648
+  _globals['_COMMANDLIST']._serialized_start=1650
+  _globals['_COMMANDLIST']._serialized_end=1710
+  _globals['_REGISTERCLIENTCOMMAND']._serialized_start=1712
+  _globals['_REGISTERCLIENTCOMMAND']._serialized_end=1735
+  _globals['_UNREGISTERCLIENTCOMMAND']._serialized_start=1737
+  _globals['_UNREGISTERCLIENTCOMMAND']._serialized_end=1781
+  _globals['_GRANTLEASECOMMAND']._serialized_start=1783
+  _globals['_GRANTLEASECOMMAND']._serialized_end=1836
+  _globals['_RENEWLEASESCOMMAND']._serialized_start=1838
+  _globals['_RENEWLEASESCOMMAND']._serialized_end=1877
+  _globals['_REVOKELEASECOMMAND']._serialized_start=1879
+  _globals['_REVOKELEASECOMMAND']._serialized_end=1917
+  _globals['_EXPIRECOMMAND']._serialized_start=1920
+  _globals['_EXPIRECOMMAND']._serialized_end=2058
+  _globals['_PUTCOMMAND']._serialized_start=2060
+  _globals['_PUTCOMMAND']._serialized_end=2143
+  _globals['_DELETECOMMAND']._serialized_start=2145
+  _globals['_DELETECOMMAND']._serialized_end=2198
+  _globals['_DELETERANGECOMMAND']._serialized_start=2200
+  _globals['_DELETERANGECOMMAND']._serialized_end=2263
+  _globals['_COMPAREANDSETCOMMAND']._serialized_start=2265
+  _globals['_COMPAREANDSETCOMMAND']._serialized_end=2376
+  _globals['_BATCHWRITECOMMAND']._serialized_start=2378
+  _globals['_BATCHWRITECOMMAND']._serialized_end=2463
+  _globals['_TXNCOMMAND']._serialized_start=2466
+  _globals['_TXNCOMMAND']._serialized_end=3338
+  _globals['_TXNCOMMAND_COMPARE']._serialized_start=2657
+  _globals['_TXNCOMMAND_COMPARE']._serialized_end=2866
+  _globals['_TXNCOMMAND_OPERATION']._serialized_start=2869
+  _globals['_TXNCOMMAND_OPERATION']._serialized_end=3210
+  _globals['_TXNCOMMAND_GET']._serialized_start=3212
+  _globals['_TXNCOMMAND_GET']._serialized_end=3230
+  _globals['_TXNCOMMAND_RANGE']._serialized_start=3232
+  _globals['_TXNCOMMAND_RANGE']._serialized_end=3338
+  _globals['_STOREDANSWER']._serialized_start=3341
+  _globals['_STOREDANSWER']._serialized_end=5274
+  _globals['_STOREDANSWER_RECORD']._serialized_start=4325
+  _globals['_STOREDANSWER_RECORD']._serialized_end=4430
+  _globals['_STOREDANSWER_PUT']._serialized_start=4432
+  _globals['_STOREDANSWER_PUT']._serialized_end=4494
+  _globals['_STOREDANSWER_DELETE']._serialized_start=4496
+  _globals['_STOREDANSWER_DELETE']._serialized_end=4578
+  _globals['_STOREDANSWER_DELETERANGE']._serialized_start=4580
+  _globals['_STOREDANSWER_DELETERANGE']._serialized_end=4624
+  _globals['_STOREDANSWER_COMPARED']._serialized_start=4626
+  _globals['_STOREDANSWER_COMPARED']._serialized_end=4712
+  _globals['_STOREDANSWER_BATCHWRITE']._serialized_start=4714
+  _globals['_STOREDANSWER_BATCHWRITE']._serialized_end=4743
+  _globals['_STOREDANSWER_LIST']._serialized_start=4745
+  _globals['_STOREDANSWER_LIST']._serialized_end=4802
+  _globals['_STOREDANSWER_TXN']._serialized_start=4804
+  _globals['_STOREDANSWER_TXN']._serialized_end=4879
+  _globals['_STOREDANSWER_GET']._serialized_start=4881
+  _globals['_STOREDANSWER_GET']._serialized_end=4943
+  _globals['_STOREDANSWER_RANGE']._serialized_start=4945
+  _globals['_STOREDANSWER_RANGE']._serialized_end=5019
+  _globals['_STOREDANSWER_ROW']._serialized_start=5021
+  _globals['_STOREDANSWER_ROW']._serialized_end=5096
+  _globals['_STOREDANSWER_REGISTERCLIENT']._serialized_start=5098
+  _globals['_STOREDANSWER_REGISTERCLIENT']._serialized_end=5133
+  _globals['_STOREDANSWER_GRANTLEASE']._serialized_start=5135
+  _globals['_STOREDANSWER_GRANTLEASE']._serialized_end=5181
+  _globals['_STOREDANSWER_REVOKELEASE']._serialized_start=5183
+  _globals['_STOREDANSWER_REVOKELEASE']._serialized_end=5213
+  _globals['_STOREDANSWER_DONE']._serialized_start=5215
+  _globals['_STOREDANSWER_DONE']._serialized_end=5221
+  _globals['_STOREDANSWER_FAILED']._serialized_start=5223
+  _globals['_STOREDANSWER_FAILED']._serialized_end=5264
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"kvraft/internal/v1/migration.proto\x12\x12kvraft.internal.v1\"i\n\x0eMigrationRoute\x12\x1d\n\ncluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1b\n\tsender_id\x18\x02 \x01(\x04R\x08senderId\x12\x1b\n\ttarget_id\x18\x03 \x01(\x04R\x08targetId\"7\n\x0bLogPosition\x12\x12\n\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n\x05index\x18\x02 \x01(\x04R\x05index\"7\n\x06\x42\x61llot\x12\x14\n\x05round\x18\x01 \x01(\x04R\x05round\x12\x17\n\x07node_id\x18\x02 \x01(\x04R\x06nodeId\"\xb9\x01\n\x0c\x41greeRequest\x12\x38\n\x05route\x18\x01 \x01(\x0b\x32\".kvraft.internal.v1.MigrationRouteR\x05route\x12\x32\n\x06\x62\x61llot\x18\x02 \x01(\x0b\x32\x1a.kvraft.internal.v1.BallotR\x06\x62\x61llot\x12;\n\x08position\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPositionR\x08position\"\xd6\x01\n\rAgreeResponse\x12\x36\n\x08promised\x18\x01 \x01(\x0b\x32\x1a.kvraft.internal.v1.BallotR\x08promised\x12\x36\n\x08\x61\x63\x63\x65pted\x18\x02 \x01(\x0b\x32\x1a.kvraft.internal.v1.BallotR\x08\x61\x63\x63\x65pted\x12;\n\x08position\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPositionR\x08position\x12\x18\n\x07\x64\x65\x63ided\x18\x04 \x01(\x08R\x07\x64\x65\x63ided\"M\n\x11\x46\x65tchStateRequest\x12\x38\n\x05route\x18\x01 \x01(\x0b\x32\".kvraft.internal.v1.MigrationRouteR\x05route\"\xc4\x01\n\x12\x46\x65tchStateResponse\x12\x12\n\x04keys\x18\x01 \x03(\x0cR\x04keys\x12\x16\n\x06values\x18\x02 \x03(\x0cR\x06values\x12\x39\n\x07\x61pplied\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPositionR\x07\x61pplied\x12$\n\rconfiguration\x18\x04 \x01(\x0cR\rconfiguration\x12!\n\x0cstate_digest\x18\x05 \x01(\x06R\x0bstateDigest2\xbf\x01\n\x10MigrationService\x12L\n\x05\x41gree\x12 .kvraft.internal.v1.AgreeRequest\x1a!.kvraft.internal.v1.AgreeResponse\x12]\n\nFetchState\x12%.kvraft.internal.v1.FetchStateRequest\x1a&.kvraft.internal.v1.FetchStateResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\"kvraft/internal/v1/migration.proto\x12\x12kvraft.internal.v1\"J\n\x0eMigrationRoute\x12\x12\n\ncluster_id\x18\x01 \x01(\x04\x12\x11\n\tsender_id\x18\x02 \x01(\x04\x12\x11\n\ttarget_id\x18\x03 \x01(\x04\"*\n\x0bLogPosition\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\"(\n\x06\x42\x61llot\x12\r\n\x05round\x18\x01 \x01(\x04\x12\x0f\n\x07node_id\x18\x02 \x01(\x04\"\xa0\x01\n\x0c\x41greeRequest\x12\x31\n\x05route\x18\x01 \x01(\x0b\x32\".kvraft.internal.v1.MigrationRoute\x12*\n\x06\x62\x61llot\x18\x02 \x01(\x0b\x32\x1a.kvraft.internal.v1.Ballot\x12\x31\n\x08position\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPosition\"\xaf\x01\n\rAgreeResponse\x12,\n\x08promised\x18\x01 \x01(\x0b\x32\x1a.kvraft.internal.v1.Ballot\x12,\n\x08\x61\x63\x63\x65pted\x18\x02 \x01(\x0b\x32\x1a.kvraft.internal.v1.Ballot\x12\x31\n\x08position\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPosition\x12\x0f\n\x07\x64\x65\x63ided\x18\x04 \x01(\x08\"F\n\x11\x46\x65tchStateRequest\x12\x31\n\x05route\x18\x01 \x01(\x0b\x32\".kvraft.internal.v1.MigrationRoute\"\x91\x01\n\x12\x46\x65tchStateResponse\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\x12\x30\n\x07\x61pplied\x18\x03 \x01(\x0b\x32\x1f.kvraft.internal.v1.LogPosition\x12\x15\n\rconfiguration\x18\x04 \x01(\x0c\x12\x14\n\x0cstate_digest\x18\x05 \x01(\x06\x32\xbf\x01\n\x10MigrationService\x12L\n\x05\x41gree\x12 .kvraft.internal.v1.AgreeRequest\x1a!.kvraft.internal.v1.AgreeResponse\x12]\n\nFetchState\x12%.kvraft.internal.v1.FetchStateRequest\x1a&.kvraft.internal.v1.FetchStateResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,19 +23,19 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.migratio
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MIGRATIONROUTE']._serialized_start=58
-  _globals['_MIGRATIONROUTE']._serialized_end=163
-  _globals['_LOGPOSITION']._serialized_start=165
-  _globals['_LOGPOSITION']._serialized_end=220
-  _globals['_BALLOT']._serialized_start=222
-  _globals['_BALLOT']._serialized_end=277
-  _globals['_AGREEREQUEST']._serialized_start=280
-  _globals['_AGREEREQUEST']._serialized_end=465
-  _globals['_AGREERESPONSE']._serialized_start=468
-  _globals['_AGREERESPONSE']._serialized_end=682
-  _globals['_FETCHSTATEREQUEST']._serialized_start=684
-  _globals['_FETCHSTATEREQUEST']._serialized_end=761
-  _globals['_FETCHSTATERESPONSE']._serialized_start=764
-  _globals['_FETCHSTATERESPONSE']._serialized_end=960
-  _globals['_MIGRATIONSERVICE']._serialized_start=963
-  _globals['_MIGRATIONSERVICE']._serialized_end=1154
+  _globals['_MIGRATIONROUTE']._serialized_end=132
+  _globals['_LOGPOSITION']._serialized_start=134
+  _globals['_LOGPOSITION']._serialized_end=176
+  _globals['_BALLOT']._serialized_start=178
+  _globals['_BALLOT']._serialized_end=218
+  _globals['_AGREEREQUEST']._serialized_start=221
+  _globals['_AGREEREQUEST']._serialized_end=381
+  _globals['_AGREERESPONSE']._serialized_start=384
+  _globals['_AGREERESPONSE']._serialized_end=559
+  _globals['_FETCHSTATEREQUEST']._serialized_start=561
+  _globals['_FETCHSTATEREQUEST']._serialized_end=631
+  _globals['_FETCHSTATERESPONSE']._serialized_start=634
+  _globals['_FETCHSTATERESPONSE']._serialized_end=779
+  _globals['_MIGRATIONSERVICE']._serialized_start=782
+  _globals['_MIGRATIONSERVICE']._serialized_end=973
 # @@protoc_insertion_point(module_scope)

@@ -5,7 +5,7 @@
 # Protobuf Python Version: 7.35.1
 """Generated protocol buffer code."""
 from google.protobuf import descriptor as _descriptor
-from google.protobuf import descriptor_pool as _descriptor_pool
+from kvraft import descriptors as _descriptors
 from google.protobuf import symbol_database as _symbol_database
 from google.protobuf.internal import builder as _builder
 # @@protoc_insertion_point(imports)
@@ -17,7 +17,7 @@ from kvraft.v1 import cluster_pb2 as kvraft_dot_v1_dot_cluster__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1dkvraft/internal/v1/raft.proto\x12\x12kvraft.internal.v1\x1a\x17kvraft/v1/cluster.proto\x1a\x19kvraft/v1/operation.proto\"\xff\x01\n\x08\x45nvelope\x12\x1d\n\ncluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n\tsender_id\x18\x02 \x01(\x04R\x08senderId\x12\x1b\n\ttarget_id\x18\x03 \x01(\x04R\x08targetId\x12-\n\x12sender_incarnation\x18\x04 \x01(\x06R\x11senderIncarnation\x12-\n\x12target_incarnation\x18\x05 \x01(\x06R\x11targetIncarnation\x12<\n\x0csender_build\x18\x06 \x01(\x0b\x32\x19.kvraft.internal.v1.BuildR\x0bsenderBuild\"[\n\x05\x42uild\x12\x18\n\x07version\x18\x01 \x01(\tR\x07version\x12\x1b\n\tlevel_min\x18\x02 \x01(\rR\x08levelMin\x12\x1b\n\tlevel_max\x18\x03 \x01(\rR\x08levelMax\"~\n\x0bMeetRequest\x12\x38\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.EnvelopeR\x08\x65nvelope\x12!\n\x0c\x63luster_name\x18\x02 \x01(\tR\x0b\x63lusterName\x12\x12\n\x04\x63\x65ll\x18\x03 \x01(\rR\x04\x63\x65ll\"C\n\x0cMeetResponse\x12\x14\n\x05joins\x18\x01 \x01(\x08R\x05joins\x12\x1d\n\ncluster_id\x18\x02 \x01(\x06R\tclusterId\"\xf8\x01\n\x12RequestVoteRequest\x12\x38\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.EnvelopeR\x08\x65nvelope\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term\x12$\n\x0elast_log_index\x18\x03 \x01(\x04R\x0clastLogIndex\x12\"\n\rlast_log_term\x18\x04 \x01(\x04R\x0blastLogTerm\x12\x19\n\x08pre_vote\x18\x05 \x01(\x08R\x07preVote\x12/\n\x13leadership_transfer\x18\x06 \x01(\x08R\x12leadershipTransfer\"L\n\x13RequestVoteResponse\x12\x12\n\x04term\x18\x01 \x01(\x04R\x04term\x12!\n\x0cvote_granted\x18\x02 \x01(\x08R\x0bvoteGranted\"~\n\x08LogEntry\x12\x14\n\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term\x12\x34\n\x04kind\x18\x03 \x01(\x0e\x32 .kvraft.internal.v1.LogEntryKindR\x04kind\x12\x12\n\x04\x64\x61ta\x18\x04 \x01(\x0cR\x04\x64\x61ta\"\xaf\t\n\x14\x41ppendEntriesRequest\x12\x38\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.EnvelopeR\x08\x65nvelope\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term\x12I\n\x06\x61ppend\x18\x03 \x01(\x0b\x32/.kvraft.internal.v1.AppendEntriesRequest.AppendH\x00R\x06\x61ppend\x12R\n\theartbeat\x18\x04 \x01(\x0b\x32\x32.kvraft.internal.v1.AppendEntriesRequest.HeartbeatH\x00R\theartbeat\x12V\n\x0btimeout_now\x18\x05 \x01(\x0b\x32\x33.kvraft.internal.v1.AppendEntriesRequest.TimeoutNowH\x00R\ntimeoutNow\x12\x62\n\x0f\x64igest_question\x18\x06 \x01(\x0b\x32\x37.kvraft.internal.v1.AppendEntriesRequest.DigestQuestionH\x00R\x0e\x64igestQuestion\x12\x65\n\x10\x64ivergence_found\x18\x07 \x01(\x0b\x32\x38.kvraft.internal.v1.AppendEntriesRequest.DivergenceFoundH\x00R\x0f\x64ivergenceFound\x1a\xf7\x01\n\x06\x41ppend\x12$\n\x0eprev_log_index\x18\x01 \x01(\x04R\x0cprevLogIndex\x12\"\n\rprev_log_term\x18\x02 \x01(\x04R\x0bprevLogTerm\x12\x36\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x1c.kvraft.internal.v1.LogEntryR\x07\x65ntries\x12#\n\rleader_commit\x18\x04 \x01(\x04R\x0cleaderCommit\x12\x46\n\x06traces\x18\x05 \x03(\x0b\x32..kvraft.internal.v1.AppendEntriesRequest.TraceR\x06traces\x1a\x35\n\x05Trace\x12\x14\n\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n\x06parent\x18\x02 \x01(\tR\x06parent\x1a\xb7\x01\n\tHeartbeat\x12!\n\x0c\x63ommit_index\x18\x01 \x01(\x04R\x0b\x63ommitIndex\x12\x14\n\x05round\x18\x02 \x01(\x04R\x05round\x12\x19\n\x08\x64\x65lay_ms\x18\x03 \x01(\rR\x07\x64\x65layMs\x12\x17\n\x07\x64isk_ms\x18\x04 \x01(\rR\x06\x64iskMs\x12&\n\x0f\x66\x61stest_disk_ms\x18\x05 \x01(\rR\rfastestDiskMs\x12\x15\n\x06lag_ms\x18\x06 \x01(\rR\x05lagMs\x1a\x0c\n\nTimeoutNow\x1a\x35\n\x0e\x44igestQuestion\x12#\n\rapplied_index\x18\x01 \x01(\x04R\x0c\x61ppliedIndex\x1aN\n\x0f\x44ivergenceFound\x12#\n\rapplied_index\x18\x01 \x01(\x04R\x0c\x61ppliedIndex\x12\x16\n\x06\x64igest\x18\x02 \x01(\x06R\x06\x64igestB\x07\n\x05\x66rame\"\x9f\x07\n\x15\x41ppendEntriesResponse\x12\x12\n\x04term\x18\x01 \x01(\x04R\x04term\x12P\n\x08\x61\x63\x63\x65pted\x18\x02 \x01(\x0b\x32\x32.kvraft.internal.v1.AppendEntriesResponse.AcceptedH\x00R\x08\x61\x63\x63\x65pted\x12M\n\x07refused\x18\x03 \x01(\x0b\x32\x31.kvraft.internal.v1.AppendEntriesResponse.RefusedH\x00R\x07refused\x12]\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x36.kvraft.internal.v1.AppendEntriesResponse.HeartbeatAckH\x00R\x0cheartbeatAck\x12Z\n\x0cstate_digest\x18\x05 \x01(\x0b\x32\x35.kvraft.internal.v1.AppendEntriesResponse.StateDigestH\x00R\x0bstateDigest\x1a+\n\x08\x41\x63\x63\x65pted\x12\x1f\n\x0bmatch_index\x18\x01 \x01(\x04R\nmatchIndex\x1al\n\x07Refused\x12%\n\x0erejected_index\x18\x01 \x01(\x04R\rrejectedIndex\x12\x1d\n\nhint_index\x18\x02 \x01(\x04R\thintIndex\x12\x1b\n\thint_term\x18\x03 \x01(\x04R\x08hintTerm\x1a\xa5\x02\n\x0cHeartbeatAck\x12\x14\n\x05round\x18\x01 \x01(\x04R\x05round\x12\x17\n\x07wall_ms\x18\x02 \x01(\x04R\x06wallMs\x12\'\n\x0f\x66ollows_commits\x18\x03 \x01(\x08R\x0e\x66ollowsCommits\x12\x1a\n\x08\x64iverged\x18\x04 \x01(\x08R\x08\x64iverged\x12\x38\n\x08\x66ullness\x18\x05 \x01(\x0e\x32\x1c.kvraft.internal.v1.FullnessR\x08\x66ullness\x12\x14\n\x05\x66\x61ult\x18\x06 \x01(\rR\x05\x66\x61ult\x12\x19\n\x08\x64\x65lay_ms\x18\x07 \x01(\rR\x07\x64\x65layMs\x12\x1d\n\npromise_ms\x18\x08 \x01(\rR\tpromiseMs\x12\x17\n\x07\x64isk_ms\x18\t \x01(\rR\x06\x64iskMs\x1aJ\n\x0bStateDigest\x12#\n\rapplied_index\x18\x01 \x01(\x04R\x0c\x61ppliedIndex\x12\x16\n\x06\x64igest\x18\x02 \x01(\x06R\x06\x64igestB\x07\n\x05\x66rame\"\xc1\x05\n\x16InstallSnapshotRequest\x12K\n\x06header\x18\x01 \x01(\x0b\x32\x31.kvraft.internal.v1.InstallSnapshotRequest.HeaderH\x00R\x06header\x12\x45\n\x04rows\x18\x02 \x01(\x0b\x32/.kvraft.internal.v1.InstallSnapshotRequest.RowsH\x00R\x04rows\x12N\n\x07trailer\x18\x03 \x01(\x0b\x32\x32.kvraft.internal.v1.InstallSnapshotRequest.TrailerH\x00R\x07trailer\x1a\x9f\x02\n\x06Header\x12\x38\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.EnvelopeR\x08\x65nvelope\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term\x12.\n\x13last_included_index\x18\x03 \x01(\x04R\x11lastIncludedIndex\x12,\n\x12last_included_term\x18\x04 \x01(\x04R\x10lastIncludedTerm\x12$\n\rconfiguration\x18\x07 \x01(\x0cR\rconfiguration\x12\x1f\n\x0bstate_bytes\x18\x08 \x01(\x04R\nstateBytesJ\x04\x08\x05\x10\x06J\x04\x08\x06\x10\x07R\tvoter_idsR\x0blearner_ids\x1a\x32\n\x04Rows\x12\x12\n\x04keys\x18\x01 \x03(\x0cR\x04keys\x12\x16\n\x06values\x18\x02 \x03(\x0cR\x06values\x1a\x65\n\x07Trailer\x12\x1b\n\trow_count\x18\x01 \x01(\x04R\x08rowCount\x12\x1a\n\x08\x63hecksum\x18\x02 \x01(\x0cR\x08\x63hecksum\x12!\n\x0cstate_digest\x18\x03 \x01(\x06R\x0bstateDigestB\x06\n\x04part\"-\n\x17InstallSnapshotResponse\x12\x12\n\x04term\x18\x01 \x01(\x04R\x04term\"\xb7\x07\n\x0e\x46orwardRequest\x12\x38\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.EnvelopeR\x08\x65nvelope\x12@\n\x05group\x18\x02 \x01(\x0b\x32(.kvraft.internal.v1.ForwardRequest.GroupH\x00R\x05group\x12=\n\x04read\x18\x03 \x01(\x0b\x32\'.kvraft.internal.v1.ForwardRequest.ReadH\x00R\x04read\x12\x43\n\x06\x63hange\x18\x04 \x01(\x0b\x32).kvraft.internal.v1.ForwardRequest.ChangeH\x00R\x06\x63hange\x1a\x98\x01\n\x05Group\x12\x19\n\x08group_id\x18\x01 \x01(\x06R\x07groupId\x12\x12\n\x04term\x18\x02 \x01(\x04R\x04term\x12\x1f\n\x0bgrows_state\x18\x03 \x01(\x08R\ngrowsState\x12\x1a\n\x08\x63ommands\x18\x04 \x03(\x0cR\x08\x63ommands\x12#\n\rtrace_parents\x18\x05 \x03(\tR\x0ctraceParents\x1a\xdf\x03\n\x06\x43hange\x12\x1b\n\tchange_id\x18\x01 \x01(\x04R\x08\x63hangeId\x12/\n\x03\x61\x64\x64\x18\x02 \x01(\x0b\x32\x1b.kvraft.v1.AddMemberRequestH\x00R\x03\x61\x64\x64\x12\x38\n\x06update\x18\x03 \x01(\x0b\x32\x1e.kvraft.v1.UpdateMemberRequestH\x00R\x06update\x12;\n\x07promote\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.PromoteMemberRequestH\x00R\x07promote\x12\x38\n\x06remove\x18\x05 \x01(\x0b\x32\x1e.kvraft.v1.RemoveMemberRequestH\x00R\x06remove\x12\x42\n\x08transfer\x18\x06 \x01(\x0b\x32$.kvraft.v1.TransferLeadershipRequestH\x00R\x08transfer\x12\x38\n\x06reseed\x18\x07 \x01(\x0b\x32\x1e.kvraft.v1.ReseedMemberRequestH\x00R\x06reseed\x12N\n\x10\x66inalize_upgrade\x18\x08 \x01(\x0b\x32!.kvraft.v1.FinalizeUpgradeRequestH\x00R\x0f\x66inalizeUpgradeB\x08\n\x06\x63hange\x1a\x1f\n\x04Read\x12\x17\n\x07read_id\x18\x01 \x01(\x04R\x06readIdB\x07\n\x05\x66rame\"\xa0\x05\n\x0f\x46orwardResponse\x12G\n\x07refused\x18\x01 \x01(\x0b\x32+.kvraft.internal.v1.ForwardResponse.RefusedH\x00R\x07refused\x12N\n\nread_index\x18\x02 \x01(\x0b\x32-.kvraft.internal.v1.ForwardResponse.ReadIndexH\x00R\treadIndex\x12Q\n\x0bread_failed\x18\x03 \x01(\x0b\x32..kvraft.internal.v1.ForwardResponse.ReadFailedH\x00R\nreadFailed\x12G\n\x07\x63hanged\x18\x04 \x01(\x0b\x32+.kvraft.internal.v1.ForwardResponse.ChangedH\x00R\x07\x63hanged\x1a\x64\n\x07\x43hanged\x12\x1b\n\tchange_id\x18\x01 \x01(\x04R\x08\x63hangeId\x12\x16\n\x06reason\x18\x02 \x01(\tR\x06reason\x12$\n\rconfiguration\x18\x03 \x01(\x0cR\rconfiguration\x1a\x85\x01\n\x07Refused\x12\x19\n\x08group_id\x18\x01 \x01(\x06R\x07groupId\x12\x39\n\x06reason\x18\x02 \x01(\x0e\x32!.kvraft.internal.v1.RefusalReasonR\x06reason\x12$\n\x0e\x66ull_member_id\x18\x03 \x01(\x04R\x0c\x66ullMemberId\x1a:\n\tReadIndex\x12\x17\n\x07read_id\x18\x01 \x01(\x04R\x06readId\x12\x14\n\x05index\x18\x02 \x01(\x04R\x05index\x1a%\n\nReadFailed\x12\x17\n\x07read_id\x18\x01 \x01(\x04R\x06readIdB\x07\n\x05\x66rame*\x85\x01\n\x0cLogEntryKind\x12\x1e\n\x1aLOG_ENTRY_KIND_UNSPECIFIED\x10\x00\x12\x17\n\x13LOG_ENTRY_KIND_NOOP\x10\x01\x12\x1a\n\x16LOG_ENTRY_KIND_COMMAND\x10\x02\x12 \n\x1cLOG_ENTRY_KIND_CONFIGURATION\x10\x03*s\n\x08\x46ullness\x12\x18\n\x14\x46ULLNESS_UNSPECIFIED\x10\x00\x12\x10\n\x0c\x46ULLNESS_LOW\x10\x01\x12\x11\n\rFULLNESS_FULL\x10\x02\x12\x12\n\x0e\x46ULLNESS_SPENT\x10\x03\x12\x14\n\x10\x46ULLNESS_STALLED\x10\x04*\xa6\x01\n\rRefusalReason\x12\x1e\n\x1aREFUSAL_REASON_UNSPECIFIED\x10\x00\x12\x1d\n\x19REFUSAL_REASON_NOT_LEADER\x10\x01\x12\x1d\n\x19REFUSAL_REASON_OVERLOADED\x10\x02\x12\x1b\n\x17REFUSAL_REASON_NO_SPACE\x10\x03\x12\x1a\n\x16REFUSAL_REASON_INVALID\x10\x04\x32\x9a\x04\n\x0bRaftService\x12h\n\x0bRequestVote\x12&.kvraft.internal.v1.RequestVoteRequest\x1a\'.kvraft.internal.v1.RequestVoteResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04\x12r\n\rAppendEntries\x12(.kvraft.internal.v1.AppendEntriesRequest\x1a).kvraft.internal.v1.AppendEntriesResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x30\x01\x12v\n\x0fInstallSnapshot\x12*.kvraft.internal.v1.InstallSnapshotRequest\x1a+.kvraft.internal.v1.InstallSnapshotResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x12`\n\x07\x46orward\x12\".kvraft.internal.v1.ForwardRequest\x1a#.kvraft.internal.v1.ForwardResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x30\x01\x12S\n\x04Meet\x12\x1f.kvraft.internal.v1.MeetRequest\x1a .kvraft.internal.v1.MeetResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x1dkvraft/internal/v1/raft.proto\x12\x12kvraft.internal.v1\x1a\x17kvraft/v1/cluster.proto\x1a\x19kvraft/v1/operation.proto\"\xad\x01\n\x08\x45nvelope\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x11\n\tsender_id\x18\x02 \x01(\x04\x12\x11\n\ttarget_id\x18\x03 \x01(\x04\x12\x1a\n\x12sender_incarnation\x18\x04 \x01(\x06\x12\x1a\n\x12target_incarnation\x18\x05 \x01(\x06\x12/\n\x0csender_build\x18\x06 \x01(\x0b\x32\x19.kvraft.internal.v1.Build\">\n\x05\x42uild\x12\x0f\n\x07version\x18\x01 \x01(\t\x12\x11\n\tlevel_min\x18\x02 \x01(\r\x12\x11\n\tlevel_max\x18\x03 \x01(\r\"a\n\x0bMeetRequest\x12.\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.Envelope\x12\x14\n\x0c\x63luster_name\x18\x02 \x01(\t\x12\x0c\n\x04\x63\x65ll\x18\x03 \x01(\r\"1\n\x0cMeetResponse\x12\r\n\x05joins\x18\x01 \x01(\x08\x12\x12\n\ncluster_id\x18\x02 \x01(\x06\"\xb0\x01\n\x12RequestVoteRequest\x12.\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.Envelope\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x16\n\x0elast_log_index\x18\x03 \x01(\x04\x12\x15\n\rlast_log_term\x18\x04 \x01(\x04\x12\x10\n\x08pre_vote\x18\x05 \x01(\x08\x12\x1b\n\x13leadership_transfer\x18\x06 \x01(\x08\"9\n\x13RequestVoteResponse\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x14\n\x0cvote_granted\x18\x02 \x01(\x08\"e\n\x08LogEntry\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12.\n\x04kind\x18\x03 \x01(\x0e\x32 .kvraft.internal.v1.LogEntryKind\x12\x0c\n\x04\x64\x61ta\x18\x04 \x01(\x0c\"\xb6\x07\n\x14\x41ppendEntriesRequest\x12.\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.Envelope\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x41\n\x06\x61ppend\x18\x03 \x01(\x0b\x32/.kvraft.internal.v1.AppendEntriesRequest.AppendH\x00\x12G\n\theartbeat\x18\x04 \x01(\x0b\x32\x32.kvraft.internal.v1.AppendEntriesRequest.HeartbeatH\x00\x12J\n\x0btimeout_now\x18\x05 \x01(\x0b\x32\x33.kvraft.internal.v1.AppendEntriesRequest.TimeoutNowH\x00\x12R\n\x0f\x64igest_question\x18\x06 \x01(\x0b\x32\x37.kvraft.internal.v1.AppendEntriesRequest.DigestQuestionH\x00\x12T\n\x10\x64ivergence_found\x18\x07 \x01(\x0b\x32\x38.kvraft.internal.v1.AppendEntriesRequest.DivergenceFoundH\x00\x1a\xbd\x01\n\x06\x41ppend\x12\x16\n\x0eprev_log_index\x18\x01 \x01(\x04\x12\x15\n\rprev_log_term\x18\x02 \x01(\x04\x12-\n\x07\x65ntries\x18\x03 \x03(\x0b\x32\x1c.kvraft.internal.v1.LogEntry\x12\x15\n\rleader_commit\x18\x04 \x01(\x04\x12>\n\x06traces\x18\x05 \x03(\x0b\x32..kvraft.internal.v1.AppendEntriesRequest.Trace\x1a&\n\x05Trace\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06parent\x18\x02 \x01(\t\x1a|\n\tHeartbeat\x12\x14\n\x0c\x63ommit_index\x18\x01 \x01(\x04\x12\r\n\x05round\x18\x02 \x01(\x04\x12\x10\n\x08\x64\x65lay_ms\x18\x03 \x01(\r\x12\x0f\n\x07\x64isk_ms\x18\x04 \x01(\r\x12\x17\n\x0f\x66\x61stest_disk_ms\x18\x05 \x01(\r\x12\x0e\n\x06lag_ms\x18\x06 \x01(\r\x1a\x0c\n\nTimeoutNow\x1a\'\n\x0e\x44igestQuestion\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x1a\x38\n\x0f\x44ivergenceFound\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x06\x42\x07\n\x05\x66rame\"\xcf\x05\n\x15\x41ppendEntriesResponse\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x46\n\x08\x61\x63\x63\x65pted\x18\x02 \x01(\x0b\x32\x32.kvraft.internal.v1.AppendEntriesResponse.AcceptedH\x00\x12\x44\n\x07refused\x18\x03 \x01(\x0b\x32\x31.kvraft.internal.v1.AppendEntriesResponse.RefusedH\x00\x12O\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x36.kvraft.internal.v1.AppendEntriesResponse.HeartbeatAckH\x00\x12M\n\x0cstate_digest\x18\x05 \x01(\x0b\x32\x35.kvraft.internal.v1.AppendEntriesResponse.StateDigestH\x00\x1a\x1f\n\x08\x41\x63\x63\x65pted\x12\x13\n\x0bmatch_index\x18\x01 \x01(\x04\x1aH\n\x07Refused\x12\x16\n\x0erejected_index\x18\x01 \x01(\x04\x12\x12\n\nhint_index\x18\x02 \x01(\x04\x12\x11\n\thint_term\x18\x03 \x01(\x04\x1a\xcf\x01\n\x0cHeartbeatAck\x12\r\n\x05round\x18\x01 \x01(\x04\x12\x0f\n\x07wall_ms\x18\x02 \x01(\x04\x12\x17\n\x0f\x66ollows_commits\x18\x03 \x01(\x08\x12\x10\n\x08\x64iverged\x18\x04 \x01(\x08\x12.\n\x08\x66ullness\x18\x05 \x01(\x0e\x32\x1c.kvraft.internal.v1.Fullness\x12\r\n\x05\x66\x61ult\x18\x06 \x01(\r\x12\x10\n\x08\x64\x65lay_ms\x18\x07 \x01(\r\x12\x12\n\npromise_ms\x18\x08 \x01(\r\x12\x0f\n\x07\x64isk_ms\x18\t \x01(\r\x1a\x34\n\x0bStateDigest\x12\x15\n\rapplied_index\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x06\x42\x07\n\x05\x66rame\"\xab\x04\n\x16InstallSnapshotRequest\x12\x43\n\x06header\x18\x01 \x01(\x0b\x32\x31.kvraft.internal.v1.InstallSnapshotRequest.HeaderH\x00\x12?\n\x04rows\x18\x02 \x01(\x0b\x32/.kvraft.internal.v1.InstallSnapshotRequest.RowsH\x00\x12\x45\n\x07trailer\x18\x03 \x01(\x0b\x32\x32.kvraft.internal.v1.InstallSnapshotRequest.TrailerH\x00\x1a\xcf\x01\n\x06Header\x12.\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.Envelope\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x1b\n\x13last_included_index\x18\x03 \x01(\x04\x12\x1a\n\x12last_included_term\x18\x04 \x01(\x04\x12\x15\n\rconfiguration\x18\x07 \x01(\x0c\x12\x13\n\x0bstate_bytes\x18\x08 \x01(\x04J\x04\x08\x05\x10\x06J\x04\x08\x06\x10\x07R\tvoter_idsR\x0blearner_ids\x1a$\n\x04Rows\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12\x0e\n\x06values\x18\x02 \x03(\x0c\x1a\x44\n\x07Trailer\x12\x11\n\trow_count\x18\x01 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x02 \x01(\x0c\x12\x14\n\x0cstate_digest\x18\x03 \x01(\x06\x42\x06\n\x04part\"\'\n\x17InstallSnapshotResponse\x12\x0c\n\x04term\x18\x01 \x01(\x04\"\x91\x06\n\x0e\x46orwardRequest\x12.\n\x08\x65nvelope\x18\x01 \x01(\x0b\x32\x1c.kvraft.internal.v1.Envelope\x12\x39\n\x05group\x18\x02 \x01(\x0b\x32(.kvraft.internal.v1.ForwardRequest.GroupH\x00\x12\x37\n\x04read\x18\x03 \x01(\x0b\x32\'.kvraft.internal.v1.ForwardRequest.ReadH\x00\x12;\n\x06\x63hange\x18\x04 \x01(\x0b\x32).kvraft.internal.v1.ForwardRequest.ChangeH\x00\x1a\x65\n\x05Group\x12\x10\n\x08group_id\x18\x01 \x01(\x06\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x13\n\x0bgrows_state\x18\x03 \x01(\x08\x12\x10\n\x08\x63ommands\x18\x04 \x03(\x0c\x12\x15\n\rtrace_parents\x18\x05 \x03(\t\x1a\x94\x03\n\x06\x43hange\x12\x11\n\tchange_id\x18\x01 \x01(\x04\x12*\n\x03\x61\x64\x64\x18\x02 \x01(\x0b\x32\x1b.kvraft.v1.AddMemberRequestH\x00\x12\x30\n\x06update\x18\x03 \x01(\x0b\x32\x1e.kvraft.v1.UpdateMemberRequestH\x00\x12\x32\n\x07promote\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.PromoteMemberRequestH\x00\x12\x30\n\x06remove\x18\x05 \x01(\x0b\x32\x1e.kvraft.v1.RemoveMemberRequestH\x00\x12\x38\n\x08transfer\x18\x06 \x01(\x0b\x32$.kvraft.v1.TransferLeadershipRequestH\x00\x12\x30\n\x06reseed\x18\x07 \x01(\x0b\x32\x1e.kvraft.v1.ReseedMemberRequestH\x00\x12=\n\x10\x66inalize_upgrade\x18\x08 \x01(\x0b\x32!.kvraft.v1.FinalizeUpgradeRequestH\x00\x42\x08\n\x06\x63hange\x1a\x17\n\x04Read\x12\x0f\n\x07read_id\x18\x01 \x01(\x04\x42\x07\n\x05\x66rame\"\x9f\x04\n\x0f\x46orwardResponse\x12>\n\x07refused\x18\x01 \x01(\x0b\x32+.kvraft.internal.v1.ForwardResponse.RefusedH\x00\x12\x43\n\nread_index\x18\x02 \x01(\x0b\x32-.kvraft.internal.v1.ForwardResponse.ReadIndexH\x00\x12\x45\n\x0bread_failed\x18\x03 \x01(\x0b\x32..kvraft.internal.v1.ForwardResponse.ReadFailedH\x00\x12>\n\x07\x63hanged\x18\x04 \x01(\x0b\x32+.kvraft.internal.v1.ForwardResponse.ChangedH\x00\x1a\x43\n\x07\x43hanged\x12\x11\n\tchange_id\x18\x01 \x01(\x04\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x15\n\rconfiguration\x18\x03 \x01(\x0c\x1a\x66\n\x07Refused\x12\x10\n\x08group_id\x18\x01 \x01(\x06\x12\x31\n\x06reason\x18\x02 \x01(\x0e\x32!.kvraft.internal.v1.RefusalReason\x12\x16\n\x0e\x66ull_member_id\x18\x03 \x01(\x04\x1a+\n\tReadIndex\x12\x0f\n\x07read_id\x18\x01 \x01(\x04\x12\r\n\x05index\x18\x02 \x01(\x04\x1a\x1d\n\nReadFailed\x12\x0f\n\x07read_id\x18\x01 \x01(\x04\x42\x07\n\x05\x66rame*\x85\x01\n\x0cLogEntryKind\x12\x1e\n\x1aLOG_ENTRY_KIND_UNSPECIFIED\x10\x00\x12\x17\n\x13LOG_ENTRY_KIND_NOOP\x10\x01\x12\x1a\n\x16LOG_ENTRY_KIND_COMMAND\x10\x02\x12 \n\x1cLOG_ENTRY_KIND_CONFIGURATION\x10\x03*s\n\x08\x46ullness\x12\x18\n\x14\x46ULLNESS_UNSPECIFIED\x10\x00\x12\x10\n\x0c\x46ULLNESS_LOW\x10\x01\x12\x11\n\rFULLNESS_FULL\x10\x02\x12\x12\n\x0e\x46ULLNESS_SPENT\x10\x03\x12\x14\n\x10\x46ULLNESS_STALLED\x10\x04*\xa6\x01\n\rRefusalReason\x12\x1e\n\x1aREFUSAL_REASON_UNSPECIFIED\x10\x00\x12\x1d\n\x19REFUSAL_REASON_NOT_LEADER\x10\x01\x12\x1d\n\x19REFUSAL_REASON_OVERLOADED\x10\x02\x12\x1b\n\x17REFUSAL_REASON_NO_SPACE\x10\x03\x12\x1a\n\x16REFUSAL_REASON_INVALID\x10\x04\x32\x9a\x04\n\x0bRaftService\x12h\n\x0bRequestVote\x12&.kvraft.internal.v1.RequestVoteRequest\x1a\'.kvraft.internal.v1.RequestVoteResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04\x12r\n\rAppendEntries\x12(.kvraft.internal.v1.AppendEntriesRequest\x1a).kvraft.internal.v1.AppendEntriesResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x30\x01\x12v\n\x0fInstallSnapshot\x12*.kvraft.internal.v1.InstallSnapshotRequest\x1a+.kvraft.internal.v1.InstallSnapshotResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x12`\n\x07\x46orward\x12\".kvraft.internal.v1.ForwardRequest\x1a#.kvraft.internal.v1.ForwardResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04(\x01\x30\x01\x12S\n\x04Meet\x12\x1f.kvraft.internal.v1.MeetRequest\x1a .kvraft.internal.v1.MeetResponse\"\x08\xaa\xbb\x18\x04\x10\x02\x18\x04\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,78 +34,78 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RAFTSERVICE'].methods_by_name['Forward']._serialized_options = b'\252\273\030\004\020\002\030\004'
   _globals['_RAFTSERVICE'].methods_by_name['Meet']._loaded_options = None
   _globals['_RAFTSERVICE'].methods_by_name['Meet']._serialized_options = b'\252\273\030\004\020\002\030\004'
-  _globals['_LOGENTRYKIND']._serialized_start=5627
-  _globals['_LOGENTRYKIND']._serialized_end=5760
-  _globals['_FULLNESS']._serialized_start=5762
-  _globals['_FULLNESS']._serialized_end=5877
-  _globals['_REFUSALREASON']._serialized_start=5880
-  _globals['_REFUSALREASON']._serialized_end=6046
+  _globals['_LOGENTRYKIND']._serialized_start=4445
+  _globals['_LOGENTRYKIND']._serialized_end=4578
+  _globals['_FULLNESS']._serialized_start=4580
+  _globals['_FULLNESS']._serialized_end=4695
+  _globals['_REFUSALREASON']._serialized_start=4698
+  _globals['_REFUSALREASON']._serialized_end=4864
   _globals['_ENVELOPE']._serialized_start=106
-  _globals['_ENVELOPE']._serialized_end=361
-  _globals['_BUILD']._serialized_start=363
-  _globals['_BUILD']._serialized_end=454
-  _globals['_MEETREQUEST']._serialized_start=456
-  _globals['_MEETREQUEST']._serialized_end=582
-  _globals['_MEETRESPONSE']._serialized_start=584
-  _globals['_MEETRESPONSE']._serialized_end=651
-  _globals['_REQUESTVOTEREQUEST']._serialized_start=654
-  _globals['_REQUESTVOTEREQUEST']._serialized_end=902
-  _globals['_REQUESTVOTERESPONSE']._serialized_start=904
-  _globals['_REQUESTVOTERESPONSE']._serialized_end=980
-  _globals['_LOGENTRY']._serialized_start=982
-  _globals['_LOGENTRY']._serialized_end=1108
-  _globals['_APPENDENTRIESREQUEST']._serialized_start=1111
-  _globals['_APPENDENTRIESREQUEST']._serialized_end=2310
-  _globals['_APPENDENTRIESREQUEST_APPEND']._serialized_start=1664
-  _globals['_APPENDENTRIESREQUEST_APPEND']._serialized_end=1911
-  _globals['_APPENDENTRIESREQUEST_TRACE']._serialized_start=1913
-  _globals['_APPENDENTRIESREQUEST_TRACE']._serialized_end=1966
-  _globals['_APPENDENTRIESREQUEST_HEARTBEAT']._serialized_start=1969
-  _globals['_APPENDENTRIESREQUEST_HEARTBEAT']._serialized_end=2152
-  _globals['_APPENDENTRIESREQUEST_TIMEOUTNOW']._serialized_start=2154
-  _globals['_APPENDENTRIESREQUEST_TIMEOUTNOW']._serialized_end=2166
-  _globals['_APPENDENTRIESREQUEST_DIGESTQUESTION']._serialized_start=2168
-  _globals['_APPENDENTRIESREQUEST_DIGESTQUESTION']._serialized_end=2221
-  _globals['_APPENDENTRIESREQUEST_DIVERGENCEFOUND']._serialized_start=2223
-  _globals['_APPENDENTRIESREQUEST_DIVERGENCEFOUND']._serialized_end=2301
-  _globals['_APPENDENTRIESRESPONSE']._serialized_start=2313
-  _globals['_APPENDENTRIESRESPONSE']._serialized_end=3240
-  _globals['_APPENDENTRIESRESPONSE_ACCEPTED']._serialized_start=2706
-  _globals['_APPENDENTRIESRESPONSE_ACCEPTED']._serialized_end=2749
-  _globals['_APPENDENTRIESRESPONSE_REFUSED']._serialized_start=2751
-  _globals['_APPENDENTRIESRESPONSE_REFUSED']._serialized_end=2859
-  _globals['_APPENDENTRIESRESPONSE_HEARTBEATACK']._serialized_start=2862
-  _globals['_APPENDENTRIESRESPONSE_HEARTBEATACK']._serialized_end=3155
-  _globals['_APPENDENTRIESRESPONSE_STATEDIGEST']._serialized_start=3157
-  _globals['_APPENDENTRIESRESPONSE_STATEDIGEST']._serialized_end=3231
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=3243
-  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=3948
-  _globals['_INSTALLSNAPSHOTREQUEST_HEADER']._serialized_start=3498
-  _globals['_INSTALLSNAPSHOTREQUEST_HEADER']._serialized_end=3785
-  _globals['_INSTALLSNAPSHOTREQUEST_ROWS']._serialized_start=3787
-  _globals['_INSTALLSNAPSHOTREQUEST_ROWS']._serialized_end=3837
-  _globals['_INSTALLSNAPSHOTREQUEST_TRAILER']._serialized_start=3839
-  _globals['_INSTALLSNAPSHOTREQUEST_TRAILER']._serialized_end=3940
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=3950
-  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=3995
-  _globals['_FORWARDREQUEST']._serialized_start=3998
-  _globals['_FORWARDREQUEST']._serialized_end=4949
-  _globals['_FORWARDREQUEST_GROUP']._serialized_start=4273
-  _globals['_FORWARDREQUEST_GROUP']._serialized_end=4425
-  _globals['_FORWARDREQUEST_CHANGE']._serialized_start=4428
-  _globals['_FORWARDREQUEST_CHANGE']._serialized_end=4907
-  _globals['_FORWARDREQUEST_READ']._serialized_start=4909
-  _globals['_FORWARDREQUEST_READ']._serialized_end=4940
-  _globals['_FORWARDRESPONSE']._serialized_start=4952
-  _globals['_FORWARDRESPONSE']._serialized_end=5624
-  _globals['_FORWARDRESPONSE_CHANGED']._serialized_start=5280
-  _globals['_FORWARDRESPONSE_CHANGED']._serialized_end=5380
-  _globals['_FORWARDRESPONSE_REFUSED']._serialized_start=5383
-  _globals['_FORWARDRESPONSE_REFUSED']._serialized_end=5516
-  _globals['_FORWARDRESPONSE_READINDEX']._serialized_start=5518
-  _globals['_FORWARDRESPONSE_READINDEX']._serialized_end=5576
-  _globals['_FORWARDRESPONSE_READFAILED']._serialized_start=5578
-  _globals['_FORWARDRESPONSE_READFAILED']._serialized_end=5615
-  _globals['_RAFTSERVICE']._serialized_start=6049
-  _globals['_RAFTSERVICE']._serialized_end=6587
+  _globals['_ENVELOPE']._serialized_end=279
+  _globals['_BUILD']._serialized_start=281
+  _globals['_BUILD']._serialized_end=343
+  _globals['_MEETREQUEST']._serialized_start=345
+  _globals['_MEETREQUEST']._serialized_end=442
+  _globals['_MEETRESPONSE']._serialized_start=444
+  _globals['_MEETRESPONSE']._serialized_end=493
+  _globals['_REQUESTVOTEREQUEST']._serialized_start=496
+  _globals['_REQUESTVOTEREQUEST']._serialized_end=672
+  _globals['_REQUESTVOTERESPONSE']._serialized_start=674
+  _globals['_REQUESTVOTERESPONSE']._serialized_end=731
+  _globals['_LOGENTRY']._serialized_start=733
+  _globals['_LOGENTRY']._serialized_end=834
+  _globals['_APPENDENTRIESREQUEST']._serialized_start=837
+  _globals['_APPENDENTRIESREQUEST']._serialized_end=1787
+  _globals['_APPENDENTRIESREQUEST_APPEND']._serialized_start=1310
+  _globals['_APPENDENTRIESREQUEST_APPEND']._serialized_end=1499
+  _globals['_APPENDENTRIESREQUEST_TRACE']._serialized_start=1501
+  _globals['_APPENDENTRIESREQUEST_TRACE']._serialized_end=1539
+  _globals['_APPENDENTRIESREQUEST_HEARTBEAT']._serialized_start=1541
+  _globals['_APPENDENTRIESREQUEST_HEARTBEAT']._serialized_end=1665
+  _globals['_APPENDENTRIESREQUEST_TIMEOUTNOW']._serialized_start=1667
+  _globals['_APPENDENTRIESREQUEST_TIMEOUTNOW']._serialized_end=1679
+  _globals['_APPENDENTRIESREQUEST_DIGESTQUESTION']._serialized_start=1681
+  _globals['_APPENDENTRIESREQUEST_DIGESTQUESTION']._serialized_end=1720
+  _globals['_APPENDENTRIESREQUEST_DIVERGENCEFOUND']._serialized_start=1722
+  _globals['_APPENDENTRIESREQUEST_DIVERGENCEFOUND']._serialized_end=1778
+  _globals['_APPENDENTRIESRESPONSE']._serialized_start=1790
+  _globals['_APPENDENTRIESRESPONSE']._serialized_end=2509
+  _globals['_APPENDENTRIESRESPONSE_ACCEPTED']._serialized_start=2131
+  _globals['_APPENDENTRIESRESPONSE_ACCEPTED']._serialized_end=2162
+  _globals['_APPENDENTRIESRESPONSE_REFUSED']._serialized_start=2164
+  _globals['_APPENDENTRIESRESPONSE_REFUSED']._serialized_end=2236
+  _globals['_APPENDENTRIESRESPONSE_HEARTBEATACK']._serialized_start=2239
+  _globals['_APPENDENTRIESRESPONSE_HEARTBEATACK']._serialized_end=2446
+  _globals['_APPENDENTRIESRESPONSE_STATEDIGEST']._serialized_start=2448
+  _globals['_APPENDENTRIESRESPONSE_STATEDIGEST']._serialized_end=2500
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_start=2512
+  _globals['_INSTALLSNAPSHOTREQUEST']._serialized_end=3067
+  _globals['_INSTALLSNAPSHOTREQUEST_HEADER']._serialized_start=2744
+  _globals['_INSTALLSNAPSHOTREQUEST_HEADER']._serialized_end=2951
+  _globals['_INSTALLSNAPSHOTREQUEST_ROWS']._serialized_start=2953
+  _globals['_INSTALLSNAPSHOTREQUEST_ROWS']._serialized_end=2989
+  _globals['_INSTALLSNAPSHOTREQUEST_TRAILER']._serialized_start=2991
+  _globals['_INSTALLSNAPSHOTREQUEST_TRAILER']._serialized_end=3059
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_start=3069
+  _globals['_INSTALLSNAPSHOTRESPONSE']._serialized_end=3108
+  _globals['_FORWARDREQUEST']._serialized_start=3111
+  _globals['_FORWARDREQUEST']._serialized_end=3896
+  _globals['_FORWARDREQUEST_GROUP']._serialized_start=3354
+  _globals['_FORWARDREQUEST_GROUP']._serialized_end=3455
+  _globals['_FORWARDREQUEST_CHANGE']._serialized_start=3458
+  _globals['_FORWARDREQUEST_CHANGE']._serialized_end=3862
+  _globals['_FORWARDREQUEST_READ']._serialized_start=3864
+  _globals['_FORWARDREQUEST_READ']._serialized_end=3887
+  _globals['_FORWARDRESPONSE']._serialized_start=3899
+  _globals['_FORWARDRESPONSE']._serialized_end=4442
+  _globals['_FORWARDRESPONSE_CHANGED']._serialized_start=4186
+  _globals['_FORWARDRESPONSE_CHANGED']._serialized_end=4253
+  _globals['_FORWARDRESPONSE_REFUSED']._serialized_start=4255
+  _globals['_FORWARDRESPONSE_REFUSED']._serialized_end=4357
+  _globals['_FORWARDRESPONSE_READINDEX']._serialized_start=4359
+  _globals['_FORWARDRESPONSE_READINDEX']._serialized_end=4402
+  _globals['_FORWARDRESPONSE_READFAILED']._serialized_start=4404
+  _globals['_FORWARDRESPONSE_READFAILED']._serialized_end=4433
+  _globals['_RAFTSERVICE']._serialized_start=4867
+  _globals['_RAFTSERVICE']._serialized_end=5405
 # @@protoc_insertion_point(module_scope)
