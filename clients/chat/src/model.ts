@@ -11,6 +11,7 @@ import { mergeReactions, reactionsOf } from "./reactions.js";
 import {
   CONVERSATIONS,
   type ConversationRow,
+  EARLY_RECEIPTS,
   EMPTY_CONVERSATION,
   entryId,
   FILES,
@@ -45,6 +46,8 @@ const ENTRIES_KEPT = 200;
 const SENT_KEPT_MS = 7 * 86_400_000;
 /** Receipts arrive in order, so the newest messages are enough to follow them while a conversation is not open. */
 const UNDELIVERED_KEPT = 16;
+/** Some never find their message, such as a silent one. */
+const EARLY_RECEIPTS_KEPT = 100;
 
 export class Model {
   readonly store: Store;
@@ -109,7 +112,8 @@ export class Model {
     const { message, unread } = delivery;
     if (!message || message.silent) return false;
     if (message.contentType === ContentType.RECEIPT) {
-      if (message.senderId !== this.userId) for (const id of message.receipt?.messageIds ?? []) this.#markDelivered(id);
+      const time = millisOf(delivery.acceptTime) ?? 0;
+      if (message.senderId !== this.userId) this.#applyReceipt(message.receipt?.messageIds ?? [], time);
       return false;
     }
     const key = keyOfMessage(message, this.userId);
@@ -357,6 +361,7 @@ export class Model {
   #awaitReceipt(key: string, row: MessageRow): void {
     const { id, revision } = row;
     this.#own.set(id, [key, revision]);
+    this.#applyEarlyReceipt(key, row);
     const { deliveredThrough, undelivered = [] } = this.conversation(key);
     if (revision <= (undelivered.at(-1)?.[1] ?? deliveredThrough) || !row.body || !this.#isRecentlySent(row)) return;
     this.update(key, { undelivered: [...undelivered.slice(1 - UNDELIVERED_KEPT), [id, revision]] });
@@ -428,6 +433,26 @@ export class Model {
       this.store.set(messagesOf(key), String(revision), undefined);
       if (senderId === this.userId) this.#own.delete(id);
     }
+  }
+
+  /** A receipt can overtake a message that this connection has not sent, and the history will not repeat it. */
+  #applyReceipt(ids: string[], time: number): void {
+    for (const id of ids) this.#markDelivered(id);
+    const unknown = ids.filter((id) => !this.#own.has(id) && !this.store.get(OUTBOX, id));
+    if (!unknown.length) return;
+    const early = new Map(this.store.get(EARLY_RECEIPTS));
+    for (const id of unknown) early.set(id, time);
+    this.store.set(EARLY_RECEIPTS, "", [...early].slice(-EARLY_RECEIPTS_KEPT));
+  }
+
+  #applyEarlyReceipt(key: string, { id, revision, time }: MessageRow): void {
+    const early = this.store.get(EARLY_RECEIPTS);
+    const receipt = early?.find(([each]) => each === id);
+    if (!early || !receipt) return;
+    const others = early.filter((each) => each !== receipt);
+    this.store.set(EARLY_RECEIPTS, "", others.length ? others : undefined);
+    const isReusedId = time - receipt[1] >= DEDUPLICATION_MS;
+    if (!isReusedId) this.#advanceDelivered(key, revision);
   }
 
   #markDelivered(id: string): void {

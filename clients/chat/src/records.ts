@@ -228,6 +228,8 @@ export const CONTACTS_CURSOR: Table<number> = "contactsCursor";
 /** `sentTo` is the revision of the device's registration that has the token, or its deletion. */
 export const PUSH: Table<{ token?: PushToken; isShared?: boolean; sentTo?: number }> = "push";
 export const PRIVACY: Table<Omit<Account, "contacts">> = "privacy";
+/** The message IDs and times of the newest receipts whose messages the device lacks. */
+export const EARLY_RECEIPTS: Table<[id: string, time: number][]> = "earlyReceipts";
 export const STATUS: Table<Omit<Status, "error"> & { error?: ErrorRow }> = "~status";
 
 // By conversation key.
