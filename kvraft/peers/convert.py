@@ -86,6 +86,7 @@ def build_from_proto(build: raft_pb2.Build) -> Build:
 
 
 def vote_to_proto(message: RequestVote, envelope: raft_pb2.Envelope) -> raft_pb2.RequestVoteRequest:
+    base_index, base_term = message.log_base or (None, None)
     return raft_pb2.RequestVoteRequest(
         envelope=envelope,
         term=message.term,
@@ -93,10 +94,13 @@ def vote_to_proto(message: RequestVote, envelope: raft_pb2.Envelope) -> raft_pb2
         last_log_term=message.last_log_term,
         pre_vote=message.pre_vote,
         leadership_transfer=message.leadership_transfer,
+        log_base_index=base_index,
+        log_base_term=base_term,
     )
 
 
 def vote_from_proto(request: raft_pb2.RequestVoteRequest) -> RequestVote:
+    log_base = Index(request.log_base_index), Term(request.log_base_term)
     return RequestVote(
         sender=NodeId(request.envelope.sender_id),
         target=NodeId(request.envelope.target_id),
@@ -105,11 +109,14 @@ def vote_from_proto(request: raft_pb2.RequestVoteRequest) -> RequestVote:
         last_log_term=Term(request.last_log_term),
         pre_vote=request.pre_vote,
         leadership_transfer=request.leadership_transfer,
+        log_base=log_base if request.HasField("log_base_index") else None,
     )
 
 
 def vote_response_to_proto(message: RequestVoteResponse) -> raft_pb2.RequestVoteResponse:
-    return raft_pb2.RequestVoteResponse(term=message.term, vote_granted=message.granted)
+    return raft_pb2.RequestVoteResponse(
+        term=message.term, vote_granted=message.granted, cannot_take_over=not message.is_successor
+    )
 
 
 def vote_response_from_proto(
@@ -121,6 +128,7 @@ def vote_response_from_proto(
         term=Term(response.term),
         granted=response.vote_granted,
         pre_vote=request.pre_vote,
+        is_successor=not response.cannot_take_over,
     )
 
 

@@ -28,6 +28,7 @@ Modules:
     thrifty                         selects the followers that a busy leader replicates to first
     snapshotting                    section 7; metadata only
     transfer                        leadership transfer (dissertation 3.10)
+    fenced                          a node without a usable state leads only to pass on its log
     membership                      membership changes (dissertation 4, with the 2015 correction)
     settings                        timeouts, windows and sizes
 

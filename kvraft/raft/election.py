@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from kvraft.raft import fenced
 from kvraft.raft.messages import RequestVote, RequestVoteResponse
 from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate
 from kvraft.raft.state import State
@@ -23,7 +24,8 @@ def on_election_timeout(state: State) -> None:
     """ "If election timeout elapses without receiving AppendEntries RPC from current leader or granting vote
     to candidate: convert to candidate". A pre-vote comes first, so that a node that cannot win does not
     depose the leader by raising the term."""
-    if not may_campaign(state) or state.now_ms < state.promised_until_ms:
+    yields_to_sound_voters = state.is_fenced and state.leader_id is not None
+    if yields_to_sound_voters or not may_campaign(state) or state.now_ms < state.promised_until_ms:
         state.become_follower(state.term, None)
         return
     if state.persisted_hard_state != state.hard_state or state.log.persisted_index < state.log.last_index:
@@ -35,7 +37,7 @@ def on_election_timeout(state: State) -> None:
         )
         return
     state.become_pre_candidate()
-    if state.configuration.has_quorum({state.node_id}):
+    if state.configuration.has_quorum({state.node_id}) and not state.is_fenced:
         start_election(state, leadership_transfer=False)
         return
     if isinstance(state.role, PreCandidate) and (last := state.role.candidacy) is not None:
@@ -44,11 +46,11 @@ def on_election_timeout(state: State) -> None:
 
 
 def may_campaign(state: State) -> bool:
-    """Returns whether this node may start an election. It must be eligible to lead, must not be installing a
+    """Returns whether this node may start an election. It must be electable, must not be installing a
     snapshot, and must have applied every membership change that it knows to be committed."""
     configurations = state.log.configurations
     return (
-        state.may_lead
+        state.is_electable
         and state.installing is None
         and state.term < TERM_MAX
         and configurations.at(state.applied_index) is configurations.at(state.commit_index)
@@ -81,6 +83,7 @@ def _request_votes(
                     last_log_term=state.log.last_term,
                     pre_vote=pre_vote,
                     leadership_transfer=leadership_transfer,
+                    log_base=(state.log.base_index, state.log.base_term) if state.is_fenced else None,
                 )
             )
 
@@ -136,6 +139,7 @@ def _send_vote_response(state: State, request: RequestVote, *, granted: bool, te
             term=term,
             granted=granted,
             pre_vote=request.pre_vote,
+            is_successor=request.log_base is None or fenced.is_successor(state, *request.log_base),
         )
     )
 
@@ -145,6 +149,8 @@ def on_request_vote_response(state: State, message: RequestVoteResponse) -> None
     match state.role:
         case PreCandidate() as role if message.pre_vote:
             current = not message.granted or message.term == state.term + 1
+            if current and message.granted and message.is_successor:
+                role.lacks_successor = False
         case (Candidate() as role) | PreCandidate(candidacy=Candidate() as role) if not message.pre_vote:
             current = message.term == state.term
         case _:
@@ -171,9 +177,9 @@ def _count_votes(state: State, role: PreCandidate | Candidate) -> None:
     """ "If votes received from majority of servers: become leader"; if a majority refused, wait as a
     follower for a better candidate."""
     if state.configuration.has_quorum(role.granted):
-        if isinstance(role, PreCandidate):
-            start_election(state, leadership_transfer=False)
-        else:
+        if isinstance(role, Candidate):
             state.become_leader()
+        elif not role.lacks_successor:
+            start_election(state, leadership_transfer=False)
     elif state.configuration.has_quorum(role.refused):
         state.become_follower(state.term, None)

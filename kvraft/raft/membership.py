@@ -12,8 +12,8 @@ correction of 2015). Without the second rule, in a cluster ABCD:
 2. B is elected by BCD, and commits "add F" on BCF.
 3. A is elected by ADE, and overwrites that committed entry.
 
-For availability, a leader also refuses a configuration without an active majority, and the promotion of a
-lagging learner (4.2.1).
+For availability, a leader also refuses a configuration without an active majority or with only fenced voters
+in it, and the promotion of a lagging learner (4.2.1).
 
 The feature level is part of the configuration, because every member must support it. A new cluster starts at
 the highest level of its first leader.
@@ -65,7 +65,7 @@ def on_change(state: State, event: ChangeMembership) -> None:
     """ "When the leader receives a request to add or remove a server from its current configuration (Cold),
     it appends the new configuration (Cnew) as an entry in its log" (4.1)."""
     match state.role:
-        case Leader(transfer=None) as leader:
+        case Leader(transfer=None) as leader if not state.is_fenced:
             outcome = _append_change(state, leader, event.change, event.heard_after_ms)
         case Leader():
             outcome = Refusal.TRANSFERRING
@@ -103,7 +103,10 @@ def _append_change(
         # The new address is used as soon as the entry is appended. If it is wrong, the other voters must be
         # able to commit both this change and its correction.
         active = [voter for voter in active if voter != change.node_id]
-    if not members.has_quorum(active):
+    has_sound_voter = any(
+        voter == state.node_id or leader.progress[voter].standing is Standing.MEMBER for voter in active
+    )
+    if not members.has_quorum(active) or not has_sound_voter:
         return Refusal.NO_MAJORITY
     index = state.append_as_leader(leader, EntryKind.CONFIGURATION, members.encode())
     if isinstance(change, Reseed):

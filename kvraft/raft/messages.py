@@ -25,6 +25,8 @@ class RequestVote:
     """Only asks whether the vote would be given (dissertation 9.6)."""
     leadership_transfer: bool = False
     """The leader requested this election, so it overrides stickiness (dissertation 4.2.3) and promises."""
+    log_base: tuple[Index, Term] | None = None
+    """From a fenced candidate, which sends no snapshot: the entry before the first of its log (`fenced`)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,6 +39,8 @@ class RequestVoteResponse:
     """The requested term if the vote is granted, and otherwise the voter's current term."""
     granted: bool
     pre_vote: bool = False
+    is_successor: bool = True
+    """False if the candidate is fenced, and this voter could not take over from it."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -11,6 +11,7 @@ from typing import assert_never
 
 from kvraft.raft import (
     election,
+    fenced,
     follower,
     lease,
     membership,
@@ -56,6 +57,9 @@ from kvraft.raft.roles import Follower, Leader, PreCandidate, RoleState
 from kvraft.raft.settings import Settings
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Standing, Term
+
+_SOUND = Standing.MEMBER
+"""Each request tests the standing, and looking up the member of an enum is slow."""
 
 
 class Raft:
@@ -109,11 +113,16 @@ class Raft:
 
     @property
     def leads(self) -> bool:
-        return type(self._state.role) is Leader
+        """Whether this node is the leader, and does more than pass on its log (`fenced`)."""
+        return type(self._state.role) is Leader and self._state.standing is _SOUND
 
     @property
     def leader_id(self) -> NodeId | None:
-        return self._state.leader_id
+        """The leader that serves requests, if it is known. A fenced node never names itself."""
+        state = self._state
+        if state.standing is not _SOUND and state.leader_id == state.node_id:
+            return None
+        return state.leader_id
 
     @property
     def hard_state(self) -> HardState:
@@ -224,7 +233,7 @@ class Raft:
                 if isinstance(state.role, Leader):
                     transfer.begin(state, state.role, target_or_best)
             case StateDiverged(standing=standing):
-                transfer.on_diverged(state, standing)
+                fenced.on_diverged(state, standing)
             case _:
                 assert_never(event)
 
@@ -301,6 +310,8 @@ class Raft:
                 transfer.expire(state, leader)
                 if state.role is not leader:
                     return
+                if state.is_fenced:
+                    fenced.hand_over(state, leader)
                 snapshotting.retry_due(state, leader)
                 # Before the heartbeats, with which a leader without a quorum would delay the next election.
                 if state.now_ms >= leader.quorum_check_due_ms:
@@ -316,7 +327,7 @@ class Raft:
         stall."""
         state = self._state
         match state.role:
-            case Leader(transfer=None) as leader:
+            case Leader(transfer=None) as leader if state.standing is _SOUND:
                 if leader.uncommitted_bytes + len(data) > state.settings.uncommitted_bytes_max:
                     refusal = Refusal.OVERLOADED
                 else:
@@ -415,7 +426,8 @@ class Raft:
             case InstallSnapshot():
                 snapshotting.on_install_snapshot(state, message)
             case TimeoutNow():
-                if isinstance(role, Follower | PreCandidate) and election.may_campaign(state):
+                is_able = election.may_campaign(state) and not state.is_fenced
+                if isinstance(role, Follower | PreCandidate) and is_able:
                     election.start_election(state, leadership_transfer=True)
             case _:
                 pass

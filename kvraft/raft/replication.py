@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.raft import lease, snapshotting, transfer
+from kvraft.raft import fenced, lease, snapshotting, transfer
 from kvraft.raft.messages import (
     AppendEntries,
     AppendEntriesAccepted,
@@ -176,5 +176,8 @@ def check_quorum(state: State, leader: Leader) -> None:
     active = {peer for peer, progress in leader.progress.items() if state.is_active(progress)}
     if not state.configuration.has_quorum(active | {state.node_id}):
         state.become_follower(state.term, None)
+    elif state.is_fenced:
+        if not fenced.has_successor(state, leader):
+            state.become_follower(state.term, None)
     elif outrun_ms > state.write_timeout_ms and is_committing:
         transfer.begin(state, leader, None)

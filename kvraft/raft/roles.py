@@ -24,13 +24,16 @@ class Follower:
 
 @dataclass(slots=True, kw_only=True)
 class PreCandidate:
-    """Collects pre-votes, without changing any term (dissertation 9.6). `granted` is less than a quorum."""
+    """Collects pre-votes, without changing any term (dissertation 9.6). `granted` is less than a quorum,
+    unless it lacks a successor."""
 
     name: ClassVar = Role.PRE_CANDIDATE
     granted: set[NodeId]
     refused: set[NodeId] = field(default_factory=set)
     candidacy: Candidate | None = None
     """Its election of the current term, which has timed out but can still be won (`election`)."""
+    lacks_successor: bool = False
+    """Whether this node is fenced, and no voter in `granted` could take over from it (`fenced`)."""
 
 
 @dataclass(slots=True, kw_only=True)

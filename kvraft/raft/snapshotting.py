@@ -14,8 +14,8 @@ from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Standing
 def offer(state: State, peer: NodeId, progress: Progress) -> None:
     """ "the leader must occasionally send snapshots to followers that lag behind. This happens when the
     leader has already discarded the next log entry that it needs to send". The follower must be active, or
-    the transfer would be wasted. A diverged state is never sent."""
-    if state.standing is not Standing.MEMBER or not state.is_active(progress):
+    the transfer would be wasted. A fenced node never sends its state."""
+    if state.is_fenced or not state.is_active(progress):
         progress.probe_sent = True  # the next heartbeat response causes a retry
         return
     progress.become_snapshot(state.applied_index)

@@ -128,11 +128,20 @@ class State:
         return self.log.configurations.latest
 
     @property
+    def is_fenced(self) -> bool:
+        return self.standing is not Standing.MEMBER
+
+    @property
     def may_lead(self) -> bool:
-        """Whether the node has not diverged, and is a voter in the committed configuration or a later one. "A
-        server that is not part of its own latest configuration should still start new elections, as it might
-        still be needed until the Cnew entry is committed" (4.2.2)."""
-        return self.standing is Standing.MEMBER and any(
+        """Whether the node may remain the leader."""
+        return self.is_electable and not self.is_fenced
+
+    @property
+    def is_electable(self) -> bool:
+        """Whether the node is a voter in the committed configuration or a later one. "A server that is not
+        part of its own latest configuration should still start new elections, as it might still be needed
+        until the Cnew entry is committed" (4.2.2)."""
+        return any(
             self.node_id in configuration.voters
             for configuration in self.log.configurations.since(self.commit_index)
         )
@@ -176,7 +185,9 @@ class State:
         """Starts a pre-vote. The node's own counts at once, because a pre-vote changes no durable state."""
         role = self.role.candidacy if isinstance(self.role, PreCandidate) else self.role
         candidacy = role if isinstance(role, Candidate) else None
-        self._become(PreCandidate(granted={self.node_id}, candidacy=candidacy), None)
+        self._become(
+            PreCandidate(granted={self.node_id}, candidacy=candidacy, lacks_successor=self.is_fenced), None
+        )
 
     def become_candidate(self) -> None:
         """ "To begin an election, a follower increments its current term and transitions to

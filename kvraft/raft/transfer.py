@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from kvraft.raft.messages import TimeoutNow
-from kvraft.raft.roles import Candidate, Follower, Leader, PreCandidate, Transfer
+from kvraft.raft.roles import Leader, Transfer
 from kvraft.raft.state import State
 from kvraft.raft.types import NodeId, Standing
 
 
-def begin(state: State, leader: Leader, target: NodeId | None) -> None:
-    """1. "The prior leader stops accepting new client requests." The default target is the most up-to-date
-    voter. Does nothing unless the target is active and healthy."""
-    if leader.transfer is not None:
-        return
-    eligible = [
+def targets(state: State, leader: Leader) -> list[NodeId]:
+    """Returns the other voters that are active and healthy."""
+    return [
         peer
         for peer in state.configuration.voters
         if peer != state.node_id
@@ -22,6 +19,14 @@ def begin(state: State, leader: Leader, target: NodeId | None) -> None:
         and leader.progress[peer].standing is Standing.MEMBER
         and state.is_active(leader.progress[peer])
     ]
+
+
+def begin(state: State, leader: Leader, target: NodeId | None) -> None:
+    """1. "The prior leader stops accepting new client requests." The default target is the most up-to-date
+    voter. Does nothing unless the target is active and healthy."""
+    if leader.transfer is not None:
+        return
+    eligible = targets(state, leader)
     if target is None:
         target = max(eligible, key=lambda peer: leader.progress[peer].match_index, default=None)
     if target not in eligible:
@@ -51,21 +56,7 @@ def expire(state: State, leader: Leader) -> None:
 
 
 def resign(state: State, leader: Leader) -> None:
-    """Ends the term of a removed or diverged leader: by a transfer, or else by stepping down."""
+    """Ends the term of a removed or fenced leader: by a transfer, or else by stepping down."""
     begin(state, leader, None)
     if leader.transfer is None:
         state.become_follower(state.term, None)
-
-
-def on_diverged(state: State, standing: Standing) -> None:
-    """Stops this node from leading or campaigning. Its log is still correct, so it replicates and votes."""
-    if state.standing is not Standing.MEMBER:
-        return
-    state.standing = standing
-    match state.role:
-        case Leader() as leader:
-            resign(state, leader)
-        case PreCandidate() | Candidate():
-            state.become_follower(state.term, None)
-        case Follower():
-            pass

@@ -92,7 +92,7 @@ class Standing(Enum):
     """No restrictions."""
     DIVERGED = "diverged"
     """The state does not match the log, which is correct. The node replicates and votes, so the quorum is
-    unaffected, but does not lead until it has installed a snapshot."""
+    unaffected, but is fenced until it has installed a snapshot (`fenced`)."""
     DAMAGED = "damaged"
     """Like DIVERGED, but the state's own files record it, so the log does not store it."""
 

@@ -91,28 +91,34 @@ class MeetResponse(_message.Message):
     def __init__(self, joins: _Optional[bool] = ..., cluster_id: _Optional[int] = ...) -> None: ...
 
 class RequestVoteRequest(_message.Message):
-    __slots__ = ("envelope", "term", "last_log_index", "last_log_term", "pre_vote", "leadership_transfer")
+    __slots__ = ("envelope", "term", "last_log_index", "last_log_term", "pre_vote", "leadership_transfer", "log_base_index", "log_base_term")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     LAST_LOG_INDEX_FIELD_NUMBER: _ClassVar[int]
     LAST_LOG_TERM_FIELD_NUMBER: _ClassVar[int]
     PRE_VOTE_FIELD_NUMBER: _ClassVar[int]
     LEADERSHIP_TRANSFER_FIELD_NUMBER: _ClassVar[int]
+    LOG_BASE_INDEX_FIELD_NUMBER: _ClassVar[int]
+    LOG_BASE_TERM_FIELD_NUMBER: _ClassVar[int]
     envelope: Envelope
     term: int
     last_log_index: int
     last_log_term: int
     pre_vote: bool
     leadership_transfer: bool
-    def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., term: _Optional[int] = ..., last_log_index: _Optional[int] = ..., last_log_term: _Optional[int] = ..., pre_vote: _Optional[bool] = ..., leadership_transfer: _Optional[bool] = ...) -> None: ...
+    log_base_index: int
+    log_base_term: int
+    def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., term: _Optional[int] = ..., last_log_index: _Optional[int] = ..., last_log_term: _Optional[int] = ..., pre_vote: _Optional[bool] = ..., leadership_transfer: _Optional[bool] = ..., log_base_index: _Optional[int] = ..., log_base_term: _Optional[int] = ...) -> None: ...
 
 class RequestVoteResponse(_message.Message):
-    __slots__ = ("term", "vote_granted")
+    __slots__ = ("term", "vote_granted", "cannot_take_over")
     TERM_FIELD_NUMBER: _ClassVar[int]
     VOTE_GRANTED_FIELD_NUMBER: _ClassVar[int]
+    CANNOT_TAKE_OVER_FIELD_NUMBER: _ClassVar[int]
     term: int
     vote_granted: bool
-    def __init__(self, term: _Optional[int] = ..., vote_granted: _Optional[bool] = ...) -> None: ...
+    cannot_take_over: bool
+    def __init__(self, term: _Optional[int] = ..., vote_granted: _Optional[bool] = ..., cannot_take_over: _Optional[bool] = ...) -> None: ...
 
 class LogEntry(_message.Message):
     __slots__ = ("index", "term", "kind", "data")

@@ -4,7 +4,7 @@ The leader compares all members' digests at one index (`divergence`) and notifie
 majority. They record it in their log, so the fence survives restarts until they are reseeded.
 
 A node that finds damage in its state also stops applying and flushing, which could crash inside LMDB. It
-keeps its log and its vote, but cannot vote for a node whose log is behind its own.
+keeps its log and its vote, and passes that log on if the sound voters lack entries (`kvraft.raft.fenced`).
 """
 
 from __future__ import annotations

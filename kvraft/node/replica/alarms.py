@@ -263,6 +263,8 @@ def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alar
         remedy = (
             f"its log may be the only current one, so first start the other voters; with a leader, {remedy}"
         )
+    else:
+        remedy = f"it still votes, so first repair any voter that is down; then {remedy}"
     return _diverged(node_id, f"{problem}, so it cannot lead or serve requests; {remedy}")
 
 

@@ -9,6 +9,7 @@ from kvraft.node.protocols import levels
 from kvraft.node.replica.replica import Replica
 from kvraft.raft.configuration import Member
 from kvraft.raft.ready import Role
+from kvraft.raft.types import Standing
 from kvraft.v1 import cluster_pb2
 
 _ROLES = {
@@ -24,7 +25,7 @@ def status_of(replica: Replica, now_ms: int) -> cluster_pb2.StatusResponse:
     raft, state = replica.raft, replica.store
     applied, usage, sizes = state.applied, state.usage, state.sizes
     return cluster_pb2.StatusResponse(
-        role=_ROLES[raft.role],
+        role=_ROLES[raft.role if raft.standing is Standing.MEMBER else Role.FOLLOWER],
         commit_index=raft.commit_index,
         applied_index=applied.index,
         first_log_index=raft.first_log_index,

@@ -43,13 +43,14 @@ def check_state(raft: Raft) -> None:
             assert state.voted_for == state.node_id, _at(state, "a candidate votes for itself")
             assert not state.configuration.has_quorum(role.granted), _at(state, "a winner leads")
         case PreCandidate() as role:
-            assert not state.configuration.has_quorum(role.granted), _at(state, "a pre-vote won is used")
+            is_won = state.configuration.has_quorum(role.granted) and not role.lacks_successor
+            assert not is_won, _at(state, "a pre-vote won is used")
         case Follower(leader=leader):
             assert leader != state.node_id, _at(state, f"follows {leader}")
     if not isinstance(state.role, Follower):
         assert state.installing is None, _at(state, "a node without its state only follows")
     if isinstance(state.role, PreCandidate | Candidate):
-        assert state.may_lead, _at(state, "only voters of full standing stand for election")
+        assert state.is_electable, _at(state, "only voters stand for election")
 
 
 def _at(state: State, what: str) -> str:
@@ -109,9 +110,9 @@ def _check_leader(state: State, leader: Leader) -> None:
     assert (durable.term, durable.voted_for) == (state.term, state.voted_for), _at(
         state, "a leader's own vote is durable"
     )
-    assert state.may_lead or leader.transfer is not None, _at(
-        state, "a leader whose state diverged, or that was removed, hands over"
-    )
+    assert state.is_electable or leader.transfer is not None, _at(state, "a removed leader hands over")
+    if state.is_fenced and leader.transfer is None:
+        assert log.last_index == leader.term_start, _at(state, "a fenced leader appends only its no-op")
     assert state.voted_for == state.node_id, _at(state, "a leader voted for itself")
     assert log.last_term == state.term, _at(state, "a leader's log ends with its own term")
     assert leader.term_start <= log.last_index, _at(state, "the term begins with its no-op")
