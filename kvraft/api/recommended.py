@@ -117,6 +117,14 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="confirm_damage",
+        value=True,
+        release="0.9",
+        reason="Without it, a digest mismatch that all nodes share, as a bug can cause, stops them all.",
+        remedy="Set `confirm_damage = true` on all nodes.",
+    ),
+    Setting(
+        component="node",
         key="stay_ready_on_stall",
         value=True,
         release="0.8",

@@ -96,6 +96,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "tenth of a CPU core. The members take turns. 0 disables these scans.",
         "fence_damaged_state": "If the state is damaged, raise the alarm DIVERGED and keep voting, instead "
         "of exiting with code 6.",
+        "confirm_damage": "Take rows that do not match their digest for damage only if another voter's scan "
+        "finds no mismatch. If a majority has one, raise the alarm DIVERGED and keep serving.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "

@@ -143,6 +143,8 @@ class ServerConfig:
     """Off by default, because a program may send a burst of writes without deadlines."""
     fence_damaged_state: bool = False
     """Off by default, because a supervisor may wait for exit code 6."""
+    confirm_damage: bool = False
+    """Off by default, because an operator may rely on a node not to serve while it may lack rows."""
     stay_ready_on_stall: bool = False
     """Off by default, because a monitor may detect stalled disks by `/readyz`."""
     report_all_members: bool = False

@@ -307,6 +307,7 @@ KEYS: Mapping[str, ValueKind] = {
     "avoid_slow_nodes": _BOOLEAN,
     "queue_timeout_ms": _duration(0, 600_000),
     "fence_damaged_state": _BOOLEAN,
+    "confirm_damage": _BOOLEAN,
     "stay_ready_on_stall": _BOOLEAN,
     "report_all_members": _BOOLEAN,
     "silence_unused_tokens": _BOOLEAN,

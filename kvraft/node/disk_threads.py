@@ -130,7 +130,7 @@ class ThreadedDisk:
 
         def on_done(damage: DamagedStateError | None) -> None:
             if damage is not None and self._node is not None:
-                self._node.replica.fence.close_damaged(str(damage))
+                self._node.replica.fence.report(damage)
             on_flushed(None)
 
         self._state_writer.run(lambda: self._flush(state), on_done)

@@ -171,7 +171,7 @@ class Node:
         self.wake()
 
     def _fence(self, damage: DamagedStateError) -> None:
-        self.replica.fence.close_damaged(str(damage))
+        self.replica.fence.report(damage)
         self.wake()
 
     async def write(
@@ -276,7 +276,16 @@ class Node:
 
     async def digest_shards(self) -> None:
         """Establishes `StateStore.shard_digests` with a scan. Raises RequestError."""
+        self.check_no_mismatch()
         await self.scans.run(Scan(by_shard=True))
+
+    def check_no_mismatch(self) -> None:
+        if self.replica.scan_results.own.offset:
+            raise RequestError(
+                Reason.DIVERGED,
+                "the rows of this node do not match their digest, so it neither backs them up nor moves "
+                "them; see `kvctl alarm list`",
+            )
 
     async def confirm_state(self) -> None:
         """Waits until a majority of the voters has reported this leader's digest. Raises RequestError."""

@@ -112,6 +112,7 @@ class Scans:
             if scan.revision > last_revision:
                 changes.complete(scanned)
                 self.verified_s = began_s
+                replica.scan_results.note(view.applied.index, 0)
                 return True
             await paced(partial(scan.read_history, replica.store, last_revision), in_thread=False)
         return False

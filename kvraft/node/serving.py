@@ -88,6 +88,10 @@ class Serving(Protocol):
         """Waits until the state has `revision`. Raises RequestError."""
         ...
 
+    def check_no_mismatch(self) -> None:
+        """Raises RequestError if a copy of the state is known to fail its verification."""
+        ...
+
     async def moment(self) -> StateView:
         """Returns a read snapshot at the end of a log entry, whereas `state` may be within one. The caller
         must close it. Raises StorageError."""

@@ -41,6 +41,8 @@ class NodeSettings:
     """Whether a slow leader hands over, and a lagging follower rejects callers. See `health`."""
     stay_ready_on_stall: bool = False
     """Whether a stalled disk fails the readiness check only if another voter is much faster."""
+    confirm_damage: bool = False
+    """Whether the other voters' scans decide if a digest mismatch is damage (`protocols.mismatches`)."""
     turn_work_max: int = 3_000
     """The work that one turn may apply (`kvraft.machine.work`), about 10 ms. The last command may exceed
     it."""

@@ -7,6 +7,7 @@ A peer's messages are validated here, before Raft sees them. One that no correct
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import asdict
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -24,6 +25,7 @@ from kvraft.node.protocols.forwarding import (
     ReadIndexAnswer,
     ReadRefused,
 )
+from kvraft.node.protocols.mismatches import Ruling, ScanResult, Verdict
 from kvraft.raft.configuration import Build, Configuration
 from kvraft.raft.messages import (
     AppendEntries,
@@ -66,6 +68,7 @@ _FULLNESS_TO_PROTO = {
 }
 _FULLNESS_FROM_PROTO = {value: fullness for fullness, value in _FULLNESS_TO_PROTO.items()}
 _FAULTS = {fault.value: fault for fault in Fault}
+_VERDICTS = {verdict.value: verdict for verdict in Verdict}
 
 
 VERSION_BYTES_MAX = 64
@@ -244,19 +247,32 @@ def digest_to_proto(
 ) -> raft_pb2.AppendEntriesRequest | raft_pb2.AppendEntriesResponse:
     request, response = raft_pb2.AppendEntriesRequest, raft_pb2.AppendEntriesResponse
     match message:
-        case DigestQuestion(index=index):
-            return request(digest_question=request.DigestQuestion(applied_index=index))
+        case DigestQuestion(index=index, ruling=ruling):
+            fields = None if ruling is None else asdict(ruling)
+            return request(digest_question=request.DigestQuestion(applied_index=index, ruling=fields))
         case DivergenceFound(index=index, digest=digest):
             return request(divergence_found=request.DivergenceFound(applied_index=index, digest=digest))
-        case DigestAnswer(index=index, digest=digest):
-            return response(state_digest=response.StateDigest(applied_index=index, digest=digest))
+        case DigestAnswer(index=index, digest=digest, scan=scan):
+            return response(
+                state_digest=response.StateDigest(
+                    applied_index=index, digest=digest, scan_index=scan.index, scan_offset=scan.offset
+                )
+            )
 
 
 def digest_from_request(frame: raft_pb2.AppendEntriesRequest) -> DigestMessage | None:
     """Returns the question or verdict about digests in a frame; None if the frame is about something else."""
     match frame.WhichOneof("frame"):
         case "digest_question":
-            return DigestQuestion(Index(frame.digest_question.applied_index))
+            question = frame.digest_question
+            ruling = Ruling(
+                verdict=_VERDICTS.get(question.ruling.verdict, Verdict.WAIT),
+                scan_index=Index(question.ruling.scan_index),
+                shared_offset=question.ruling.shared_offset,
+            )
+            return DigestQuestion(
+                Index(question.applied_index), ruling if question.HasField("ruling") else None
+            )
         case "divergence_found":
             found = frame.divergence_found
             return DivergenceFound(Index(found.applied_index), found.digest)
@@ -268,7 +284,9 @@ def digest_from_response(frame: raft_pb2.AppendEntriesResponse) -> DigestMessage
     """Returns the answer about digests in a frame; None if the frame is about something else."""
     if frame.WhichOneof("frame") != "state_digest":
         return None
-    return DigestAnswer(Index(frame.state_digest.applied_index), frame.state_digest.digest)
+    answer = frame.state_digest
+    scan = ScanResult(Index(answer.scan_index), answer.scan_offset)
+    return DigestAnswer(Index(answer.applied_index), answer.digest, scan)
 
 
 def response_from_proto(

@@ -70,7 +70,13 @@ def _read_chunk(read: Iterator[Rows], checksum: RowsChecksum) -> raft_pb2.Instal
 
 
 async def _parts(
-    order: SendSnapshot, view: StateView, envelope: raft_pb2.Envelope, reader: Executor, state_bytes: int
+    order: SendSnapshot,
+    view: StateView,
+    envelope: raft_pb2.Envelope,
+    reader: Executor,
+    *,
+    state_bytes: int,
+    accepted_offset: int,
 ) -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
     """Yields the snapshot's requests, and the trailer only if the rows were sound. Raises StorageError,
     RequestError."""
@@ -87,12 +93,15 @@ async def _parts(
     )
     loop = asyncio.get_running_loop()
     checksum = RowsChecksum()
-    read = chunks(view.consume())
+    read = chunks(view.consume(accepted_offset))
     while (part := await loop.run_in_executor(reader, _read_chunk, read, checksum)) is not None:
         yield part
     yield raft_pb2.InstallSnapshotRequest(
         trailer=raft_pb2.InstallSnapshotRequest.Trailer(
-            row_count=checksum.row_count, checksum=checksum.digest(), state_digest=view.applied.digest
+            row_count=checksum.row_count,
+            checksum=checksum.digest(),
+            state_digest=view.applied.digest,
+            accepted_offset=accepted_offset,
         )
     )
 
@@ -105,6 +114,7 @@ async def send(
     reader: Executor,
     *,
     state_bytes: int = 0,
+    accepted_offset: int = 0,
 ) -> bool:
     """Streams the view; True once the follower has installed it. Raises StorageError if the view cannot
     be read or is damaged."""
@@ -117,7 +127,9 @@ async def send(
     async def parts() -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
         nonlocal progress_s
         try:
-            async for part in _parts(order, view, envelope, reader, state_bytes):
+            async for part in _parts(
+                order, view, envelope, reader, state_bytes=state_bytes, accepted_offset=accepted_offset
+            ):
                 progress_s = loop.time()
                 yield part
         except (RequestError, StorageError) as error:
@@ -226,7 +238,7 @@ async def _receive_rows(
                         f"a snapshot failed its row count or checksum check: {trailer.row_count} rows "
                         f"expected, {checksum.row_count} received"
                     )
-                await _in_thread(partial(_finish, receiver, metadata, trailer.state_digest, check))
+                await _in_thread(partial(_finish, receiver, metadata, trailer, check))
                 return
             case _:
                 raise PeerProtocolError("unknown kind of snapshot part")
@@ -249,10 +261,13 @@ def _write_chunk(
 
 
 def _finish(
-    receiver: SnapshotReceiver, metadata: SnapshotMetadata, state_digest: int, check: SnapshotCheck
+    receiver: SnapshotReceiver,
+    metadata: SnapshotMetadata,
+    trailer: raft_pb2.InstallSnapshotRequest.Trailer,
+    check: SnapshotCheck,
 ) -> None:
     try:
         check.finish()
-        receiver.finish(metadata, state_digest)
+        receiver.finish(metadata, trailer.state_digest, trailer.accepted_offset)
     except ValueError as error:
         raise PeerProtocolError(str(error)) from error

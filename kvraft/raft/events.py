@@ -106,6 +106,11 @@ class StateDiverged:
     standing: Standing = Standing.DIVERGED
 
 
+@dataclass(frozen=True, slots=True)
+class SuspensionEnded:
+    """This node's state may be used again, after `Standing.SUSPENDED`."""
+
+
 # --- membership ---------------------------------------------------------------------------
 
 
@@ -195,6 +200,7 @@ Event = (
     | SnapshotInstalled
     | SnapshotReported
     | StateDiverged
+    | SuspensionEnded
     | Compacted
     | Unreachable
     | CommitWanted

@@ -24,7 +24,7 @@ from kvraft.raft.types import Index, Standing, Term
 
 def on_diverged(state: State, standing: Standing) -> None:
     """Fences this node, which ends its leadership or candidacy."""
-    if state.is_fenced:
+    if state.standing in (Standing.DIVERGED, Standing.DAMAGED):
         return
     state.standing = standing
     match state.role:
@@ -34,6 +34,14 @@ def on_diverged(state: State, standing: Standing) -> None:
             state.become_follower(state.term, None)
         case Follower():
             pass
+
+
+def on_suspension_ended(state: State) -> None:
+    """Lets this node lead again, from its next election on."""
+    if state.standing is Standing.SUSPENDED:
+        state.standing = Standing.MEMBER
+        if not isinstance(state.role, Follower):
+            state.become_follower(state.term, None)
 
 
 def is_successor(state: State, base_index: Index, base_term: Term) -> bool:

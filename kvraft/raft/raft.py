@@ -34,6 +34,7 @@ from kvraft.raft.events import (
     SnapshotInstalled,
     SnapshotReported,
     StateDiverged,
+    SuspensionEnded,
     TimePassed,
     TransferLeadership,
     Unreachable,
@@ -234,6 +235,8 @@ class Raft:
                     transfer.begin(state, state.role, target_or_best)
             case StateDiverged(standing=standing):
                 fenced.on_diverged(state, standing)
+            case SuspensionEnded():
+                fenced.on_suspension_ended(state)
             case _:
                 assert_never(event)
 

@@ -95,6 +95,8 @@ class Standing(Enum):
     unaffected, but is fenced until it has installed a snapshot (`fenced`)."""
     DAMAGED = "damaged"
     """Like DIVERGED, but the state's own files record it, so the log does not store it."""
+    SUSPENDED = "suspended"
+    """Like DAMAGED, but it can end without a snapshot."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ Modules:
     client_certificates  the alarm for the certificates of clients
     delays               measures how slow the disk and the CPU are
     scans                schedules the scans for damage
+    mismatches           keeps a digest mismatch across restarts
     sharding             connects the node to other cells
     ops                  the HTTP endpoint for metrics, probes and debugging
     tracing              OpenTelemetry spans

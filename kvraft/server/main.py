@@ -51,6 +51,7 @@ from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.server import delays, initial_auth, sharding
 from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
+from kvraft.server.mismatches import MismatchRecord
 from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
 from kvraft.server.scans import ScanSchedule
@@ -258,6 +259,7 @@ class _Server:
         self._tracing = _tracing(config)
         self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
         self._scans.attach(self._node)
+        self._mismatch = MismatchRecord(self._disk, self._node.replica.fence)
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()
         self._cell_links = sharding.connect(
@@ -268,8 +270,7 @@ class _Server:
         self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
         self._auth_alarms = self._make_auth_alarms()
-        self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
-        self._watch_client_certificates()
+        self._add_alarm_sources()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
@@ -277,6 +278,10 @@ class _Server:
     def _make_auth_alarms(self) -> AuthAlarms:
         silences_unused = self._config.silence_unused_tokens
         return AuthAlarms(self._node, self._client_port.authority, silences_unused=silences_unused)
+
+    def _add_alarm_sources(self) -> None:
+        self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
+        self._watch_client_certificates()
 
     def _watch_client_certificates(self) -> None:
         if self._config.tls_client_ca_file is None:
@@ -328,6 +333,7 @@ class _Server:
                 queue_timeout_ms=config.queue_timeout_ms,
                 avoid_slow_nodes=config.avoid_slow_nodes,
                 stay_ready_on_stall=config.stay_ready_on_stall,
+                confirm_damage=config.confirm_damage,
                 erasure_delay_ms=config.erasure_delay_ms,
                 erasure_deadline_ms=config.erasure_deadline_ms,
                 log_retained_bytes=config.log_retained_bytes,
@@ -547,6 +553,7 @@ class _Server:
                 with contextlib.suppress(OSError):  # on a full disk the others have to say it again
                     self._directory.mark_removed()
                 self._stop_requested.set()
+            await self._mismatch.update()
             await asyncio.to_thread(heap.trim)
             await until_set(self._role_changed, WATCH_INTERVAL_S)
 

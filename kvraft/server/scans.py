@@ -27,7 +27,7 @@ from kvraft.node.scans import Scan
 from kvraft.process.supervisor import Supervisor
 from kvraft.storage.chunks import chunks
 from kvraft.storage.data_directory import write_atomically
-from kvraft.storage.errors import CorruptionError, DamagedStateError
+from kvraft.storage.errors import CorruptionError, DamagedStateError, DigestMismatchError
 from kvraft.storage.interfaces import StateStore
 from kvraft.storage.state.generations import DAMAGED
 
@@ -50,6 +50,8 @@ class ScanSchedule:
         self._scanned, self._crashes = data_directory / "SCANNED", data_directory / "CRASHES"
         self._crash_count = _read(self._crashes).count("Fatal Python error")
         self._finding = _read(disk.state_path / DAMAGED)
+        self._mismatch: DigestMismatchError | None = None
+        """The fence decides whether this finding of the scan at start-up is damage."""
         with contextlib.suppress(OSError):
             self._descriptor = os.open(self._crashes, os.O_WRONLY | os.O_CREAT, 0o600)
             os.lseek(self._descriptor, 0, os.SEEK_END)
@@ -65,6 +67,9 @@ class ScanSchedule:
                 with contextlib.closing(state.view()) as view:
                     for _ in chunks(view.consume()):
                         supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
+            except DigestMismatchError as error:
+                self._mismatch = error
+                self._forget_crashes()
             except DamagedStateError as error:
                 self._record_damage(str(error))
             else:
@@ -77,6 +82,8 @@ class ScanSchedule:
         if self._finding:
             node.replica.fence.close_damaged(self._finding)
         node.replica.fence.on_damage = self._record_damage
+        if self._mismatch is not None:
+            node.replica.fence.report(self._mismatch)
 
     def _record_damage(self, finding: str) -> None:
         """Logs a finding, and stores it if the disk allows."""
@@ -97,14 +104,19 @@ class ScanSchedule:
         recorded_s, waits_from_s, has_crashed = node.scans.verified_s, time.monotonic(), self._crash_count > 0
         if not self._scanned.exists():
             await asyncio.to_thread(self._record_scan, recorded_s)
+        results, retry_s = node.replica.scan_results, 0.0
         while True:
-            if node.refusal is None and (has_crashed or _is_due(node, interval_s, offset, waits_from_s)):
+            is_wanted = has_crashed or (results.is_scan_wanted and time.monotonic() >= retry_s)
+            if node.refusal is None and (is_wanted or _is_due(node, interval_s, offset, waits_from_s)):
                 try:
                     await node.scans.run(scan := Scan())
                     logger.info("state scanned", rows=scan.rows, size_bytes=scan.size_bytes)
                 except RequestError as error:
                     waits_from_s = time.monotonic()
-                    if node.refusal is None:
+                    if results.own.offset:  # the scan was complete, and its finding has an alarm
+                        waits_from_s += interval_s
+                    elif node.refusal is None:
+                        retry_s = waits_from_s + DELAY_S_MAX
                         node.jobs.report(SCAN, error)
                 has_crashed = False
             if node.scans.verified_s != recorded_s:

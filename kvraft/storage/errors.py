@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import errno
 
+from kvraft.raft.types import Index
+
 RESEED = "stop this node, move its data directory aside, run `kvctl member reseed`, and start it again"
 """The remedy for a corrupt state, for error messages."""
 _EXHAUSTION = frozenset(
@@ -41,6 +43,23 @@ class DamagedStateError(CorruptionError):
 
     def __str__(self) -> str:
         return f"{self.args[0]} is damaged: {self.args[1]}; {RESEED}"
+
+
+class DigestMismatchError(DamagedStateError):
+    """All pages and checksums are sound, but the rows do not have the digest that the writes have
+    maintained."""
+
+    def __init__(self, index: Index, offset: int) -> None:
+        """`offset` is the digest of the rows minus the recorded one, modulo 2**64."""
+        super().__init__(
+            "the state",
+            f"the digest of its rows differs by {offset:016x} from the one recorded at index {index}, so "
+            "rows were lost, added or replaced",
+        )
+        self.index, self.offset = index, offset
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return DigestMismatchError, (self.index, self.offset)
 
 
 class DataDirectoryError(Exception):

@@ -260,6 +260,9 @@ class History(Protocol):
 class StateRewrite(Protocol):
     """The progress of copying a state into new files, which purges the bytes of deleted rows."""
 
+    accepted_offset: int
+    """As in `StateView.consume`."""
+
     @property
     def generation(self) -> int:
         """The number of the copy's directory; 0 until a flush has created it."""
@@ -277,7 +280,7 @@ class StateRewrite(Protocol):
 
     @property
     def has_failed(self) -> bool:
-        """Whether it ran out of space, and must be abandoned."""
+        """Whether it ran out of space or has the wrong digest, and must be abandoned."""
         ...
 
 
@@ -317,10 +320,11 @@ class StateView(StateReader, Protocol):
     @property
     def applied(self) -> Applied: ...
 
-    def consume(self) -> Iterator[tuple[bytes, bytes]]:
+    def consume(self, accepted_offset: int = 0) -> Iterator[tuple[bytes, bytes]]:
         """Yields all rows in key order. Those that it has passed cannot be read again, so their later changes
         take no space. It verifies them, and raises DamagedStateError instead of ending if they do not have
-        the digest of `applied`. The view must be from between two entries."""
+        the digest of `applied`, or that digest plus `accepted_offset`. The view must be from between two
+        entries."""
         ...
 
     def view(self) -> StateView:
@@ -471,9 +475,9 @@ class SnapshotReceiver(Protocol):
         """Writes rows in strictly ascending key order. Raises ValueError otherwise, StorageError."""
         ...
 
-    def finish(self, metadata: SnapshotMetadata, digest: int) -> None:
-        """Verifies the sender's digest, and makes the generation durable. Raises ValueError on a mismatch,
-        and StorageError."""
+    def finish(self, metadata: SnapshotMetadata, digest: int, accepted_offset: int = 0) -> None:
+        """Verifies the sender's digest, and makes the generation durable. Raises ValueError on a mismatch
+        other than the accepted one, and StorageError."""
         ...
 
     def abandon(self) -> None:

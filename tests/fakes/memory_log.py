@@ -55,7 +55,7 @@ class MemoryLog:
         """Returns a log of its own that holds what this one holds now."""
         log = MemoryLog(self._identity)
         log._hard_state = self._hard_state
-        if log._hard_state.standing is Standing.DAMAGED:  # the log's format does not store it
+        if log._hard_state.standing is not Standing.DIVERGED:  # the log's format stores no other
             log._hard_state = replace(log._hard_state, standing=Standing.MEMBER)
         log._installed_snapshot = self._installed_snapshot
         log._base_index, log._base_term = self._base_index, self._base_term

@@ -247,7 +247,7 @@ class Host:
     def find_damage(self, error: DamagedStateError) -> None:
         """As `Node.fail`."""
         if self.replica is not None:
-            self.replica.fence.close_damaged(str(error))
+            self.replica.fence.report(error)
             self.wake()
 
     def _on_damage(self, finding: str) -> None:

@@ -630,6 +630,7 @@ CHECKERS = {
     "chatter.py": "chat and the log",
     "chat_model.py": "history and push",
     "guest.py": "permissions",
+    "lasting.py": "service under a lasting fault",
     "lifetimes.py": "owners of leases",
     "model.py": "leases and the log",
     "host.py": "clocks, and the work of a turn",

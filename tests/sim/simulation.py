@@ -3,7 +3,7 @@
 Everything between the ports is the real thing: `Replica`, `Raft`, `Machine`, `LayeredState`. Network,
 disks, processes and clocks are simulated, and everything that can go wrong with them goes wrong for
 most of the run. Then all heals, and the cluster has to serve, at every node, soon. At the end all
-nodes must hold the same, and the whole history is checked.
+nodes must hold the same, and the whole history is checked. A fault that never heals follows (`lasting`).
 
 A run has 3 or 5 voters and sometimes a learner. Small limits force frequent snapshots and compactions. The
 seed's last digit selects the workload:
@@ -29,7 +29,7 @@ from kvraft.raft.events import Unreachable
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Index, NodeId
 from kvraft.storage.interfaces import Identity
-from tests.sim import damage, lease_reads, slow_disks, upgrades
+from tests.sim import damage, lasting, lease_reads, slow_disks, upgrades
 from tests.sim.checkers.invariants import ClusterChecker
 from tests.sim.checkers.states import StateAgreement
 from tests.sim.clients import EVERYTHING, Call, Recorder
@@ -110,6 +110,7 @@ def run(
     result = Result(seed)
     try:
         simulation.run()
+        simulation.end_with_lasting_fault()
     except Exception as failure:  # noqa: BLE001 - whatever ends a run is what it has found
         result.failure = failure
     result.failed_at_us = simulation.timeline.now_us
@@ -263,6 +264,10 @@ class Simulation:
             if upgrade is not None:
                 upgrade.check(self.journal)
         self._workload.check(self.journal)
+
+    def end_with_lasting_fault(self) -> None:
+        with small_limits():
+            lasting.check(self.world, self._stream("lasting"))
 
     def _fill_leader(self) -> None:
         """Of a cluster that can do without, the leader's disk becomes full: the others go on soon.

@@ -45,7 +45,8 @@ class Reception:
         self._view = view
         rows = list(view.scan(b"", None))
         self._rows_per_chunk = max(ROWS_PER_CHUNK, len(rows) // CHUNKS_MAX)
-        self._unsent = view.consume()  # while the sender flushes
+        self._accepted_offset = sender.replica.scan_results.shared_offset
+        self._unsent = view.consume(self._accepted_offset)  # while the sender flushes
         self._rows: list[tuple[bytes, bytes]] = []
         self._generation: int | None = None
         self._is_over = False
@@ -126,8 +127,9 @@ class Reception:
     def _finish(self) -> None:
         if self._is_over:
             return
-        digest = sum(row_hash(key, value) for key, value in self._rows) & MASK
-        assert digest == self._view.applied.digest, f"a view and its digest differ: {self._order}"
+        digest = self._view.applied.digest
+        offset = (sum(row_hash(key, value) for key, value in self._rows) - digest) & MASK
+        assert offset in (0, self._accepted_offset), f"a view and its digest differ: {self._order}"
         assert self._generation is not None
         durable = self._receiver.disk.finish_receiving(
             self._generation, self._rows, self._order.snapshot, digest

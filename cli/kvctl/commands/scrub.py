@@ -72,7 +72,7 @@ def scrub(settings: Settings, *, member_id: int | None, cell_id: int | None) -> 
         answer = {"cell_id": cell, "member_id": node_id, "scanned_rows": rows, "problem": problem}
         show(settings, answer, f"{name}: {problem or f'{rows:,} rows, no damage'}")
     if damaged:
-        refuse(f"{damaged} of {len(wanted)} scanned nodes cannot serve", "DIVERGED")
+        refuse(f"{damaged} of {len(wanted)} scanned nodes cannot serve reliably", "DIVERGED")
     if missing:
         raise unavailable_error(f"these nodes were not scanned: {', '.join(missing)}")
 

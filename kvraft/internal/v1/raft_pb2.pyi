@@ -173,10 +173,21 @@ class AppendEntriesRequest(_message.Message):
         __slots__ = ()
         def __init__(self) -> None: ...
     class DigestQuestion(_message.Message):
-        __slots__ = ("applied_index",)
+        __slots__ = ("applied_index", "ruling")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
+        RULING_FIELD_NUMBER: _ClassVar[int]
         applied_index: int
-        def __init__(self, applied_index: _Optional[int] = ...) -> None: ...
+        ruling: AppendEntriesRequest.Ruling
+        def __init__(self, applied_index: _Optional[int] = ..., ruling: _Optional[_Union[AppendEntriesRequest.Ruling, _Mapping]] = ...) -> None: ...
+    class Ruling(_message.Message):
+        __slots__ = ("verdict", "scan_index", "shared_offset")
+        VERDICT_FIELD_NUMBER: _ClassVar[int]
+        SCAN_INDEX_FIELD_NUMBER: _ClassVar[int]
+        SHARED_OFFSET_FIELD_NUMBER: _ClassVar[int]
+        verdict: int
+        scan_index: int
+        shared_offset: int
+        def __init__(self, verdict: _Optional[int] = ..., scan_index: _Optional[int] = ..., shared_offset: _Optional[int] = ...) -> None: ...
     class DivergenceFound(_message.Message):
         __slots__ = ("applied_index", "digest")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -238,12 +249,16 @@ class AppendEntriesResponse(_message.Message):
         disk_ms: int
         def __init__(self, round: _Optional[int] = ..., wall_ms: _Optional[int] = ..., follows_commits: _Optional[bool] = ..., diverged: _Optional[bool] = ..., fullness: _Optional[_Union[Fullness, str]] = ..., fault: _Optional[int] = ..., delay_ms: _Optional[int] = ..., promise_ms: _Optional[int] = ..., disk_ms: _Optional[int] = ...) -> None: ...
     class StateDigest(_message.Message):
-        __slots__ = ("applied_index", "digest")
+        __slots__ = ("applied_index", "digest", "scan_index", "scan_offset")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
         DIGEST_FIELD_NUMBER: _ClassVar[int]
+        SCAN_INDEX_FIELD_NUMBER: _ClassVar[int]
+        SCAN_OFFSET_FIELD_NUMBER: _ClassVar[int]
         applied_index: int
         digest: int
-        def __init__(self, applied_index: _Optional[int] = ..., digest: _Optional[int] = ...) -> None: ...
+        scan_index: int
+        scan_offset: int
+        def __init__(self, applied_index: _Optional[int] = ..., digest: _Optional[int] = ..., scan_index: _Optional[int] = ..., scan_offset: _Optional[int] = ...) -> None: ...
     TERM_FIELD_NUMBER: _ClassVar[int]
     ACCEPTED_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
@@ -281,14 +296,16 @@ class InstallSnapshotRequest(_message.Message):
         values: _containers.RepeatedScalarFieldContainer[bytes]
         def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ...) -> None: ...
     class Trailer(_message.Message):
-        __slots__ = ("row_count", "checksum", "state_digest")
+        __slots__ = ("row_count", "checksum", "state_digest", "accepted_offset")
         ROW_COUNT_FIELD_NUMBER: _ClassVar[int]
         CHECKSUM_FIELD_NUMBER: _ClassVar[int]
         STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
+        ACCEPTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
         row_count: int
         checksum: bytes
         state_digest: int
-        def __init__(self, row_count: _Optional[int] = ..., checksum: _Optional[bytes] = ..., state_digest: _Optional[int] = ...) -> None: ...
+        accepted_offset: int
+        def __init__(self, row_count: _Optional[int] = ..., checksum: _Optional[bytes] = ..., state_digest: _Optional[int] = ..., accepted_offset: _Optional[int] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TRAILER_FIELD_NUMBER: _ClassVar[int]

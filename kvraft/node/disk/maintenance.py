@@ -19,6 +19,7 @@ from kvraft.node.disk.erasures import DELAY_MS, ErasureProgress, Erasures, Pace,
 from kvraft.node.disk.jobs import Job, Jobs
 from kvraft.node.disk.space import Room
 from kvraft.node.disk.write_admission import WriteAdmission
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.ports import Disk
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
@@ -71,6 +72,9 @@ class MaintenanceReplica(Core, Protocol):
 
     @property
     def damage(self) -> str: ...
+
+    @property
+    def scan_results(self) -> ScanResults: ...
 
     @property
     def is_amid_entry(self) -> bool: ...
@@ -136,6 +140,8 @@ class Maintenance:
             due = is_old or state.memory_bytes >= settings.table_bytes_max
         if due and not self._replica.is_amid_entry and not self._replica.damage:
             self.rewrite_if_due(now_ms)  # on a slow disk, no periodic check falls between two flushes
+            if state.rewrite is not None:
+                state.rewrite.accepted_offset = self._replica.scan_results.shared_offset
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)
@@ -313,6 +319,9 @@ class Maintenance:
                 job.close()
                 self._rewrite_job = None
             return
+        if not replica.scan_results.may_copy:
+            self._is_rewrite_wanted = False
+            return
         time_ms, pace = replica.time_ms(now_ms), self._pace
         is_needed = self._is_rewrite_wanted or self.erasures.are_due(replica.store, time_ms, pace)
         if now_ms < self._rewrite_after_ms or not (is_needed or (self.room and self.room.is_wasteful)):
@@ -334,7 +343,8 @@ class Maintenance:
 
     def _give_up_rewrite(self) -> None:
         self._disk.abandon_rewrite()
-        self.jobs.report(REWRITE, self.jobs.no_space())
+        if self._replica.scan_results.may_copy and not self._replica.damage:  # those have their own alarm
+            self.jobs.report(REWRITE, self.jobs.no_space())
         self._rewrite_after_ms = self._replica.now_ms + self._rewrite_retry_ms
         self._rewrite_retry_ms = min(2 * self._rewrite_retry_ms, REWRITE_RETRY_MS_MAX)
 

@@ -5,6 +5,9 @@ majority. They record it in their log, so the fence survives restarts until they
 
 A node that finds damage in its state also stops applying and flushing, which could crash inside LMDB. It
 keeps its log and its vote, and passes that log on if the sound voters lack entries (`kvraft.raft.fenced`).
+
+A node whose rows only differ from its digest may be *suspended* instead: it is fenced, but keeps applying
+entries, so that it can serve again if the other voters find a mismatch too (`mismatches`).
 """
 
 from __future__ import annotations
@@ -16,6 +19,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.ports import Peers
 from kvraft.node.protocols.divergence import (
     DigestAnswer,
@@ -24,10 +28,11 @@ from kvraft.node.protocols.divergence import (
     DigestQuestion,
     DivergenceFound,
 )
+from kvraft.node.protocols.mismatches import NOT_SCANNED, Ruling, Verdict
 from kvraft.node.watches.watching import WatchHub
-from kvraft.raft.events import StateDiverged, TransferLeadership
+from kvraft.raft.events import StateDiverged, SuspensionEnded, TransferLeadership
 from kvraft.raft.types import Index, NodeId, Standing, Term
-from kvraft.storage.errors import DamagedStateError
+from kvraft.storage.errors import DamagedStateError, DigestMismatchError
 from kvraft.storage.interfaces import ReadableState
 
 
@@ -58,6 +63,9 @@ class Fence:
         self.damage = ""
         """What was found, while this state is damaged."""
         self.on_damage: Callable[[str], None] = lambda _: None
+        self.scans = ScanResults(replica)
+        self.is_suspended = False
+        """Whether a mismatch that awaits the other voters' scans is the only reason for `refusal`."""
         self._owed_digest: tuple[NodeId, Index] | None = None
         """The leader and index of a request that waits for that index to be applied."""
         self._round_due_ms = now_ms
@@ -66,18 +74,48 @@ class Fence:
 
     def close(self) -> None:
         """Rejects all clients until a snapshot replaces the state."""
+        self.is_suspended = False
         if self.refusal is None:
             self.refusal = errors.diverged()
             self._replica.reject_clients(self.refusal, "the state of this node differs from the majority's")
 
     def close_damaged(self, finding: str) -> None:
-        """Like `close`, and also resigns and stops using the state. It must not be called during a turn."""
+        """Like `close`, and also resigns and stops using the state. It must not be called while an entry
+        is being applied."""
         if not self.damage:
             self.damage = finding or "unknown damage"
             self.on_damage(self.damage)
             self._replica.enqueue(StateDiverged(Standing.DAMAGED))
             self._replica.stop_applying()
             self.close()
+
+    def report(self, error: DamagedStateError) -> None:
+        """Handles a finding of damage. It must not be called while an entry is being applied."""
+        if isinstance(error, DigestMismatchError) and self._replica.settings.confirm_damage:
+            self.scans.note(error.index, error.offset)
+        else:
+            self.close_damaged(str(error))
+
+    def suspend(self) -> None:
+        """Neither leads nor serves until the leader's verdict."""
+        if self.refusal is None:
+            self._replica.enqueue(StateDiverged(Standing.SUSPENDED))
+            self.close()
+            self.is_suspended = True
+
+    def _obey(self, ruling: Ruling | None) -> None:
+        """Applies the leader's verdict. A leader that gives none asks for no scans either, so a mismatch then
+        counts as damage."""
+        self.scans.ruling, own = ruling, self.scans.own
+        verdict = Verdict.FENCE if ruling is None else ruling.verdict
+        if not own.offset or verdict is Verdict.SERVE:
+            if self.is_suspended:
+                self._replica.enqueue(SuspensionEnded())
+                self._reopen()
+        elif verdict is Verdict.SUSPEND:
+            self.suspend()
+        elif verdict is Verdict.FENCE:
+            self.close_damaged(str(DigestMismatchError(own.index, own.offset)))
 
     def survives(self, error: Exception) -> bool:
         """Handles the exception that has ended a turn, and returns whether the next one may run. It may after
@@ -91,10 +129,14 @@ class Fence:
 
     def open(self) -> None:
         """Serves clients again, after a snapshot has replaced the state."""
+        self.scans.own = NOT_SCANNED
         if self.refusal is not None:
-            self.refusal, self.damage = None, ""
-            self._replica.watches.reopen()
-            self._replica.deliveries.reopen()
+            self._reopen()
+
+    def _reopen(self) -> None:
+        self.refusal, self.damage, self.is_suspended = None, "", False
+        self._replica.watches.reopen()
+        self._replica.deliveries.reopen()
 
     def receive(self, peer: NodeId, message: DigestMessage) -> None:
         """Handles a message of the digest comparison."""
@@ -102,7 +144,10 @@ class Fence:
         match message:
             case DigestQuestion(index=index):
                 self._owed_digest = (peer, index)
+                if peer == replica.raft.leader_id and replica.settings.confirm_damage:
+                    self._obey(message.ruling)
             case DigestAnswer() if replica.leads:
+                self.scans.reported[peer] = message.scan
                 found = self.digests.compare(peer, message, replica.node_id, replica.raft.configuration)
                 for node, verdict in found.items():
                     self._report_divergence(node, verdict)
@@ -133,7 +178,7 @@ class Fence:
         self._owed_digest = None
         digest = self.digest_at(index)
         if digest is not None:
-            self._peers.send_digest(leader, DigestAnswer(index, digest))
+            self._peers.send_digest(leader, DigestAnswer(index, digest, self.scans.own))
 
     def digest_at(self, index: Index) -> int | None:
         """Returns this node's digest as of an index, or None if it is unknown. The current one comes from the
@@ -147,11 +192,17 @@ class Fence:
         if replica.leads and (is_wanted or now_ms >= self._round_due_ms):
             self._round_due_ms = now_ms + replica.settings.digest_interval_ms
             self._transfer_if_outvoted()
+            if self._round_term != replica.raft.term:
+                self.scans.reported.clear()
             self._round_term = replica.raft.term
             applied = replica.state.applied
-            question = self.digests.begin_round(replica.node_id, applied.index, applied.digest)
+            self.digests.begin_round(replica.node_id, applied.index, applied.digest)
+            rules = replica.settings.confirm_damage
             for peer in replica.raft.followers:
-                self._peers.send_digest(peer, question)
+                ruling = self.scans.ruling_for(peer) if rules else None
+                self._peers.send_digest(peer, DigestQuestion(applied.index, ruling))
+            if rules:
+                self._obey(self.scans.ruling_for(replica.node_id))
 
     def _transfer_if_outvoted(self) -> None:
         """Transfers leadership to a larger group of agreeing voters, after a round without a majority. They

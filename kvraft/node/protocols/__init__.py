@@ -2,6 +2,7 @@
 
 forwarding  requests from followers to the leader
 divergence  continuous comparison of state digests
+mismatches  tells damage from a digest mismatch that the voters share
 levels      feature levels
 violations  counts the peers' protocol violations
 """

@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter, deque
 from dataclasses import dataclass
 
+from kvraft.node.protocols.mismatches import NOT_SCANNED, Ruling, ScanResult
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId
 
@@ -20,6 +21,8 @@ class DigestQuestion:
     """The leader's request for a member's digest as of this index."""
 
     index: Index
+    ruling: Ruling | None = None
+    """None from a leader without `confirm_damage`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +31,7 @@ class DigestAnswer:
 
     index: Index
     digest: int
+    scan: ScanResult = NOT_SCANNED
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,10 +74,9 @@ class DigestComparison:
         """Returns this node's digest as of an index, or None if it is not stored."""
         return self._digests.get(index)
 
-    def begin_round(self, node: NodeId, index: Index, digest: int) -> DigestQuestion:
-        """Starts a round with the leader's own digest, and returns the request for the other members."""
+    def begin_round(self, node: NodeId, index: Index, digest: int) -> None:
+        """Starts a round with the leader's own digest."""
         self._index, self._answers, self._notified = index, {node: digest}, set()
-        return DigestQuestion(index)
 
     def compare(
         self, node: NodeId, answer: DigestAnswer, leader: NodeId, configuration: Configuration

@@ -146,9 +146,13 @@ class Alarms:
         if failures := replica.maintenance.jobs.failures:
             message = f"on node {own}, {'; '.join(failures)}"
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_JOB_FAILED, member_id=own, message=message)
-        if replica.fence.refusal is not None:
+        if replica.fence.is_suspended:
+            yield _suspended(own)
+        elif replica.fence.refusal is not None:
             problem = "is damaged" if replica.fence.damage else "differs from the majority's"
             yield _fenced(replica, own, f"the state of this node {problem}")
+        elif replica.scan_results.own.offset:
+            yield _mismatch(replica)
         if replica.proposals.backlog.is_overloaded:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_OVERLOADED,
@@ -243,7 +247,10 @@ def _divergence(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
             problem = f"the state of node {node_id} differs from the majority's at index {index}"
             yield _fenced(replica, node_id, problem)
         elif progress.standing is not Standing.MEMBER:
-            yield _fenced(replica, node_id, f"the state of node {node_id} is damaged or has diverged")
+            if replica.scan_results.is_undecided(node_id):
+                yield _suspended(node_id)
+            else:
+                yield _fenced(replica, node_id, f"the state of node {node_id} is damaged or has diverged")
     for node_id, index in sorted(replica.fence.digests.undecided.items()):
         yield _diverged(
             node_id,
@@ -266,6 +273,27 @@ def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alar
     else:
         remedy = f"it still votes, so first repair any voter that is down; then {remedy}"
     return _diverged(node_id, f"{problem}, so it cannot lead or serve requests; {remedy}")
+
+
+def _suspended(node_id: NodeId) -> cluster_pb2.Alarm:
+    return _diverged(
+        node_id,
+        f"the rows of node {node_id} do not match their digest, so it neither leads nor serves while the "
+        "other voters scan their states; keep them running, and this alarm will name the remedy",
+    )
+
+
+def _mismatch(replica: Replica) -> cluster_pb2.Alarm:
+    if replica.scan_results.may_copy:
+        reason = "a majority of the voters has the same mismatch, which indicates a bug"
+    else:
+        reason = "no other voter is known to have a sound state"
+    return _diverged(
+        replica.node_id,
+        f"the rows of node {replica.node_id} do not match their digest, and some may be missing; it keeps "
+        f"serving, because {reason}; its backups and shard moves fail; see "
+        "docs/operating/recovery.md#digest-mismatch",
+    )
 
 
 def _diverged(node_id: NodeId, message: str) -> cluster_pb2.Alarm:

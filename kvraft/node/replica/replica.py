@@ -26,6 +26,7 @@ from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.health.fence import Fence
 from kvraft.node.health.leader_transfers import LeaderTransfers
 from kvraft.node.health.progress import Health
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.membership.changes import Members
 from kvraft.node.membership.pending_changes import MembershipRequests, OnChanged
 from kvraft.node.ports import Disk, Peers
@@ -362,6 +363,10 @@ class Replica:
         return self.fence.damage
 
     @property
+    def scan_results(self) -> ScanResults:
+        return self.fence.scans
+
+    @property
     def is_amid_entry(self) -> bool:
         """Whether an entry is partly applied, so that the state matches no log index."""
         return self.applying.is_amid_entry
@@ -528,6 +533,9 @@ class Replica:
             return
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
+            if not self.scan_results.may_copy:
+                self.snapshot_sent(order.target, succeeded=False)
+                continue
             # A snapshot must be the state at a log index, so it waits for the committed entries.
             self.applying.when_applied(partial(self._peers.send_snapshot, order), survives_snapshot=False)
         if not self._applies_after_write:

@@ -38,6 +38,7 @@ async def parts_of(
 ) -> AsyncGenerator[backup_pb2.BackupResponse, None]:
     """Yields the parts of a backup, which includes every write that was acknowledged before the iteration
     began. Raises RequestError, StorageError."""
+    node.check_no_mismatch()
     await node.fresh()
     # The snapshot lies between two log entries, so that it matches the manifest's index and digest.
     with node.views.admit(), closing(await node.moment()) as view:

@@ -23,6 +23,7 @@ Modules:
     sizes                     bytes by kind of data and by shard
     meta_records              checksummed metadata
     generations               builds a received snapshot next to the current state
+    mismatch_file             keeps a digest mismatch across restarts
     history, block_files      watch history, in files next to LMDB
     rewrite                   copies the state after an erasure, because free pages retain deleted bytes
 """

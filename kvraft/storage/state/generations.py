@@ -141,9 +141,9 @@ class StateReceiver:
             if self._rows_bytes >= COMMIT_BYTES:
                 self._commit()
 
-    def finish(self, metadata: SnapshotMetadata, digest: int) -> None:
+    def finish(self, metadata: SnapshotMetadata, digest: int, accepted_offset: int = 0) -> None:
         with self._lock:
-            if self._digest & MASK != digest:
+            if (self._digest - digest) & MASK not in (0, accepted_offset):
                 raise ValueError(
                     f"the received rows have digest {self._digest & MASK:016x}, but the sender's state has "
                     f"{digest:016x}"

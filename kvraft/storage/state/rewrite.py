@@ -49,8 +49,8 @@ class Rewrite:
         "_digest",
         "_new_target",
         "_position",
-        "_rows",
         "_target",
+        "accepted_offset",
         "cleaned",
         "copied_bytes",
         "has_failed",
@@ -65,8 +65,9 @@ class Rewrite:
         self._target: RewriteTarget | None = None
         self._position = b""
         """The last key that was copied."""
-        self._digest = self._rows = 0
+        self._digest = 0
         """Of the copy, until it is complete."""
+        self.accepted_offset = 0
         self.copied_bytes = 0
         self.is_complete = False
         self.has_failed = False
@@ -91,8 +92,8 @@ class Rewrite:
             self.fail()
 
     def fail(self) -> None:
-        """Marks the rewrite as failed for lack of space. The copy receives no more flushes, so it no longer
-        counts as complete."""
+        """Marks the rewrite as failed. The copy receives no more flushes, so it no longer counts as
+        complete."""
         self.is_complete, self.has_failed = False, True
 
     def _copy(self, source: Engine, flushed: Iterable[Row], applied: Applied) -> None:
@@ -110,7 +111,6 @@ class Rewrite:
             for key, value in changes:
                 previous = copied.get(key, False)
                 self._digest = after_change(self._digest, key, value, previous)
-                self._rows += (value is not None) - (previous is not None)
         engine.write(changes, applied)
         reader = source.reader()
         try:
@@ -119,7 +119,7 @@ class Rewrite:
                 engine.grow()
                 engine.append(self._next_batch(reader.walk(before, None)))
                 if self._position == before:
-                    check_digest(self._digest, self._rows, applied)
+                    check_digest(self._digest, applied, self.accepted_offset)
                     # Before `is_complete`, which allows the log to refer to this generation.
                     self._target.sync_directories()
                     self.is_complete = True
@@ -140,7 +140,7 @@ class Rewrite:
                 continue
             yield key, value
             self._position = key
-            self._digest, self._rows = after_change(self._digest, key, value, None), self._rows + 1
+            self._digest = after_change(self._digest, key, value, None)
             size_bytes += len(key) + len(value)
             self.copied_bytes += len(key) + len(value)
             if size_bytes >= COMMIT_BYTES:

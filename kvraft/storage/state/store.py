@@ -10,7 +10,7 @@ from typing import Any
 from kvraft.api.digest import after_change
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
-from kvraft.storage.errors import ExhaustedError, StorageError
+from kvraft.storage.errors import DigestMismatchError, ExhaustedError, StorageError
 from kvraft.storage.interfaces import Applied, Change, Cleaned, StateSizes, StateUsage
 from kvraft.storage.row_access import RowAccess
 from kvraft.storage.shard_digests import ShardDigests
@@ -233,7 +233,13 @@ class LayeredState(RowAccess):
         # After the commit, because the snapshots and the rewrite open transactions that must include it.
         self._shared.advance(flush.tables)
         if self._rewrite is not None:
-            self._rewrite.advance(self._shared.engine, tables.merge(flush.tables), flush.applied)
+            try:
+                self._rewrite.advance(self._shared.engine, tables.merge(flush.tables), flush.applied)
+            except DigestMismatchError:
+                # The flush itself has succeeded, and the node may keep using this state.
+                self._rewrite.fail()
+                flush.is_written = True
+                raise
         flush.is_written = True
 
     def flush_now(self) -> None:

@@ -20,8 +20,8 @@ import time
 from collections.abc import Iterator
 from itertools import islice
 
-from kvraft.api.digest import after_change
-from kvraft.storage.errors import DamagedStateError, StorageError
+from kvraft.api.digest import MASK, after_change
+from kvraft.storage.errors import DigestMismatchError, StorageError
 from kvraft.storage.interfaces import Applied
 from kvraft.storage.state import tables
 from kvraft.storage.state.engine import WRITE_CHUNK_ROWS, WRITE_PAUSE_S, Engine, Row, Undo
@@ -32,15 +32,13 @@ ADVANCING_MAX = 16
 _SAVE_BYTES_MAX = 1 << 20
 
 
-def check_digest(digest: int, rows: int, applied: Applied) -> None:
-    """Raises DamagedStateError unless the digest of a whole scan equals the one that the writes have
-    maintained. That detects missing and stale rows, which their own checksums cannot."""
-    if digest != applied.digest:
-        raise DamagedStateError(
-            "the state",
-            f"the digest of {rows} rows is {digest:016x}, not {applied.digest:016x} as recorded at index "
-            f"{applied.index}, so rows were lost, added or replaced",
-        )
+def check_digest(digest: int, applied: Applied, accepted_offset: int = 0) -> None:
+    """Raises DigestMismatchError unless the digest of a whole scan equals the one that the writes have
+    maintained, or differs by the accepted offset. That detects missing and stale rows, which their own
+    checksums cannot."""
+    offset = (digest - applied.digest) & MASK
+    if offset not in (0, accepted_offset):
+        raise DigestMismatchError(applied.index, offset)
 
 
 class SharedEngine:
@@ -229,13 +227,13 @@ class LayeredView:
             if row[1] is not None:
                 yield row[0], row[1]
 
-    def consume(self) -> Iterator[tuple[bytes, bytes]]:
-        self.verifies_pages, digest, rows = True, 0, 0
+    def consume(self, accepted_offset: int = 0) -> Iterator[tuple[bytes, bytes]]:
+        self.verifies_pages, digest = True, 0
         for row in self.scan(b"", None):
             self.needed_from = row[0]
-            digest, rows = after_change(digest, row[0], row[1], None), rows + 1
+            digest = after_change(digest, row[0], row[1], None)
             yield row
-        check_digest(digest, rows, self.applied)
+        check_digest(digest, self.applied, accepted_offset)
 
     def view(self) -> LayeredView:
         self._check_readable(b"")

@@ -32,6 +32,9 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {
         "unit.config.test_defaults.test_a_check_names_what_is_missing_with_and_without_defaults": Correction(
             "The advice is text for people, and names the new settings and release.", '`defaults = "0.9"`'
         ),
+        "unit.config.test_defaults.test_explicit_node_settings_win_from_every_source": Correction(
+            "The advice is text for people, and names a new setting.", "`confirm_damage`"
+        ),
         "unit.etcd.test_compaction.test_no_read_returns_a_compacted_revision": _STRICT,
         "unit.etcd.test_compaction."
         "test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader": _STRICT,

@@ -191,6 +191,7 @@ class TransitionChecker:
         "_runs",
         "_term",
         "_voted_for",
+        "_voters",
     )
 
     def __init__(self, raft: Raft) -> None:
@@ -220,6 +221,8 @@ class TransitionChecker:
     def _check_leader(self, state: State, leader: Leader) -> None:
         assert leader.round >= self._round, _at(state, "rounds never go back")
         for peer in self._matches.keys() & leader.progress.keys():
+            if peer in self._voters and peer not in state.configuration.voters:
+                continue  # it is being reseeded
             match_index = leader.progress[peer].match_index
             assert match_index >= self._matches[peer], _at(state, f"match of {peer} fell")
 
@@ -231,6 +234,7 @@ class TransitionChecker:
         self._runs = state.log._run_starts[:], state.log._run_terms[:]
         self._leader = state.role if isinstance(state.role, Leader) else None
         self._matches: dict[NodeId, Index] = {}
+        self._voters = state.configuration.voters
         self._round = 0
         if isinstance(state.role, Leader):
             self._round = state.role.round

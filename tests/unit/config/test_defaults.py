@@ -28,6 +28,8 @@ CHECKS = {"node": "config check", "gateway": "gateway --check", "push": "push ch
 BACKUPS = 'backup_directory = "/backups"\nbackup_key_file = "vapid.pem"\n'
 NODE_KEYS = ("require_auth", "pace_writes", "avoid_slow_nodes", "flush_replay_ms")
 BACKUP_KEYS = ("backup_directory", "backup_key_file", "backup_archive_interval_ms")
+LATER_KEYS = ("confirm_damage",)
+"""The node's settings that `DEFAULTS` does not select."""
 PUSH_KEYS = ("per_conversation", "badge_excludes_muted", "fast_recovery")
 
 
@@ -59,7 +61,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
 @pytest.mark.parametrize(
     ("component", "selected", "manual"),
     [
-        ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8", "node"]), BACKUP_KEYS),
+        ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8", "node"]), BACKUP_KEYS + LATER_KEYS),
         ("gateway", ("require_auth", "require_leader", "streams_max", "keep_removed_out"), ()),
         ("push", PUSH_KEYS, ()),
     ],
@@ -109,7 +111,7 @@ def test_explicit_node_settings_win_from_every_source(run):
     assert node(run, DEFAULTS, *flags) == [False, False, False, 0]
     assert node(run, DEFAULTS, **variables) == [False, False, False, 0]
     checked = run("node", DEFAULTS + BACKUPS + off)
-    assert (named(checked), named(checked, "is disabled explicitly$")) == (set(), set(NODE_KEYS))
+    assert (named(checked), named(checked, "is disabled explicitly$")) == (set(LATER_KEYS), set(NODE_KEYS))
 
 
 def test_an_explicit_flush_interval_is_not_postponed(run):

@@ -156,6 +156,9 @@ class Site:
     async def fresh(self) -> None:
         """Every write has been applied."""
 
+    def check_no_mismatch(self) -> None:
+        """Its state is never scanned."""
+
     async def moment(self):
         return self.state.view()
 

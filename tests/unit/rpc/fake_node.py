@@ -92,7 +92,7 @@ class Rows:
             raise self.failure
         return self.history.read(first, MemoryEngine().reader())
 
-    def consume(self):
+    def consume(self, _accepted_offset: int = 0):
         return self.scan(b"", None)
 
     def view(self) -> Rows:
@@ -378,6 +378,9 @@ class FakeNode:
     async def fresh(self) -> None:
         self._refuse()
         self.waits.append("fresh")
+
+    def check_no_mismatch(self) -> None:
+        """Its state is never scanned."""
 
     async def moment(self) -> StateView:
         self._refuse()

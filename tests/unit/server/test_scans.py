@@ -12,6 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvraft.node import scans as running
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.scans import Scan, Scans
 from kvraft.node.settings import NodeSettings
 from kvraft.server import scans
@@ -69,6 +70,7 @@ def test_a_scan_releases_replaced_files_and_follows_the_writes(tmp_path: Path, m
 
     async def story() -> None:
         replica = SimpleNamespace(store=store, machine=SimpleNamespace(revision=0))
+        replica.scan_results = ScanResults(replica)
         node, scan = (
             SimpleNamespace(
                 replica=replica, moment=moment, refusal=None, members=SimpleNamespace(voters=(1, 2))

@@ -366,7 +366,7 @@ def test_a_stale_row_is_found_by_the_digest(tmp_path: Path) -> None:
     raw = data_file(tmp_path).read_bytes()
     (place,) = occurrences(raw, b"k" + VALUE)
     data_file(tmp_path).write_bytes(raw[:place] + stale_row + raw[place + len(stale_row) :])
-    with pytest.raises(CorruptionError, match="digest of 2 rows"):
+    with pytest.raises(CorruptionError, match="digest of its rows differs"):
         check(tmp_path)
 
 

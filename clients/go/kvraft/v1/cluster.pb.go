@@ -96,7 +96,8 @@ const (
 	AlarmKind_ALARM_KIND_NO_SPACE AlarmKind = 1
 	// The member's state is damaged, or differs from the majority's at the same index. It neither
 	// leads nor serves requests until it is reseeded. If no majority agrees, the alarm marks a
-	// difference from the leader, and both keep serving.
+	// difference from the leader, and both keep serving. With `confirm_damage`, a member whose rows
+	// do not match their digest also keeps serving while no other voter is known to be sound.
 	AlarmKind_ALARM_KIND_DIVERGED AlarmKind = 2
 	// In the last 10 minutes, the responding node rejected an invalid peer message from this member
 	// or from a sender using its identity.

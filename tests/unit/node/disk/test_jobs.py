@@ -13,6 +13,7 @@ from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.node.disk.jobs import Jobs
 from kvraft.node.disk.maintenance import Maintenance
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness
@@ -40,6 +41,7 @@ class Site:
         self.store = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
         self.machine, self.growth = Machine(self.store), SimpleNamespace(measured=Fullness.ROOMY)
         self.raft, self.damage = SimpleNamespace(followers={}, first_log_index=1), ""
+        self.scan_results = ScanResults(self)
         self.flushes = self.attempts = self.rewrites = self.dropped_index = 0
         self.maintenance, self.fullest = Maintenance(self, self, self, 0), Fullness.ROOMY
         self.put(range(400))

@@ -93,7 +93,7 @@ def test_a_node_that_refuses_writes_keeps_no_history(
     )
     log: Any = SimpleNamespace(size_bytes=0)
     disk: Any = SimpleNamespace(flush_state=lambda _: None)
-    replica.damage = ""
+    replica.damage, store.rewrite = "", None
     maintenance = Maintenance(replica, log, disk, now_ms=0)
     space = DiskSpace(total_bytes=1_000 * MIB, free_bytes=free * MIB)
     maintenance.measured(space, reserve_bytes=256 * MIB, quota_bytes=0)

@@ -10,6 +10,7 @@ import pytest
 from kvraft.api import errors
 from kvraft.node.disk.erasures import Erasures
 from kvraft.node.disk.jobs import Jobs
+from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.protocols.divergence import DigestAnswer, DigestComparison
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.replica.alarms import Alarms
@@ -32,7 +33,7 @@ class Asked:
             node_id=OWN,
             settings=NodeSettings(),
             raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
-            fence=SimpleNamespace(refusal=None, damage="", digests=DigestComparison(16)),
+            fence=SimpleNamespace(refusal=None, damage="", is_suspended=False, digests=DigestComparison(16)),
             health=SimpleNamespace(faults=dict),
             proposals=SimpleNamespace(backlog=SimpleNamespace(is_overloaded=False)),
             refusals=PeerRefusals(),
@@ -49,6 +50,7 @@ class Asked:
             leader_id=OTHER,
             leads=False,
         )
+        self.replica.scan_results = ScanResults(self.replica)
         self.certificates: dict[cluster_pb2.AlarmKind, str] = {}
         self._alarms = Alarms(self.replica, self.certificates)  # type: ignore[arg-type]
 

@@ -12,7 +12,7 @@ from kvraft.node.replica.status import status_of
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.ready import Role
-from kvraft.raft.types import Index, NodeId
+from kvraft.raft.types import Index, NodeId, Standing
 from kvraft.storage.interfaces import Applied, StateSizes, StateUsage
 from kvraft.v1 import cluster_pb2
 
@@ -27,6 +27,7 @@ def replica() -> SimpleNamespace:
         settings=NodeSettings(),
         raft=SimpleNamespace(
             role=Role.FOLLOWER,
+            standing=Standing.MEMBER,
             commit_index=8,
             applied_index=7,
             first_log_index=3,

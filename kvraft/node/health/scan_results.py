@@ -1,0 +1,68 @@
+"""The result of this node's scans and, on the leader, the members' (`kvraft.node.protocols.mismatches`)."""
+
+from __future__ import annotations
+
+from kvraft.node.core import Core
+from kvraft.node.protocols.mismatches import (
+    NOT_SCANNED,
+    Ruling,
+    ScanResult,
+    Verdict,
+    shared_offset,
+    verdict_on,
+)
+from kvraft.raft.types import Index, NodeId
+
+
+class ScanResults:
+    """The scan results that one replica knows."""
+
+    def __init__(self, replica: Core) -> None:
+        self._replica = replica
+        self.own = NOT_SCANNED
+        self.ruling: Ruling | None = None
+        """The leader's last instructions to this node."""
+        self.reported: dict[NodeId, ScanResult] = {}
+        """The followers' results, in the term that this node leads."""
+
+    def note(self, index: Index, offset: int) -> None:
+        """Records the result of reading the whole state. A mismatch keeps its first index, or the other
+        voters' scans could always be too old."""
+        self.own = ScanResult(self.own.index if offset and self.own.offset else index, offset)
+
+    @property
+    def is_scan_wanted(self) -> bool:
+        """Whether the leader waits for a scan of this state, to judge another member's mismatch."""
+        return (
+            self.ruling is not None
+            and not self.own.offset
+            and self.own.index < self.ruling.scan_index <= self._replica.store.applied.index
+        )
+
+    @property
+    def shared_offset(self) -> int:
+        """The mismatch that a snapshot or a rewrite may have, because a majority has it too."""
+        return 0 if self.ruling is None else self.ruling.shared_offset
+
+    @property
+    def may_copy(self) -> bool:
+        """Whether a snapshot or a rewrite of the state can succeed, as far as is known."""
+        return self.own.offset in (0, self.shared_offset)
+
+    def is_undecided(self, peer: NodeId) -> bool:
+        """Returns whether a follower has a mismatch that this leader has not judged to be damage."""
+        has_mismatch = self.reported.get(peer, NOT_SCANNED).offset != 0
+        return has_mismatch and self.ruling_for(peer).verdict is not Verdict.FENCE
+
+    def ruling_for(self, node_id: NodeId) -> Ruling:
+        """Returns this leader's instructions to a member, which may be itself."""
+        raft, leader = self._replica.raft, self._replica.node_id
+        results = {peer: each for peer, each in self.reported.items() if peer in raft.followers}
+        able = {leader, *filter(raft.keeps_up, results)}
+        results[leader] = self.own
+        voters = {voter: results[voter] for voter in raft.configuration.voters if voter in results}
+        return Ruling(
+            verdict=verdict_on(results.get(node_id, NOT_SCANNED), voters, able, raft.configuration.quorum),
+            scan_index=max((each.index for each in results.values() if each.offset), default=Index(0)),
+            shared_offset=shared_offset(voters, raft.configuration.quorum),
+        )

@@ -1,0 +1,79 @@
+"""Decides whether a digest mismatch is damage to one node, or a fault that the voters share.
+
+A scan can find every page and checksum sound, although the rows do not have the digest that the writes have
+maintained. The cause is a lost row, or a bug in that bookkeeping. A bug affects all nodes, and fencing each
+that finds it would stop the cell.
+
+With `confirm_damage`, each node therefore reports its last scan in the rounds of `divergence`. After a
+mismatch, the leader asks the others to scan, and gives a verdict in every round. It alone decides, so that
+nodes which find a mismatch at the same time do not all rely on each other.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass
+from enum import IntEnum
+
+from kvraft.raft.types import Index, NodeId
+
+
+@dataclass(frozen=True, slots=True)
+class ScanResult:
+    """What a node knows from reading its whole state."""
+
+    index: Index
+    """Of the last scan, or of the first one that found a mismatch."""
+    offset: int
+    """The digest of the rows minus the recorded one, modulo 2**64; 0 if they match. A write changes both
+    alike, so the offsets of scans at different indexes are comparable."""
+
+
+NOT_SCANNED = ScanResult(Index(0), 0)
+
+
+class Verdict(IntEnum):
+    """What a node with a mismatch must do. The leader sends these numbers."""
+
+    WAIT = 0
+    """Continue as before, until more voters have scanned."""
+    SUSPEND = 1
+    """Neither lead nor serve, until more voters have scanned. A majority can serve without this node."""
+    SERVE = 2
+    """Serve with an alarm, because the cell has no better state."""
+    FENCE = 3
+    """The state is damaged: another voter has applied the same entries without a mismatch."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ruling:
+    """The leader's instructions to one member."""
+
+    verdict: Verdict
+    scan_index: Index
+    """A member without a mismatch must scan its state, unless it has done so at this index or later."""
+    shared_offset: int
+    """The mismatch that a majority of the voters has found, or 0."""
+
+
+def verdict_on(
+    result: ScanResult, voters: Mapping[NodeId, ScanResult], able: Collection[NodeId], quorum: int
+) -> Verdict:
+    """Judges a member's result by those of the voters, of which the `able` ones could lead now."""
+    if not result.offset:
+        return Verdict.WAIT
+    unaffected = [each for voter, each in voters.items() if voter in able and not each.offset]
+    if any(each.index >= result.index for each in unaffected):
+        return Verdict.FENCE
+    if len(unaffected) >= quorum:
+        return Verdict.SUSPEND
+    if not unaffected or sum(1 for each in voters.values() if each.offset) >= quorum:
+        return Verdict.SERVE
+    return Verdict.WAIT
+
+
+def shared_offset(voters: Mapping[NodeId, ScanResult], quorum: int) -> int:
+    """Returns the mismatch of a majority, or 0. A single voter cannot confirm its own."""
+    counts = Counter(each.offset for each in voters.values())
+    return next((offset for offset, count in counts.items() if count >= max(2, quorum)), 0)

@@ -1,0 +1,87 @@
+"""The verdicts on digest mismatches, and their way through the wire and a restart."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from kvraft.node.protocols.divergence import DigestAnswer, DigestQuestion
+from kvraft.node.protocols.mismatches import (
+    NOT_SCANNED,
+    Ruling,
+    ScanResult,
+    Verdict,
+    shared_offset,
+    verdict_on,
+)
+from kvraft.peers import convert
+from kvraft.server.mismatches import MismatchRecord
+from kvraft.storage.errors import DigestMismatchError
+from tests.sim.progress import ProgressRun
+
+FOUND, SAME, DIFFERENT = ScanResult(50, 7), ScanResult(60, 7), ScanResult(60, 8)
+SOUND, SOUND_BEFORE = ScanResult(50, 0), ScanResult(49, 0)
+
+
+@pytest.mark.parametrize(
+    ("others", "quorum", "verdict", "offset"),
+    [
+        ([NOT_SCANNED, SOUND_BEFORE], 2, Verdict.SUSPEND, 0),
+        ([NOT_SCANNED, SOUND], 2, Verdict.FENCE, 0),
+        ([NOT_SCANNED], 2, Verdict.WAIT, 0),
+        ([NOT_SCANNED, SAME], 2, Verdict.SERVE, 7),
+        ([NOT_SCANNED, DIFFERENT], 2, Verdict.SERVE, 0),
+        ([SOUND, DIFFERENT], 2, Verdict.FENCE, 0),
+        ([SAME, NOT_SCANNED, NOT_SCANNED, NOT_SCANNED], 3, Verdict.SUSPEND, 0),
+        ([], 1, Verdict.SERVE, 0),
+    ],
+)
+def test_a_verdict_leaves_voters_that_serve(others, quorum, verdict, offset) -> None:
+    voters = dict(enumerate([FOUND, *others], 1))
+    assert verdict_on(FOUND, voters, voters.keys(), quorum) is verdict
+    assert shared_offset(voters, quorum) == offset
+
+
+def test_a_sound_voter_that_cannot_lead_fences_nobody() -> None:
+    assert verdict_on(FOUND, {1: FOUND, 2: SOUND, 3: NOT_SCANNED}, {1}, 2) is Verdict.SERVE
+
+
+@pytest.mark.parametrize(
+    "ruling", [None, *(Ruling(verdict=each, scan_index=0, shared_offset=0) for each in Verdict)]
+)
+def test_rulings_and_results_cross_the_wire(ruling: Ruling | None) -> None:
+    question, answer = DigestQuestion(5, ruling), DigestAnswer(5, 6, ScanResult(4, 2**64 - 1))
+    assert convert.digest_from_request(convert.digest_to_proto(question)) == question
+    assert convert.digest_from_response(convert.digest_to_proto(answer)) == answer
+
+
+def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismatch_too(
+    tmp_path: Path,
+) -> None:
+    run, disk = ProgressRun(1, is_idle=True, confirm_damage=True), SimpleNamespace(state_path=tmp_path)
+    host = run.followers[0]
+    record = MismatchRecord(disk, host.replica.fence)
+    host.find_damage(DigestMismatchError(1, 7))
+    run.wait(4)
+    asyncio.run(record.update())
+    host.crash("of one")
+    host.boot()
+    MismatchRecord(disk, host.replica.fence)
+    assert host.replica.fence.refusal is not None
+    for each in run.hosts:
+        each.find_damage(DigestMismatchError(1, 7))
+    run.wait(4)
+    assert [each.replica.fence.refusal for each in run.hosts] == [None] * len(run.hosts)
+    assert run.leader.replica.raft.keeps_up(host.node_id)
+
+
+def test_a_mismatch_is_damage_under_a_leader_without_the_setting() -> None:
+    run = ProgressRun(1, is_idle=True, confirm_damage=True)
+    host = run.followers[0]
+    host.may_be_damaged = True
+    host.find_damage(DigestMismatchError(1, 7))
+    host.take(run.leader.node_id, DigestQuestion(1))
+    assert "rows were lost" in host.damage
