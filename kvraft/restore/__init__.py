@@ -2,7 +2,8 @@
 
 Modules:
 
-    inspection     reads data directories and selects the most up-to-date one
+    inspection     reads data directories
+    survivors      selects the most up-to-date state and log
     new_cluster    creates a single-node cluster from a surviving node
     numbering      the first revision of a restored or recovered cluster
     options        what an operator asks of a restore

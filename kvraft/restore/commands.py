@@ -112,7 +112,8 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
 
     This command is read-only and also works on copies. LAST is the last log entry. APPLIED is the last entry
     in the state file; compare REVISION and DIGEST only at equal APPLIED. Given several directories, it names
-    the most up-to-date one. Damage is reported with the exit code that `kvraft serve` would return.
+    the most up-to-date one, and what a recovery would lose. Include damaged nodes, because their logs count.
+    Damage is reported with the exit code that `kvraft serve` would return.
 
     \b
     kvraft inspect /var/lib/kvraft
@@ -144,7 +145,16 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
     help="Configuration with which the node will start. The new cluster then expects its other "
     "initial_members, which need no invitation.",
 )
-def recover(directory: Path, unsafe_new_cluster: bool, words: str | None, file: Path | None) -> None:
+@click.option(
+    "--log-from",
+    type=_data_directory,
+    metavar="OTHER_DIR",
+    help="Also apply the later entries in the log of this node, whose state may be damaged. The directory "
+    "is only read, and can be a copy.",
+)
+def recover(
+    directory: Path, unsafe_new_cluster: bool, words: str | None, file: Path | None, log_from: Path | None
+) -> None:
     """Rebuild a cluster from one node after quorum loss.
 
     Use this only if a majority of the voters is permanently lost. Stop the surviving nodes and choose the
@@ -166,7 +176,7 @@ def recover(directory: Path, unsafe_new_cluster: bool, words: str | None, file: 
             refuse("--config requires initial_members")
     from kvraft.restore import terminal
 
-    sys.exit(terminal.recover(directory, words, config))
+    sys.exit(terminal.recover(directory, words, config, log_from))
 
 
 @click.command()

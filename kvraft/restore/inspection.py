@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
@@ -22,32 +22,62 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind, Index, Standing, Term
 from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
-from kvraft.storage.interfaces import Applied, Identity, LogStorage
+from kvraft.storage.interfaces import Applied, Identity, LogStorage, RecoveredLog
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, examine_state
 from kvraft.storage.state.generations import DAMAGED, generation_path
+from kvraft.storage.state.mismatch_file import read_mismatch
 
 _READ_BYTES = 1 << 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Found:
-    """A node as its data directory has it."""
+class Log:
+    """The log in a data directory."""
 
     path: Path
-    data_format: int
     identity: Identity
-    term: Term
-    """The newest one that it has heard of."""
+    recovered: RecoveredLog
+    configuration: Configuration | None
+    """The latest one, or None if only an unreadable state has it."""
+
+    @property
+    def term(self) -> Term:
+        """The newest one that the node has heard of."""
+        return self.recovered.hard_state.term
+
+    @property
+    def base_index(self) -> Index:
+        return self.recovered.base_index
+
+    @property
+    def last_index(self) -> Index:
+        return self.recovered.last_index
+
+    @property
+    def last_term(self) -> Term:
+        return self.term_at(self.last_index) or Term(0)
+
+    @property
+    def position(self) -> tuple[Term, Index]:
+        """Orders logs as an election does (5.4.1 of the Raft paper)."""
+        return self.last_term, self.last_index
+
+    def term_at(self, index: int) -> Term | None:
+        """Returns the term of an entry, or None outside `base_index..last_index`."""
+        if not self.base_index <= index <= self.last_index:
+            return None
+        terms = (term for start, term in reversed(self.recovered.term_starts) if start <= index)
+        return next(terms, self.recovered.base_term)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Found(Log):
+    """A node whose log and state are both readable."""
+
+    data_format: int
     is_diverged: bool
     """Whether its state was found to differ from a majority's, or to be damaged."""
-    first_index: Index
-    """The index of the log's first entry."""
-    last_index: Index
-    last_term: Term
-    """Of the last entry."""
-    torn_bytes: int
-    """The size of a torn write, which the next start truncates."""
     applied: Applied
     """The last entry applied to the state on disk. It is committed."""
     revision: int
@@ -59,6 +89,10 @@ class Found:
     log_bytes: int
     state_bytes: int
     """On the disk, with the history of changes."""
+
+    @property
+    def log(self) -> Log:
+        return self
 
     @property
     def is_voter(self) -> bool:
@@ -73,6 +107,8 @@ class Unreadable:
     problem: str
     exit_code: int
     """With which a node would end that is started on it."""
+    log: Log | None = None
+    """Set if only the state is damaged."""
 
     @property
     def may_live(self) -> bool:
@@ -96,21 +132,6 @@ def inspect(path: Path, *, reads_all: bool = False) -> Found | Unreadable:
         return Unreadable(path=path, problem=str(error), exit_code=exit_codes.UNKNOWN_COMMAND)
 
 
-def survivor(found: Sequence[Found | Unreadable]) -> Found | None:
-    """Returns the node that has the most of what the cluster was promised, as an election would decide (5.4.1
-    of the Raft paper): the one whose last entry has the highest term, and then the highest index. None: none
-    can be read, one may live that cannot, or they are not of one cluster."""
-    if any(isinstance(each, Unreadable) and each.may_live for each in found):
-        return None
-    nodes = [each for each in found if isinstance(each, Found) and not each.is_diverged]
-    if len({each.identity.cluster_id for each in nodes}) != 1:
-        return None
-    return max(
-        nodes,
-        key=lambda each: (each.last_term, each.last_index, each.is_voter, -each.identity.node_id),
-    )
-
-
 def entries_after(log: LogStorage, index: Index) -> Iterator[Entry]:
     """Yields the entries of a log that follow `index`. Raises CorruptionError."""
     while index < log.recovered.last_index:
@@ -119,40 +140,52 @@ def entries_after(log: LogStorage, index: Index) -> Iterator[Entry]:
             index = entry.index
 
 
-def _read(directory: DataDirectory, *, reads_all: bool) -> Found:
+def _read(directory: DataDirectory, *, reads_all: bool) -> Found | Unreadable:
     with contextlib.closing(SegmentedLog.examine(directory.log_directory)) as log:
         recovered = log.recovered
         installed = recovered.installed_snapshot
         generation = FIRST_GENERATION if installed is None else installed.generation
-        applied, revision, rows = _read_state_in_child(directory.state_directory, generation, reads_all)
+        try:
+            applied, revision, rows = _read_state_in_child(directory.state_directory, generation, reads_all)
+        except CorruptionError as error:
+            configuration = _configuration_after(log, recovered.base_index)
+            found = Log(
+                path=directory.path, identity=log.identity, recovered=recovered, configuration=configuration
+            )
+            return Unreadable(
+                path=directory.path, problem=str(error), exit_code=exit_codes.CORRUPTION, log=found
+            )
         if not recovered.base_index <= applied.index <= recovered.last_index:
             raise CorruptionError(
                 f"the state is at index {applied.index}, but the log holds the entries after "
                 f"{recovered.base_index} up to {recovered.last_index}: the state or the log was lost or "
                 "replaced"
             )
-        configuration = applied.configuration
-        for entry in entries_after(log, applied.index):
-            if entry.kind is EntryKind.CONFIGURATION:
-                configuration = Configuration.decode(entry.data)
         return Found(
             path=directory.path,
             data_format=FORMAT_VERSION,
             identity=log.identity,
-            term=recovered.hard_state.term,
+            recovered=recovered,
             is_diverged=recovered.hard_state.standing is Standing.DIVERGED
-            or (generation_path(directory.state_directory, generation) / DAMAGED).exists(),
-            first_index=Index(recovered.base_index + 1),
-            last_index=recovered.last_index,
-            last_term=recovered.term_starts[-1][1] if recovered.term_starts else recovered.base_term,
-            torn_bytes=recovered.torn_bytes,
+            or _is_marked_as_damaged(generation_path(directory.state_directory, generation)),
             applied=applied,
             revision=revision,
             rows=rows,
-            configuration=configuration,
+            configuration=_configuration_after(log, applied.index) or applied.configuration,
             log_bytes=_disk_bytes(directory.log_directory),
             state_bytes=_disk_bytes(directory.state_directory),
         )
+
+
+def _configuration_after(log: LogStorage, index: Index) -> Configuration | None:
+    """Returns the last configuration among the entries that follow `index`."""
+    found = [entry.data for entry in entries_after(log, index) if entry.kind is EntryKind.CONFIGURATION]
+    return Configuration.decode(found[-1]) if found else None
+
+
+def _is_marked_as_damaged(generation: Path) -> bool:
+    mismatch = read_mismatch(generation)
+    return (generation / DAMAGED).exists() or (mismatch is not None and mismatch.is_suspended)
 
 
 def _read_state_in_child(

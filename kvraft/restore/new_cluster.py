@@ -28,7 +28,7 @@ from kvraft.node.membership.initial_members import first_members, new_incarnatio
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import Entry, EntryKind, HardState, SnapshotMetadata, Standing, Term
-from kvraft.restore.inspection import entries_after
+from kvraft.restore.inspection import Log, entries_after
 from kvraft.restore.numbering import first_revision
 from kvraft.restore.repairs import Repairs
 from kvraft.storage.chunks import chunks
@@ -56,10 +56,12 @@ class NewCluster:
     """Its cell, if that has to rejoin a sharded cluster."""
 
 
-def found_cluster(path: Path, config: ServerConfig | None = None) -> NewCluster:
+def found_cluster(path: Path, config: ServerConfig | None = None, source: Log | None = None) -> NewCluster:
     """Makes the node whose data directory this is the one voter of a new cluster. With `config`, that has the
-    initial members, and the node takes its ID. Raises DataDirectoryError, CorruptionError and
-    UnknownCommandError, all without having changed anything, StorageError, OSError."""
+    initial members, and the node takes its ID. `source` is a more up-to-date log that continues its own.
+
+    Raises DataDirectoryError, CorruptionError and UnknownCommandError, all without having changed anything,
+    StorageError, OSError."""
     with contextlib.closing(DataDirectory.open(path)) as directory:
         if not directory.is_initialised:
             raise DataDirectoryError(f"{path} holds no node data")
@@ -72,7 +74,7 @@ def found_cluster(path: Path, config: ServerConfig | None = None) -> NewCluster:
                 with contextlib.closing(state):
                     if config is not None:
                         _check_owner(config, directory, log.identity, state)
-                    founded = _found(log, state, target, config)
+                    founded = _found(log, state, target, config, source)
         except BaseException:
             directory.abandon_exchange()
             raise
@@ -88,13 +90,15 @@ def _check_owner(config: ServerConfig, directory: DataDirectory, old: Identity, 
         )
 
 
-def _found(log: SegmentedLog, state: LayeredState, target: Path, config: ServerConfig | None) -> NewCluster:
+def _found(
+    log: SegmentedLog, state: LayeredState, target: Path, config: ServerConfig | None, source: Log | None
+) -> NewCluster:
     old = log.identity
     if log.recovered.hard_state.standing is Standing.DIVERGED:
         raise DataDirectoryError(
             f"the state of node {old.node_id} has diverged from the majority's: choose another survivor"
         )
-    _apply_all(log, state)
+    _apply_all(log, state, source)
     incarnation = new_incarnation()
     configuration = _alone(state.applied.configuration, NodeId(old.node_id), incarnation)
     if config is not None:
@@ -119,7 +123,7 @@ def _found(log: SegmentedLog, state: LayeredState, target: Path, config: ServerC
     generation = _copy(state, target / "state")
     has_others = len(shard_maps.live_cells(shard_maps.read(state))) > 1
     rejoins = has_others and configuration.level >= features.CELL_RESTORE
-    term, level = log.recovered.hard_state.term, state.applied.configuration.level
+    term, level = max(log.recovered.hard_state.term, state.applied.term), state.applied.configuration.level
     revision, _ = begin_cluster(
         target, generation, identity, term, Repairs(), previous_level=level, rejoins=rejoins
     )
@@ -175,12 +179,24 @@ def begin_cluster(
     return machine.revision, failures
 
 
-def _apply_all(log: LogStorage, state: StateStore) -> None:
+def _apply_all(log: LogStorage, state: StateStore, source: Log | None) -> None:
     """Applies all remaining log entries, because without a quorum it is unknown which were committed."""
     levels.check(state.applied.configuration, levels.OWN)
     machine = Machine(state)
     for entry in entries_after(log, state.applied.index):
+        if source is not None and entry.index > source.base_index:
+            break  # a later leader may have overwritten the rest
         apply_entry(machine, state, entry)
+    if source is None:
+        return
+    with (
+        contextlib.closing(DataDirectory.examine(source.path)) as directory,
+        contextlib.closing(SegmentedLog.examine(directory.log_directory)) as other,
+    ):
+        if other.recovered != source.recovered:
+            raise DataDirectoryError(f"the log in {source.path} has changed: run this command again")
+        for entry in entries_after(other, state.applied.index):
+            apply_entry(machine, state, entry)
 
 
 def apply_entry(machine: Machine, state: StateStore, entry: Entry) -> None:

@@ -22,8 +22,8 @@ from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
-from kvraft.restore import point_in_time, restoring
-from kvraft.restore.inspection import Found, Unreadable, inspect, survivor
+from kvraft.restore import point_in_time, restoring, survivors
+from kvraft.restore.inspection import Found, Log, Unreadable, inspect
 from kvraft.restore.new_cluster import NewCluster, found_cluster
 from kvraft.restore.options import Options
 from kvraft.restore.restoring import Restored
@@ -42,17 +42,21 @@ others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
 def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -> int:
     """Describes data directories, and recommends one to recover from. Returns the exit code."""
     found = [inspect(path, reads_all=reads_all) for path in paths]
-    chosen = survivor(found) if len(found) > 1 else None
+    chosen = survivors.survivor(found) if len(found) > 1 else None
     if as_json:
+        source = None if chosen is None else survivors.log_source(found, chosen)
         for each in found:
-            click.echo(json.dumps(_object_of(each, is_survivor=each is chosen)))
+            is_source = source is not None and each.log is source
+            click.echo(json.dumps(_object_of(each, is_survivor=each is chosen) | {"log_source": is_source}))
     else:
         _print_table(_row_of(each) for each in found if isinstance(each, Found))
         for each in found:
             if isinstance(each, Unreadable):
                 click.echo(f"{each.path}: {each.problem}")
+                if each.log is not None:
+                    click.echo(f"{each.path}: its log is readable up to {_last_entry(each.log)}")
         if len(found) > 1:
-            click.echo(_advice(found, chosen))
+            click.echo(survivors.advice(found, chosen))
     return max((each.exit_code for each in found if isinstance(each, Unreadable)), default=exit_codes.OK)
 
 
@@ -77,7 +81,8 @@ def _row_of(node: Found) -> Mapping[str, str]:
 
 def _object_of(each: Found | Unreadable, *, is_survivor: bool) -> dict[str, object]:
     if isinstance(each, Unreadable):
-        return {"directory": str(each.path), "problem": each.problem}
+        log = {"last_index": each.log.last_index, "last_term": each.log.last_term} if each.log else {}
+        return {"directory": str(each.path), "problem": each.problem, **log}
     identity = each.identity
     return {
         "directory": str(each.path),
@@ -87,7 +92,7 @@ def _object_of(each: Found | Unreadable, *, is_survivor: bool) -> dict[str, obje
         "node_id": identity.node_id,
         "incarnation": f"{identity.incarnation:016x}",
         "term": each.term,
-        "first_index": each.first_index,
+        "first_index": each.base_index + 1,
         "last_index": each.last_index,
         "last_term": each.last_term,
         "applied_index": each.applied.index,
@@ -95,7 +100,7 @@ def _object_of(each: Found | Unreadable, *, is_survivor: bool) -> dict[str, obje
         "state_digest": f"{each.applied.digest & NUMBER_MAX:016x}",
         "diverged": each.is_diverged,
         "rows_checked": each.rows,
-        "torn_bytes": each.torn_bytes,
+        "torn_bytes": each.recovered.torn_bytes,
         "log_bytes": each.log_bytes,
         "state_bytes": each.state_bytes,
         "feature_level": each.configuration.level,
@@ -104,24 +109,8 @@ def _object_of(each: Found | Unreadable, *, is_survivor: bool) -> dict[str, obje
     }
 
 
-def _advice(found: Sequence[Found | Unreadable], chosen: Found | None) -> str:
-    living = [str(each.path) for each in found if isinstance(each, Unreadable) and each.may_live]
-    if living:
-        return (
-            f"no survivor selected, because {', '.join(living)} may have newer data: stop its node or make "
-            "it readable; omit it only if it is permanently lost"
-        )
-    if chosen is None:
-        return "no survivor selected: the directories belong to different clusters, or none is usable"
-    if sum(isinstance(each, Found) for each in found) >= chosen.configuration.quorum:
-        return (
-            "a majority is readable: start these nodes to recover without data loss. If that is "
-            f"impossible, {chosen.path} is the most up to date"
-        )
-    return (
-        f"{chosen.path} is the most up to date: to continue without the other nodes, run `kvraft recover "
-        f"{chosen.path}`"
-    )
+def _last_entry(log: Log) -> str:
+    return f"entry {log.last_index} of term {log.last_term}"
 
 
 def _members(configuration: Configuration) -> str:
@@ -150,18 +139,25 @@ def _print_table(rows: Iterable[Mapping[str, str]]) -> None:
         Console(file=sys.stdout, width=10_000).print(table)
 
 
-def recover(path: Path, words: str | None, config: ServerConfig | None) -> int:
+def recover(path: Path, words: str | None, config: ServerConfig | None, log_from: Path | None = None) -> int:
     """Creates a new cluster from a survivor, once the operator confirms the risk. Returns the exit code."""
     node = inspect(path)
     if isinstance(node, Unreadable):
         return _refused(node.problem, node.exit_code)
-    click.echo(_warning(node))
+    other = node if log_from is None else inspect(log_from)
+    if isinstance(other, Unreadable) and other.log is None:
+        return _refused(other.problem, other.exit_code)
+    assert other.log is not None
+    if problem := survivors.obstacle(other.log, node):
+        return _refused(f"{problem}; nothing was changed", exit_codes.DATA_DIRECTORY_REFUSED)
+    source = survivors.log_source([other], node)
+    click.echo(_warning(node, source))
     if words is None:
         words = click.prompt(f"Type '{WORDS}' to continue", default="", show_default=False)
     if words.strip() != WORDS:
         return _refused(f"the confirmation '{WORDS}' was not entered; nothing was changed", exit_codes.USAGE)
     try:
-        founded = found_cluster(path, config)
+        founded = found_cluster(path, config, None if source is node else source)
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except CorruptionError as error:
@@ -301,11 +297,18 @@ def _refused(problem: str, code: int) -> int:
     return code
 
 
-def _warning(node: Found) -> str:
+def _warning(node: Found, source: Log) -> str:
     identity = node.identity
+    if source is node:
+        other_logs = (
+            "Any other log may have later entries, even a damaged node's: compare them with `kvraft inspect`."
+        )
+    else:
+        other_logs = f"It takes {survivors.lacked_entries(node, source)} from {source.path}."
     return f"""\
 Node {identity.node_id} of cluster {identity.cluster_name} ({identity.cluster_id:016x}) becomes a new cluster
-of one node, with its log up to entry {node.last_index} of term {node.last_term}.
+of one node, with its log up to {_last_entry(source)}.
+{other_logs}
 
 Acknowledged changes that reached only the other nodes will be lost: writes, messages, blocks, logouts and
 erasures, so erased users may reappear. Unacknowledged writes may take effect. All sessions and leases end,

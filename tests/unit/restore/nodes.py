@@ -8,9 +8,9 @@ from pathlib import Path
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.raft.configuration import Configuration, Member, NodeId
-from kvraft.raft.types import Entry, EntryKind, HardState, Index, Standing, Term
+from kvraft.raft.types import Entry, EntryKind, HardState, Index, SnapshotMetadata, Standing, Term
 from kvraft.storage.data_directory import DataDirectory
-from kvraft.storage.interfaces import Identity, LogWrite
+from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, open_state
 
@@ -46,15 +46,23 @@ def make_node(
     term: int = 1,
     cluster_id: int = 7,
     standing: Standing = Standing.MEMBER,
+    next_term_from: int = 0,
+    is_compacted: bool = False,
 ) -> Path:
     """A node whose log ends with entry `last`, of which `applied` are in the state on its disk."""
     identity = Identity(
         cluster_id=cluster_id, cluster_name="chat", node_id=node_id, incarnation=node_id, founders=MEMBERS
     )
-    entries = tuple(put(index, term) for index in range(1, last + 1))
+    entries = tuple(put(index, term + (0 < next_term_from <= index)) for index in range(1, last + 1))
+    term += bool(next_term_from)
     with contextlib.closing(DataDirectory.open(path)) as directory:
         log = SegmentedLog.create(directory.log_directory, identity, segment_bytes=SEGMENT_BYTES)
         log.append(LogWrite(hard_state=HardState(Term(term), None, standing), entries=entries))
+        if is_compacted:
+            metadata = SnapshotMetadata(
+                index=Index(applied), term=entries[applied - 1].term, configuration=MEMBERS
+            )
+            log.rebase(InstalledSnapshot(metadata=metadata, generation=FIRST_GENERATION))
         log.close()
         state = open_state(directory.state_directory, FIRST_GENERATION, configuration=MEMBERS)
         machine = Machine(state)

@@ -14,7 +14,8 @@ from click.testing import CliRunner
 from kvraft.commands.main import main
 from kvraft.process import exit_codes
 from kvraft.raft.types import Standing
-from kvraft.restore.inspection import Found, Unreadable, inspect, survivor
+from kvraft.restore.inspection import Found, Unreadable, inspect
+from kvraft.restore.survivors import survivor
 from kvraft.storage.data_directory import DataDirectory
 from tests.unit.restore.nodes import MEMBERS, make_node
 
