@@ -3,6 +3,5 @@
 progress          whether the node makes progress
 latency           the disk's latency, which timeouts follow
 fence             stops a diverged node from leading or serving
-scan_results      the digest mismatches that scans have found
 leader_transfers  transfers leadership to a preferred or a faster voter
 """

@@ -19,7 +19,6 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.node.core import Core
 from kvraft.node.deliveries.delivery import DeliveryHub
-from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.ports import Peers
 from kvraft.node.protocols.divergence import (
     DigestAnswer,
@@ -29,6 +28,7 @@ from kvraft.node.protocols.divergence import (
     DivergenceFound,
 )
 from kvraft.node.protocols.mismatches import NOT_SCANNED, Ruling, Verdict
+from kvraft.node.protocols.scan_results import ScanResults
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.events import StateDiverged, SuspensionEnded, TransferLeadership
 from kvraft.raft.types import Index, NodeId, Standing, Term

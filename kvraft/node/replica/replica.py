@@ -26,12 +26,12 @@ from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.health.fence import Fence
 from kvraft.node.health.leader_transfers import LeaderTransfers
 from kvraft.node.health.progress import Health
-from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.membership.changes import Members
 from kvraft.node.membership.pending_changes import MembershipRequests, OnChanged
 from kvraft.node.ports import Disk, Peers
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
+from kvraft.node.protocols.scan_results import ScanResults
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.reads.pending_reads import OnFresh, Reader, Reads
 from kvraft.node.replica.applying import Applying

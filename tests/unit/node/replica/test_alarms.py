@@ -10,8 +10,8 @@ import pytest
 from kvraft.api import errors
 from kvraft.node.disk.erasures import Erasures
 from kvraft.node.disk.jobs import Jobs
-from kvraft.node.health.scan_results import ScanResults
 from kvraft.node.protocols.divergence import DigestAnswer, DigestComparison
+from kvraft.node.protocols.scan_results import ScanResults
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.replica.alarms import Alarms
 from kvraft.node.settings import NodeSettings
