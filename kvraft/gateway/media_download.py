@@ -19,12 +19,12 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
-from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import conditions, media_headers
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.parsing import invalid
+from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import media_pb2
 
 PATH = re.compile(r"/v1/users/[^/]+/media/[^/]+/content")
@@ -74,7 +74,7 @@ async def _chunks(
     caller: Caller, asked: media_pb2.DownloadMediaRequest, sha256: bytes
 ) -> AsyncGenerator[bytes]:
     with caller.waiting() as route:
-        attempts = Attempts(route.for_media(), route.failover.pacing)
+        attempts = attempts_on(route.for_media(), route.failover)
         while asked.length:
             endpoint = await attempts.next()
             sent = media_pb2.DownloadMediaRequest.FromString(asked.SerializeToString())

@@ -16,13 +16,13 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from kvraft.api.limits import MEDIA_BYTES_MAX
-from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer, failed
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import media_headers, transcoding
 from kvraft.gateway.relay import Call, accepts_upload
 from kvraft.proxy.backend import Caller, method_of
 from kvraft.proxy.parsing import invalid
+from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import media_pb2
 
 CHUNK_BYTES = 256 << 10
@@ -48,7 +48,7 @@ async def relay(
     if request.headers.get("content-encoding", "identity").lower() != "identity":
         raise invalid("an upload must not have a Content-Encoding; the body is stored as it is")
     with caller.waiting() as route:
-        attempts = Attempts(route.for_media(), route.failover.pacing)
+        attempts = attempts_on(route.for_media(), route.failover)
         while True:
             endpoint = await attempts.next()
             call, is_accepted = endpoint.relay(_METHOD.path, (), None), False

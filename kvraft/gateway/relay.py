@@ -23,9 +23,8 @@ from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.api.operations import names_of_rpcs, of_rpc
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.client.errors import Unavailable
-from kvraft.client.wire.attempts import Attempts, Route
 from kvraft.client.wire.endpoint import Endpoint
-from kvraft.client.wire.pacing import Pacing
+from kvraft.client.wire.failover import Failover
 from kvraft.gateway import pipeline_policy
 from kvraft.gateway.calls import Shared, timeout_of, token_of
 from kvraft.gateway.grpc_frames import (
@@ -46,7 +45,7 @@ from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import decode
 from kvraft.proxy.problems import as_node, stopping
-from kvraft.proxy.routing import LeaderRoute
+from kvraft.proxy.routing import LeaderRoute, NodeRoute, attempts_on
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest
 from kvraft.v1.pipeline_pb2 import PipelineResponse
 
@@ -98,7 +97,7 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
                 timeout_s = await slot.acquire(token, path, Kind.SET_UP, timeout_s)
             leader = node.to_leader() if path in _FOR_LEADER else None
             route = leader or (node.for_media() if path in _FOR_MEDIA else node)
-            endpoint = await reached(route, node.failover.pacing)
+            endpoint, timeout_s = await _reached_within(timeout_s, route, node.failover)
             passed = [
                 (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
             ]
@@ -137,13 +136,25 @@ def _stop(relay: _Relay, _: object) -> None:
     relay.end(stopping())
 
 
-async def reached(route: Route, pacing: Callable[[], Pacing]) -> Endpoint:
+async def reached(route: LeaderRoute | NodeRoute, failover: Failover) -> Endpoint:
     """Returns a node that can be reached. Raises KvraftError."""
-    attempts = Attempts(route, pacing)
+    attempts = attempts_on(route, failover)
     while not await (endpoint := await attempts.next()).is_reached(attempts.time_s):
         what = f"{endpoint.address} cannot be reached"
         attempts.failed(Unavailable(what, reason=Reason.CONNECT_FAILED.name))
     return endpoint
+
+
+async def _reached_within(
+    timeout_s: float | None, route: LeaderRoute | NodeRoute, failover: Failover
+) -> tuple[Endpoint, float | None]:
+    """Like `reached`, for a call that may have its own timeout. Also returns the rest of that."""
+    if timeout_s is None:
+        return await reached(route, failover), None
+    clock = asyncio.get_running_loop().time
+    due_s = clock() + timeout_s
+    endpoint = await reached(route, failover.with_timeout(min(timeout_s, failover.timeout_s)))
+    return endpoint, due_s - clock()
 
 
 async def accepts_upload(call: Call) -> bool:

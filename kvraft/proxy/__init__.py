@@ -6,7 +6,7 @@ Modules:
     callers      calls the cluster with one caller's token
     pool         connections to the nodes, shared by all callers
     routing      chooses the node for a stream
-    health       checks whether nodes are serving
+    health       monitors the nodes of a cell
     cells        chooses the cell for a user or group
     batch_calls  batches the calls that a Pipeline cannot carry
     cache        serves stale reads from memory

@@ -37,7 +37,7 @@ from kvraft.proxy.cache import Cache
 from kvraft.proxy.cells import CellDirectory, claimed_user, needs_home
 from kvraft.proxy.policy import Allowance
 from kvraft.proxy.pool import PooledFailover
-from kvraft.proxy.routing import AnyCell, NodeRoute, Nodes
+from kvraft.proxy.routing import WAIT_SHARE, AnyCell, NodeRoute, Nodes, attempts_on
 from kvraft.v1 import (
     change_pb2,
     cluster_pb2,
@@ -151,7 +151,7 @@ class Caller:
         known: Method[Message] = method_of(method)
         failover = self.failover if timeout_s is None else self.failover.with_timeout(timeout_s)
         if _is_ephemeral(request):
-            return await Attempts(self._nodes.to_leader(self._headers), failover.pacing).call(known, request)
+            return await attempts_on(self._nodes.to_leader(self._headers), failover).call(known, request)
         if isinstance(request, cluster_pb2.StatusRequest):
             return await self._status(failover, method_of(method), request)
         if is_long_poll(request):
@@ -173,12 +173,14 @@ class Caller:
     ) -> Message:
         """Returns the leader's status, if there is a leader. Clients then take the gateway for the leader,
         and open their receive streams here."""
+        pacing = failover.pacing()
         status = await failover.call(method, request)
         if status.header.leader_id not in (0, status.header.member_id):
             route = self._nodes.to_leader(self._headers)
             with suppress(Unavailable, grpc.aio.AioRpcError):
-                leader = await route.find()
-                leader_status: cluster_pb2.StatusResponse = await leader.unary(method, request, STATUS_S)
+                leader = await route.find(pacing.left_s * WAIT_SHARE)
+                timeout_s = min(STATUS_S, pacing.left_s * WAIT_SHARE)
+                leader_status: cluster_pb2.StatusResponse = await leader.unary(method, request, timeout_s)
                 if leader_status.header.leader_id == leader_status.header.member_id:
                     return leader_status
                 route.leave(leader)

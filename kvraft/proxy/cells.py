@@ -23,9 +23,8 @@ from kvraft.api.authorization import FIND_LEADER
 from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
-from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import describe_health, is_any_available
+from kvraft.proxy.health import HealthMonitor
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -36,8 +35,6 @@ RETRY_S = 0.2
 """After no node returned a map; the next caller's token may be valid."""
 FETCH_S = 0.1
 """The minimum interval between the fetches of `refresh`, and how long one waits for a second response."""
-CHECK_S = 0.25
-"""Between the health checks of the home cell. It is down after two have failed."""
 OTHER_CELLS_MAX = 3
 """Asked for the map or their health at once, besides the home cell."""
 _OF_HOME = (
@@ -69,6 +66,7 @@ class CellDirectory:
     def __init__(self, configured: Nodes, tls: TlsFiles | None, *, exposes_tokens: bool) -> None:
         """`exposes_tokens`: see `may_contact`."""
         self._configured = configured
+        configured.health.on_change = self._wake_routes
         self._tls = tls
         self._is_allowed = partial(
             may_contact, configured=configured.calls.addresses, exposes_token=exposes_tokens
@@ -81,13 +79,11 @@ class CellDirectory:
         self._cell_of_endpoint: dict[str, int] = {}
         self._verified: dict[int, Nodes] = {}
         """The cells whose addresses have led to them."""
-        self._direct: dict[int, Nodes] = {}
-        """Those that had a leader at their last probe."""
         self._known = {frozenset(configured.calls.addresses): configured}
         """By addresses. Replaced entries stay open for their streams."""
         self._due_s = self._fetched_s = -math.inf
         self._next_fetch: asyncio.Task[None] | None = None
-        self._monitor: asyncio.Task[None] | None = None
+        self._watching: asyncio.Task[None] | None = None
         self._tasks: set[asyncio.Task[None]] = set()
 
     @property
@@ -111,10 +107,13 @@ class CellDirectory:
             self._spawn(self._run_refresh(headers + FIND_LEADER))
 
     def nodes_of(self, owner_id: str, headers: Headers) -> Nodes:
-        """Returns the nodes for a user or group: its own cell's if they have a leader, else `default`."""
+        """Returns the nodes for a user or group: its own cell's unless that is down, else `default`."""
         self.refresh_if_due(headers)
-        nodes = self._direct.get(self._map.cell_of(owner_id)) if owner_id else None
-        return self.default if nodes is None or nodes is self.home else nodes
+        nodes = self._verified.get(self._map.cell_of(owner_id)) if owner_id else None
+        if nodes is not None and nodes.health.is_down:
+            nodes.health.check()
+            return self.default
+        return nodes or self.default
 
     def nodes_of_user(self, user_id: str, headers: Headers) -> Nodes:
         """Returns the owning cell by the latest known map, even during an election or an outage. Returns
@@ -129,22 +128,9 @@ class CellDirectory:
             self._next_fetch = self._spawn(self._fetch_soon(headers + FIND_LEADER))
         await asyncio.wait((self._next_fetch,))
 
-    async def is_connected(self) -> bool:
-        """Returns whether a node of any cell responds."""
-        return await is_any_available(self._to_check(), needs_leader=False)
-
-    async def is_serving(self) -> bool:
-        """Returns whether a node of any cell is serving, for which it needs a leader."""
-        return await is_any_available(self._to_check(), needs_leader=True)
-
-    def _to_check(self) -> list[Failover]:
-        return [nodes.current for nodes in dict.fromkeys((self.default, self.home, *self._others()))]
-
-    async def describe_endpoints(self) -> dict[str, str]:
-        """Returns the health of each configured endpoint, or the reason why it does not respond."""
-        endpoints = self._configured.current.endpoints
-        texts = await asyncio.gather(*map(describe_health, endpoints))
-        return {endpoint.address: text for endpoint, text in zip(endpoints, texts, strict=True)}
+    def monitors(self) -> list[HealthMonitor]:
+        """Returns the monitors of the default cell, the home cell and some others, in that order."""
+        return [nodes.health for nodes in dict.fromkeys((self.default, self.home, *self._others()))]
 
     async def close(self) -> None:
         """Closes the connections to the cells."""
@@ -167,7 +153,13 @@ class CellDirectory:
         addresses = tuple(addresses)
         if (key := frozenset(addresses)) not in self._known:
             self._known[key] = Nodes(",".join(addresses), self._tls, self._configured.calls.timeout_s)
+            self._known[key].health.on_change = self._wake_routes
         return self._known[key]
+
+    def _wake_routes(self) -> None:
+        """Makes the routes that wait for a node choose their cell again."""
+        for nodes in self._known.values():
+            nodes.health.wake()
 
     # --- the map --------------------------------------------------------------------------------
 
@@ -176,6 +168,7 @@ class CellDirectory:
         try:
             if await self._fetch(headers):
                 await asyncio.gather(*(self._probe(cell, headers) for cell in self._map.live_cells))
+                self._wake_routes()
                 interval_s = REFRESH_S if self._map.is_sharded else UNSHARDED_REFRESH_S
         finally:
             self._due_s = time.monotonic() + interval_s
@@ -220,8 +213,8 @@ class CellDirectory:
         if shard_map.owners and is_current and (is_configured or is_same_cluster(self._map, shard_map)):
             self._map = ShardMap.of(shard_map)
         self._choose_home()
-        if self._map.is_sharded and self._monitor is None:
-            self._monitor = self._spawn(self._watch_home())
+        if self._map.is_sharded and self._watching is None:
+            self._watching = self._spawn(self._watch_home())
 
     def _choose_home(self) -> None:
         listed = {address: cell.cell_id for cell in self._map.cells for address in cell.endpoints}
@@ -233,66 +226,56 @@ class CellDirectory:
             self._use(home)
 
     async def _probe(self, cell: Cell, headers: Headers) -> None:
-        """Finds out whether the addresses of a cell lead to it, and whether it has a leader."""
+        """Finds out whether the addresses of a cell lead to it, and has its health checked."""
         cell_id, addresses = cell.cell_id, cell.endpoints
         is_home = set(addresses) == set(self.home.calls.addresses)
         if not is_home and not (addresses and all(map(self._is_allowed, addresses))):
-            self._forget(cell_id)
+            self._verified.pop(cell_id, None)
             return
         nodes = self._nodes_at(addresses)
         if is_home:
-            self._verified[cell_id] = self._direct[cell_id] = nodes
+            self._verified[cell_id] = nodes
             return
-        has_leader = False
+        nodes.health.check()
         queries = [asyncio.create_task(fetch_map(nodes.calls.endpoint(each, headers))) for each in addresses]
         try:
             for answered in asyncio.as_completed(queries):
                 if isinstance(response := await answered, KvraftError):
                     continue
                 if response.cell_id != cell_id or not is_same_cluster(self._map, response.shard_map):
-                    self._forget(cell_id)
+                    self._verified.pop(cell_id, None)
                     return
                 self._verified[cell_id] = nodes
-                if response.header.leader_id:
-                    self._direct[cell_id], has_leader = nodes, True
         finally:
             for task in queries:
                 task.cancel()
-        if not has_leader:
-            self._direct.pop(cell_id, None)
-
-    def _forget(self, cell_id: int) -> None:
-        self._verified.pop(cell_id, None)
-        self._direct.pop(cell_id, None)
 
     # --- an outage of the home cell -------------------------------------------------------------
 
     def _others(self) -> list[Nodes]:
         live = (self._verified.get(cell.cell_id) for cell in self._map.live_cells)
         others = [nodes for nodes in live if nodes is not None and nodes is not self.home]
-        return random.sample(others, min(len(others), OTHER_CELLS_MAX))
+        random.shuffle(others)
+        return sorted(others, key=lambda nodes: nodes.health.is_down)[:OTHER_CELLS_MAX]
 
     async def _watch_home(self) -> None:
         """Health checks need no token, so this also works while no request arrives."""
-        has_failed = False
         while True:
-            await asyncio.sleep(CHECK_S)
-            home = self.home
-            is_serving = await home.is_serving()
-            if is_serving and home is self.home:
-                self._use(home)
-            elif has_failed and (self.default is home or not await self.default.is_serving()):
-                await self._find_substitute()
-            has_failed = not is_serving
-
-    async def _find_substitute(self) -> None:
-        for nodes in self._others():
-            if await nodes.is_serving():
-                self._use(nodes)
-                return
+            candidates = self._others() if self.home.health.is_down and self.default.health.is_down else []
+            for nodes in candidates:
+                nodes.health.check()
+            since_s = asyncio.get_running_loop().time()
+            await HealthMonitor.wait(*(nodes.health for nodes in (self.home, self.default, *candidates)))
+            healthy = [each for each in candidates if each.health.has_responded(since_s, needs_leader=True)]
+            if not self.home.health.is_down:
+                self._use(self.home)
+            elif healthy:
+                self._use(healthy[0])
 
     def _use(self, default: Nodes) -> None:
         previous, self.default = self.default, default
         is_back = default is self.home and previous is not self._configured
-        if default is not previous and not is_back:
-            previous.interrupt_streams()
+        if default is not previous:
+            previous.health.wake()
+            if not is_back:
+                previous.interrupt_streams()

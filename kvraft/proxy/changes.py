@@ -61,6 +61,7 @@ class Changes:
         """Yields an update as soon as the watch has begun, and then one for each response. Raises
         KvraftError; another call resumes the watch."""
         with self._caller.waiting(path="/kvraft.v1.KvService/Watch") as route:
+            await route.find_address()  # the watch starts there, but may need the history of any node
             async with aclosing(follow(route.failover, self._feed)) as updates:
                 async for update in updates:
                     yield update

@@ -1,156 +1,211 @@
-"""Health checks of nodes. They need no token, so all callers share their results."""
+"""The health monitor of a cell. Its checks need no token, so all callers share their results.
+
+A node is *healthy* if it responds to a check with SERVING within `BUSY_S`, and a cell is *down* if none does.
+Checks run on demand and belong to the monitor, so a caller that leaves cancels none.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 
 import grpc.aio
-from grpc_health.v1 import health_pb2
+from grpc_health.v1.health_pb2 import HealthCheckResponse
 
-from kvraft.api.reasons import Reason
-from kvraft.client.errors import Unavailable
-from kvraft.client.wire.endpoint import Endpoint
+from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.status import cause_of_connect_failure
-from kvraft.proxy.pool import Pool, PooledFailover, headers_for
+from kvraft.proxy.pool import Pool, headers_for
 
-HEALTH_S = 0.5
-"""Timeout of a health check."""
 BUSY_S = 2.5
-"""How long `find_serving` waits for busy nodes. It is below the 3 s that a gateway allows its workers."""
-NODE_S = 1.0
-"""How long a successful health check is cached."""
-_HEALTH = "/grpc.health.v1.Health/Check"
+"""Timeout of a check. It is below the 3 s that a gateway allows its workers for a readiness probe."""
+HEAD_START_S = 0.5
+"""How long the preferred node is awaited before the others are checked too."""
+VALID_S = 1.0
+"""How long a result is used to choose a node."""
+INTERVAL_S = 0.25
+"""Between the checks of a cell whose results are awaited."""
+INTERVAL_S_MIN = 0.1
+"""Between the checks of one node, however many calls need them."""
+_UNKNOWN, _SERVING, _TIMED_OUT = "has not responded yet", "serving", "does not respond in time"
+_NOT_SERVING = "responds, but has no leader or is not ready; see its /readyz"
 
 
-class HealthyNode:
-    """A node that recently passed a health check. A node that hangs keeps its connections open, so a stream
-    opened there would wait without an error."""
+def _now_s() -> float:
+    return asyncio.get_running_loop().time()
 
-    def __init__(self, pool: Pool, index: int) -> None:
-        """`index`: of the preferred endpoint."""
-        self.failover = PooledFailover(pool, headers_for(""))
-        self.failover.start_at(index)
-        self._checked_s = -math.inf
-        self._checks = 0
-        self._is_reachable = False
-        self._checking = asyncio.Lock()
+
+async def _ask(pool: Pool, address: str, timeout_s: float) -> str:
+    """Returns one of the results above, or the reason why the connection failed."""
+    call = pool.channel(address).unary_unary("/grpc.health.v1.Health/Check")
+    try:
+        response = await answer(call(b"", metadata=headers_for("")), timeout_s)
+    except grpc.aio.AioRpcError as status:
+        if status.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+            return _TIMED_OUT
+        if status.code() is grpc.StatusCode.UNIMPLEMENTED:
+            return "not the client port of a node"
+        return cause_of_connect_failure(status.details() or status.code().name, address)
+    is_serving = HealthCheckResponse.FromString(response).status == HealthCheckResponse.SERVING
+    return _SERVING if is_serving else _NOT_SERVING
+
+
+class _Node:
+    def __init__(self) -> None:
+        self.result = _UNKNOWN
+        self.asked_s = self.checked_s = -math.inf
+        self.is_suspect = False
+        """Whether it has failed its check or used up its head start. Other nodes then take precedence."""
 
     @property
-    def is_cached(self) -> bool:
-        """Whether `find` returns without a health check."""
-        return self._is_reachable and asyncio.get_running_loop().time() - self._checked_s < NODE_S
+    def valid_result(self) -> str:
+        return self.result if _now_s() - self.checked_s < VALID_S else _UNKNOWN
 
-    async def find(self) -> str:
-        """Returns its address. Raises Unavailable if no node responds."""
-        if not self.is_cached:
-            clock, checks = asyncio.get_running_loop().time, self._checks
-            async with self._checking:
-                if checks == self._checks:  # otherwise a check has finished in the meantime
-                    self._is_reachable = await find_serving(self.failover) is not None
-                    self._checked_s, self._checks = clock(), checks + 1
-        if not self._is_reachable:
-            raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name)
-        return self.failover.endpoint.address
+    @property
+    def is_healthy(self) -> bool:
+        return self.valid_result == _SERVING and not self.is_suspect
+
+    @property
+    def has_failed(self) -> bool:
+        return self.result not in (_UNKNOWN, _SERVING)
+
+
+class HealthMonitor:
+    """Checks the nodes of one cell. A node that hangs keeps its connections open, so a stream opened there
+    would wait without an error."""
+
+    def __init__(self, pool: Pool, current: Failover) -> None:
+        """`current` tracks the node of end users' calls. The monitor moves it away from an unhealthy one."""
+        self._pool = pool
+        self._current = current
+        self._nodes = {address: _Node() for address in pool.addresses}
+        self._checks: dict[str, asyncio.Task[None]] = {}
+        self._waiters: dict[asyncio.Future[None], None] = {}
+        self._repeating: asyncio.Task[None] | None = None
+        self._is_closed = False
+        self.is_down = False
+        self.on_change: Callable[[], None] = self.wake
+        """Called when `is_down` has changed."""
+
+    def select(self, preferred: Failover) -> str | None:
+        """Fails over to a healthy node, or else to one that responds, which still serves stale reads. Returns
+        its address, or None if that takes further results."""
+        address = preferred.endpoint.address
+        if self._nodes[address].is_healthy:
+            return address
+        self.check(address)
+        if not self._nodes[address].is_suspect:
+            return None
+        are_all_suspect = all(node.is_suspect for node in self._nodes.values())
+        for endpoint in preferred.endpoints:
+            node = self._nodes[endpoint.address]
+            if node.is_healthy or (are_all_suspect and node.valid_result == _NOT_SERVING):
+                preferred.use(endpoint)
+                return endpoint.address
+        return None
 
     def forget(self, address: str) -> None:
-        """Notes that a node has failed."""
-        if address == self.failover.endpoint.address:
-            self.failover.leave(self.failover.endpoint)
-            self._checked_s = -math.inf
+        """Makes a node pass another check before it is selected."""
+        self._nodes[address].checked_s = -math.inf
 
+    def has_responded(self, since_s: float, *, needs_leader: bool) -> bool:
+        """Returns whether a node has responded since then. With `needs_leader`, only SERVING counts."""
+        accepted = (_SERVING,) if needs_leader else (_SERVING, _NOT_SERVING)
+        return any(node.result in accepted and node.checked_s >= since_s for node in self._nodes.values())
 
-async def health_of(endpoint: Endpoint) -> bool | None:
-    """Returns whether a node is serving, or None if it does not respond."""
-    return await _check(endpoint.relay(_HEALTH, (), HEALTH_S))
+    @property
+    def is_refusing(self) -> bool:
+        """Whether every node has failed its check outright, so that none is merely slow."""
+        return all(node.has_failed and node.result != _TIMED_OUT for node in self._nodes.values())
 
+    def describe(self) -> dict[str, str]:
+        """Returns the last result for each address."""
+        return {address: node.result for address, node in self._nodes.items()}
 
-async def describe_health(endpoint: Endpoint) -> str:
-    """Returns a node's health in words, or the reason why it does not respond."""
-    call = endpoint.relay(_HEALTH, (), HEALTH_S)
-    if (is_serving := await _check(call)) is not None:
-        return "serving" if is_serving else "responds, but has no leader or is not ready; see its /readyz"
-    code = await call.code()
-    if code is grpc.StatusCode.UNIMPLEMENTED:
-        return "not the client port of a node"
-    return cause_of_connect_failure(await call.details() or code.name, endpoint.address)
+    async def passes_check(self, address: str) -> bool:
+        """Checks a node, and returns whether it is healthy."""
+        self.check(address)
+        if address in self._checks:
+            await asyncio.wait((self._checks[address],))
+        return self._nodes[address].is_healthy
 
+    def check(self, address: str = "", age_s: float = INTERVAL_S_MIN) -> None:
+        """Starts a check of a node, by default the current one, and of the others once that is suspect. It
+        skips a node whose result is younger than `age_s`."""
+        address, due_s = address or self._current.endpoint.address, _now_s() + BUSY_S
+        others = [each for each in self._nodes if each != address]
+        self._start(address, due_s, age_s, others)
+        if self._nodes[address].is_suspect:
+            for other in others:
+                self._start(other, due_s, age_s)
 
-async def _check(call: grpc.aio.StreamStreamCall[bytes, bytes]) -> bool | None:
-    # Writing to a call that has already timed out raises one of the last two.
-    with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError, grpc.aio.InternalError):
-        await call.write(health_pb2.HealthCheckRequest().SerializeToString())
-        await call.done_writing()
-        if isinstance(answer := await call.read(), bytes):
-            health = health_pb2.HealthCheckResponse.FromString(answer)
-            return bool(health.status == health_pb2.HealthCheckResponse.SERVING)
-    return None
+    def _start(self, address: str, due_s: float, age_s: float, others: Sequence[str] = ()) -> None:
+        node = self._nodes[address]
+        if address not in self._checks and _now_s() - node.checked_s >= age_s and not self._is_closed:
+            node.result, node.asked_s = node.valid_result, _now_s()
+            node.is_suspect = node.has_failed
+            self._checks[address] = asyncio.create_task(self._run_check(address, due_s, others))
 
+    async def _run_check(self, address: str, due_s: float, others: Sequence[str]) -> None:
+        node = self._nodes[address]
+        head_start = asyncio.get_running_loop().call_later(HEAD_START_S, self._suspect, node, due_s, others)
+        try:
+            node.result = await _ask(self._pool, address, due_s - _now_s())
+        finally:
+            head_start.cancel()
+            del self._checks[address]
+        node.checked_s, was_down = _now_s(), self.is_down
+        if node.has_failed:
+            self._suspect(node, due_s, others)
+            self.is_down |= all(each.has_failed for each in self._nodes.values())
+        else:
+            node.is_suspect = self.is_down = False
+            current = self._nodes[self._current.endpoint.address]
+            # It stays in use if all nodes are equally busy.
+            if current.is_suspect and (current.has_failed or current.asked_s <= node.asked_s):
+                self.select(self._current)
+        if self.is_down != was_down:
+            self.on_change()
+        elif node.result in (_SERVING, _NOT_SERVING):
+            self.wake()
 
-async def find_serving(failover: Failover, *, needs_leader: bool = False) -> bool | None:
-    """Fails over to a serving node. Returns whether there is one, or None if no node responds.
+    def _suspect(self, node: _Node, due_s: float, others: Sequence[str]) -> None:
+        if not node.is_suspect:
+            node.is_suspect = True
+            for other in others:
+                self.forget(other)  # the whole cell may have failed
+                self._start(other, due_s, age_s=0)
+            self.wake()
 
-    The current node has a head start of `HEALTH_S`, so it stays in use if all are equally busy. After a
-    response that is not SERVING, the remaining nodes get only `HEALTH_S`, except with `needs_leader`."""
-    current, *others = failover.endpoints
-    clock = asyncio.get_running_loop().time
-    due_s, result = clock() + BUSY_S, None
-    checks = [asyncio.create_task(_ask(current))]
-    try:
-        await asyncio.wait(checks, timeout=HEALTH_S)
-        if checks[0].done() and checks[0].result()[1]:
-            return True
-        checks += [asyncio.create_task(_ask(each)) for each in others]
-        with suppress(TimeoutError):
-            async with asyncio.timeout_at(due_s) as timeout:
-                for check in asyncio.as_completed(checks):
-                    endpoint, is_serving = await check
-                    if is_serving:
-                        if failover.uses(current):  # otherwise a call has failed over in the meantime
-                            failover.use(endpoint)
-                        return True
-                    if is_serving is not None and result is None:
-                        result = False
-                        if not needs_leader:
-                            timeout.reschedule(min(due_s, clock() + HEALTH_S))
-        return result
-    finally:
-        for task in checks:
-            task.cancel()
+    def wake(self) -> None:
+        """Ends every `wait` for this cell."""
+        for waiter in self._waiters:
+            if not waiter.done():
+                waiter.set_result(None)
 
+    @staticmethod
+    async def wait(*monitors: HealthMonitor) -> None:
+        """Keeps the cells checked until a node responds or becomes suspect, or a cell goes down."""
+        waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        for monitor in monitors:
+            monitor._waiters[waiter] = None
+            if monitor._repeating is None or monitor._repeating.done():
+                monitor._repeating = asyncio.create_task(monitor._repeat())
+        try:
+            await waiter
+        finally:
+            for monitor in monitors:
+                monitor._waiters.pop(waiter, None)
 
-async def is_any_available(cells: Sequence[Failover], *, needs_leader: bool) -> bool:
-    """Returns whether a node of any cell responds or, with `needs_leader`, is serving.
+    async def _repeat(self) -> None:
+        await asyncio.sleep(INTERVAL_S)
+        while self._waiters:
+            self.check()
+            await asyncio.sleep(INTERVAL_S)
 
-    The first cell has a head start of `HEALTH_S`. Its check always finishes, because it moves users' calls
-    away from a hung node."""
-
-    async def is_available(cell: Failover) -> bool:
-        is_serving = await find_serving(cell, needs_leader=needs_leader)
-        return bool(is_serving) if needs_leader else is_serving is not None
-
-    checks = [first := asyncio.create_task(is_available(cells[0]))]
-    try:
-        await asyncio.wait(checks, timeout=HEALTH_S)
-        if first.done() and first.result():
-            return True
-        checks += [asyncio.create_task(is_available(cell)) for cell in cells[1:]]
-        await first
-        for check in asyncio.as_completed(checks):
-            if await check:
-                return True
-        return False
-    finally:
-        for task in checks:
-            task.cancel()
-
-
-async def _ask(endpoint: Endpoint) -> tuple[Endpoint, bool | None]:
-    call = endpoint.relay(_HEALTH, (), BUSY_S)
-    try:
-        return endpoint, await _check(call)
-    finally:
-        call.cancel()
+    async def close(self) -> None:
+        """Cancels the checks in progress."""
+        self._is_closed = True
+        if tasks := [task for task in (self._repeating, *self._checks.values()) if task and task.cancel()]:
+            await asyncio.wait(tasks)

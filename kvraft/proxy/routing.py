@@ -20,14 +20,16 @@ from typing import NamedTuple
 import structlog
 
 from kvraft.api.authorization import CLIENT_HEADER
-from kvraft.client.errors import KvraftError
+from kvraft.api.reasons import Reason
+from kvraft.client.errors import KvraftError, Unavailable
+from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import RECHECK_S, LeaderTracker, is_rejection
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import HealthyNode, health_of
+from kvraft.proxy.health import HealthMonitor
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for, new_client_id
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.common_pb2 import ResponseHeader
@@ -39,8 +41,8 @@ FOLLOW_S = 5.0
 """The minimum time between two attempts to move end users' calls to the leader."""
 LEADER_CHECK_S = 3.0
 """How often a stream at the leader checks for a new leader."""
-CHOOSE_S = 0.25
-"""How often a route that waits for a health check finds out whether another cell has taken over."""
+WAIT_SHARE = 0.9
+"""The share of a call's remaining time that it waits for a node. The rest is for its attempt."""
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
 RELAY_S = 30.0
@@ -71,7 +73,10 @@ class Nodes:
         """Tracks the node that end users' calls go to."""
         self.leader = _LeaderCache(self.calls)
         count = len(self.calls.addresses)
-        self._healthy = [HealthyNode(self.calls, (index + 1) % count) for index in range(count)]
+        self.health = HealthMonitor(self.calls, self.current)
+        self._turns = [PooledFailover(self.calls, headers_for("")) for _ in range(count)]
+        for index, turn in enumerate(self._turns):
+            turn.start_at((index + 1) % count)
         self._opened = itertools.count()
         self._following: asyncio.Task[None] | None = None
         self._follow_due_s = -math.inf if count > 1 else math.inf
@@ -93,7 +98,7 @@ class Nodes:
             with suppress(KvraftError):
                 target = await self.leader.find(headers)
                 for endpoint in self.current.endpoints[1:]:
-                    if target == Target(endpoint.address) and await health_of(endpoint):
+                    if target == Target(endpoint.address) and await self.health.passes_check(target.address):
                         self.current.use(endpoint)
         finally:
             self._follow_due_s = time.monotonic() + FOLLOW_S
@@ -111,14 +116,9 @@ class Nodes:
         )
         return self.calls.endpoint(address, headers), PooledFailover(self.calls, headers).endpoints
 
-    def assign(self) -> HealthyNode:
-        """Returns the node for a new stream."""
-        return self._healthy[next(self._opened) // STREAMS_PER_TURN % len(self._healthy)]
-
-    async def is_serving(self) -> bool:
-        """Returns whether any node is serving. It asks the others only if the current one is not."""
-        current, *others = self.current.endpoints
-        return bool(await health_of(current)) or any(await asyncio.gather(*map(health_of, others)))
+    def assign(self) -> Failover:
+        """Returns the failover that tracks the node for a new stream."""
+        return self._turns[next(self._opened) // STREAMS_PER_TURN % len(self._turns)]
 
     def interrupt_streams(self) -> None:
         """Calls `on_outage`, because nodes that hang end no stream."""
@@ -130,6 +130,7 @@ class Nodes:
         if self._following is not None:
             self._following.cancel()
             await asyncio.wait((self._following,))
+        await self.health.close()
         await self.leader.close()
         await self.streams.close()
         await self.media.close()
@@ -151,7 +152,7 @@ class _LeaderCache:
         """Whether a recent lookup has found a leader that only its followers reach."""
         return self._target.is_relay and asyncio.get_running_loop().time() - self._found_s < RELAY_S
 
-    async def find(self, headers: Headers) -> Target:
+    async def find(self, headers: Headers, timeout_s: float | None = None) -> Target:
         """Raises Unavailable without a leader, or the error for the caller's token."""
         age_s = asyncio.get_running_loop().time() - self._found_s
         if not self._is_forgotten and (age_s < LEADER_S or self.is_unreachable):
@@ -159,13 +160,17 @@ class _LeaderCache:
             if age_s >= RECHECK_S and (self._lookup is None or self._lookup.done()):
                 self._lookup = asyncio.create_task(self._look_up(headers))
             return self._target
+        earlier = self._lookup
         if self._lookup is None or self._lookup.done():
             self._lookup = asyncio.create_task(self._look_up(headers))
-            found = await asyncio.shield(self._lookup)
-        else:
-            found = await asyncio.shield(self._lookup)
-            if isinstance(found, KvraftError) and is_rejection(found):  # another caller's token was refused
-                found = await self._look_up(headers)
+        has_other_token = self._lookup is earlier
+        try:
+            async with asyncio.timeout(timeout_s):
+                found = await asyncio.shield(self._lookup)
+                if has_other_token and isinstance(found, KvraftError) and is_rejection(found):
+                    found = await self._look_up(headers)
+        except TimeoutError:
+            raise Unavailable("no leader was found in time", reason=Reason.NO_LEADER.name) from None
         if isinstance(found, KvraftError):
             raise copy.copy(found)
         return found
@@ -217,9 +222,9 @@ class LeaderRoute:
         """Returns an endpoint with the caller's current token."""
         return self._nodes.streams.endpoint(target.address, self.headers, is_relay=target.is_relay)
 
-    async def find(self) -> Endpoint:
+    async def find(self, timeout_s: float | None = None) -> Endpoint:
         """Returns the leader's endpoint. Raises KvraftError."""
-        return self.endpoint_at(await self._nodes.leader.find(self.headers))
+        return self.endpoint_at(await self._nodes.leader.find(self.headers, timeout_s))
 
     def leave(self, endpoint: Endpoint) -> None:
         """Notes that the endpoint has failed."""
@@ -245,7 +250,7 @@ class LeaderRoute:
 class NodeRoute:
     """One caller's `Route` to a healthy node. It holds no resources, and need not be closed."""
 
-    __slots__ = ("_choose", "_healthy", "_nodes", "headers", "pool")
+    __slots__ = ("_choose", "_nodes", "_turn", "headers", "pool")
 
     def __init__(
         self, nodes: Nodes, pool: Pool, headers: Headers, choose: Callable[[], Nodes] | None = None
@@ -253,35 +258,37 @@ class NodeRoute:
         """`choose` returns the cell for each attempt; without it, the route stays with `nodes`. The
         connections come from `pool`, whichever cell that is."""
         self._nodes = nodes
-        self._healthy = nodes.assign()
+        self._turn = nodes.assign()
         self._choose = choose
         self.pool = pool
         self.headers = headers
 
-    async def find_address(self) -> str:
-        """Returns the node's address. Raises Unavailable."""
-        while self._choose is not None:
-            if (nodes := self._choose()) is not self._nodes:
-                self._nodes, self._healthy = nodes, nodes.assign()
-            if self._healthy.is_cached:
-                break
-            finding = asyncio.create_task(self._healthy.find())
+    def _select(self) -> str | None:
+        if self._choose is not None and (nodes := self._choose()) is not self._nodes:
+            self._nodes, self._turn = nodes, nodes.assign()
+        return self._nodes.health.select(self._turn)
+
+    async def find_address(self, timeout_s: float | None = None) -> str:
+        """Returns the node's address. Raises Unavailable after the timeout, by default the gateway's."""
+        if (address := self._select()) is None:
             try:
-                while self._choose() is nodes:
-                    await asyncio.wait((finding,), timeout=CHOOSE_S)
-                    if finding.done():
-                        return finding.result()
-            finally:
-                finding.cancel()
-        return await self._healthy.find()
+                async with asyncio.timeout(self.pool.timeout_s if timeout_s is None else timeout_s):
+                    while address is None:
+                        await HealthMonitor.wait(self._nodes.health)
+                        address = self._select()
+            except TimeoutError:
+                raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name) from None
+        return address
 
     def forget(self, address: str) -> None:
         """Notes that the node at an address has failed."""
-        self._healthy.forget(address)
+        if address == self._turn.endpoint.address:
+            self._turn.leave(self._turn.endpoint)
+            self._nodes.health.forget(address)
 
-    async def find(self) -> Endpoint:
+    async def find(self, timeout_s: float | None = None) -> Endpoint:
         """Returns the node's endpoint. Raises Unavailable."""
-        return self.pool.endpoint(await self.find_address(), self.headers)
+        return self.pool.endpoint(await self.find_address(timeout_s), self.headers)
 
     def leave(self, endpoint: Endpoint) -> None:
         """Notes that the endpoint has failed."""
@@ -314,7 +321,31 @@ class NodeRoute:
     @property
     def failover(self) -> Failover:
         """A new failover, which the stream need not keep or close."""
-        return PooledFailover(self.pool, self.headers, self._healthy.failover)
+        return PooledFailover(self.pool, self.headers, self._turn)
+
+
+class _TimedRoute:
+    __slots__ = ("_new_pacing", "_pacing", "_route")
+
+    def __init__(self, route: LeaderRoute | NodeRoute, new_pacing: Callable[[], Pacing]) -> None:
+        self._route = route
+        self._new_pacing = new_pacing
+
+    def pacing(self) -> Pacing:
+        self._pacing = self._new_pacing()
+        return self._pacing
+
+    async def find(self) -> Endpoint:
+        return await self._route.find(self._pacing.left_s * WAIT_SHARE)
+
+    def leave(self, endpoint: Endpoint) -> None:
+        self._route.leave(endpoint)
+
+
+def attempts_on(route: LeaderRoute | NodeRoute, failover: Failover, *, repeatable: bool = True) -> Attempts:
+    """Returns the attempts of a call. The timeout of `failover` also bounds their waits for the route."""
+    timed = _TimedRoute(route, failover.pacing)
+    return Attempts(timed, timed.pacing, repeatable=repeatable)
 
 
 class AnyCell(PooledFailover):
@@ -327,11 +358,8 @@ class AnyCell(PooledFailover):
         super().__init__(nodes.calls, headers)
         self._route = NodeRoute(nodes, nodes.calls, headers, choose)
 
-    async def find(self) -> Endpoint:
-        return await self._route.find()
-
-    def leave(self, endpoint: Endpoint) -> None:
-        self._route.leave(endpoint)
+    def attempts(self, *, repeatable: bool = True) -> Attempts:
+        return attempts_on(self._route, self, repeatable=repeatable)
 
     def pacing(self) -> Pacing:
         # At least two: a node that hangs must leave time for another cell.

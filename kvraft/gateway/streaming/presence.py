@@ -9,12 +9,12 @@ import grpc.aio
 
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unavailable
-from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.following import SILENCE_S_MAX
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.backend import Caller, method_of
+from kvraft.proxy.routing import attempts_on
 from kvraft.v1 import session_pb2
 from kvraft.v1.session_pb2 import WatchPresenceResponse
 
@@ -25,7 +25,7 @@ async def updates(caller: Caller, request: session_pb2.WatchPresenceRequest) -> 
     """Yields each non-empty response as JSON. Raises KvraftError."""
     method = method_of(WATCH_PRESENCE)
     with caller.waiting(request.viewer_id) as route:
-        attempts = Attempts(route, route.failover.pacing)
+        attempts = attempts_on(route, route.failover)
         while True:
             endpoint = await attempts.next()
             call, timeout_s, has_started = endpoint.stream(method, request), attempts.time_s, False

@@ -91,7 +91,7 @@ class _Receiver:
         with self._caller.waiting() as route, Slot(slots) as slot:
             await slot.acquire(token, PATH, Kind.SET_UP)
             self._leader = route.to_leader()
-            self._endpoint = await reached(self._leader, route.failover.pacing)
+            self._endpoint = await reached(self._leader, route.failover)
             try:
                 await self._authenticate(token)
                 slot.release()

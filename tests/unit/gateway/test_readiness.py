@@ -15,7 +15,7 @@ from kvraft.gateway.app import application
 from kvraft.gateway.commands import gateway as command
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.local.certs import LocalCertificates
-from kvraft.proxy.routing import AnyCell, Nodes
+from kvraft.proxy.routing import NodeRoute, Nodes
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.files import TlsFiles
 from tests.unit.gateway.test_overload import Exchange, body
@@ -66,8 +66,9 @@ async def gateway_of(nodes: list[Node], *flags: str):
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "INTERVAL_S", 0.01)
-    monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 20)
+    monkeypatch.setattr(readiness, "DEFAULT_CELL_S", 0.1)
+    monkeypatch.setattr(readiness, "FIRST_WARNING_S", 0.01)
+    monkeypatch.setattr("kvraft.proxy.health.HEAD_START_S", 20)
     monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 40)
 
 
@@ -130,7 +131,7 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> list[Node]:
         return await check(servicer, *arguments)
 
     monkeypatch.setattr(health.aio.HealthServicer, "Check", slowly)
-    monkeypatch.setattr("kvraft.proxy.health.HEALTH_S", 0.1)
+    monkeypatch.setattr("kvraft.proxy.health.HEAD_START_S", 0.1)
     monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 3_600)
     return nodes
 
@@ -152,7 +153,8 @@ def test_a_stream_is_assigned_to_a_busy_node_among_hung_ones(busy: list[Node]) -
     async def story() -> None:
         busy.append(Node())
         async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
-            assert await probe.cells.default.assign().find() == busy[0].address
+            nodes = probe.cells.default
+            assert await NodeRoute(nodes, nodes.streams, ()).find_address(60) == busy[0].address
 
     asyncio.run(story())
 
@@ -192,19 +194,14 @@ async def cells_of(*nodes: Node):
 
 @pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
 def test_a_probe_does_not_wait_for_hung_cells_in_turn(busy: list[Node], flag: str) -> None:
-    """A load balancer's timeout allows for one wait, which is for the home cell."""
+    """A load balancer's timeout allows for only one wait."""
 
     async def story() -> None:
         busy.append(Node())
         busy[0].delay_s = 0
-        async with cells_of(Node(), *busy) as others, gateway_of([home := Node()], flag) as probe:
+        async with cells_of(Node(), *busy) as others, gateway_of([Node()], flag) as probe:
             probe.cells._others = lambda: others
-            probing = asyncio.create_task(probe())
-            await until(lambda: busy[0].checks)
-            await asyncio.wait([probing], timeout=0.3)
-            assert not probing.done()  # the check may yet find a home node for users' calls
-            await home.server.stop(None)
-            assert await probing == 200
+            assert await probe() == 200
 
     asyncio.run(story())
 
@@ -217,16 +214,6 @@ def test_a_gateway_is_ready_if_the_substitute_fails_and_a_home_node_responds() -
             probe.cells.default = cells[0]
             await other.server.stop(None)
             assert await probe() == 200
-
-    asyncio.run(story())
-
-
-def test_a_call_leaves_a_hung_cell_as_soon_as_another_is_chosen(busy: list[Node]) -> None:
-    async def story() -> None:
-        busy.append(Node())
-        async with cells_of(hung := Node(), *busy) as cells:
-            call = AnyCell(lambda: cells[hung.checks > 0], ())
-            assert (await call.find()).address == busy[0].address
 
     asyncio.run(story())
 

@@ -11,6 +11,7 @@ from typing import Any
 import grpc
 import jwt
 import pytest
+from grpc_health.v1 import health_pb2, health_pb2_grpc
 
 from kvraft.api.shards import shard_of
 from kvraft.proxy import cells
@@ -25,13 +26,16 @@ DELETE_ROLE = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_nam
 END_USER = jwt.encode({"sub": "bob"}, "k" * 32)
 
 
-class Node(cell_pb2_grpc.CellServiceServicer, message_pb2_grpc.MessageServiceServicer):
+class Node(
+    cell_pb2_grpc.CellServiceServicer, message_pb2_grpc.MessageServiceServicer, health_pb2_grpc.HealthServicer
+):
     def __init__(self, cell_id: int, shard_map: cell_pb2.ShardMap) -> None:
         self.cell_id, self.shard_map, self.leader_id, self.probes = cell_id, shard_map, 1, 0
         self._name = str(cell_id)
         self.server = grpc.aio.server()
         cell_pb2_grpc.add_CellServiceServicer_to_server(self, self.server)
         message_pb2_grpc.add_MessageServiceServicer_to_server(self, self.server)
+        health_pb2_grpc.add_HealthServicer_to_server(self, self.server)
         self.address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
         shard_map.cells.add(cell_id=cell_id, state=cell_pb2.CELL_STATE_OPEN).members.add(
             client_address=self.address, peer_address=f"p{cell_id}"
@@ -41,6 +45,9 @@ class Node(cell_pb2_grpc.CellServiceServicer, message_pb2_grpc.MessageServiceSer
         self.probes += 1
         header = {"leader_id": self.leader_id}
         return cell_pb2.GetShardMapResponse(header=header, shard_map=self.shard_map, cell_id=self.cell_id)
+
+    async def Check(self, _request: Any, _context: Any) -> health_pb2.HealthCheckResponse:  # noqa: N802
+        return health_pb2.HealthCheckResponse(status="SERVING" if self.leader_id else "NOT_SERVING")
 
     async def GetQueue(self, _request: Any, _context: Any) -> message_pb2.GetQueueResponse:  # noqa: N802
         return message_pb2.GetQueueResponse(queue={"device_id": self._name})

@@ -1,24 +1,299 @@
-"""Health checks that select a node."""
+"""Routes, readiness and the choice of a substitute cell while nodes hang, in virtual time."""
 
 from __future__ import annotations
 
 import asyncio
-from unittest.mock import AsyncMock, Mock
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import suppress
+from typing import Any
+from unittest.mock import Mock
 
-import grpc.aio
+import grpc
 import pytest
 from grpc_health.v1.health_pb2 import HealthCheckResponse
 
-from kvraft.proxy.health import find_serving
+from kvraft.api.shards import SHARDS, shard_of
+from kvraft.client.errors import KvraftError
+from kvraft.client.wire.endpoint import answer, failed
+from kvraft.gateway import relay
+from kvraft.gateway.calls import Shared
+from kvraft.gateway.metrics import METHOD
+from kvraft.proxy.backend import Backend
+from kvraft.proxy.pool import NodeChannel
+from kvraft.proxy.problems import Problem
+from kvraft.proxy.routing import NodeRoute
+from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, message_pb2
+from tests.fakes.skipping_loop import SkippingLoop
+
+HOME, OTHER = CELLS = [[f"127.0.0.1:{cell}{node}" for node in range(3)] for cell in (1, 2)]
+WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
+SEND = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["SendMessage"]
+STATUS = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["Status"]
 
 
+class Site:
+    """A gateway, and a fake of the network behind it. With two cells, the other one owns Bob."""
+
+    def __init__(self) -> None:
+        self.backend = Backend(",".join(HOME), None, 5.0)
+        self.shared, self.cells = Shared(self.backend), self.backend.cells
+        self.map = cell_pb2.ShardMap()
+        self.paused: dict[str, asyncio.Event] = {}
+        self.dead, self.leaderless = set[str](), set[str]()
+        self.latency_s = 0.001
+        self.checks = Counter[str]()
+
+    async def respond(self, address: str, path: str) -> bytes:
+        self.checks[address] += path.endswith("/Check")
+        await asyncio.sleep(0.001 if address in self.dead else self.latency_s)
+        if address in self.dead:
+            raise failed(grpc.StatusCode.UNAVAILABLE, "Connection refused")
+        if address in self.paused:
+            await self.paused[address].wait()
+        header = {"member_id": 1, "leader_id": 2}
+        responses = {
+            "Check": HealthCheckResponse(status="NOT_SERVING" if address in self.leaderless else "SERVING"),
+            "GetShardMap": cell_pb2.GetShardMapResponse(
+                header=header, shard_map=self.map, cell_id=int(address in OTHER)
+            ),
+            "Status": cluster_pb2.StatusResponse(header=header),
+        }
+        response = responses.get(path.rpartition("/")[2])
+        return b"" if response is None else response.SerializeToString()
+
+    async def start(self, cells: int) -> None:
+        self.caller = await self.backend.caller("a.b.c")
+        if cells > 1:
+            self.map = cell_pb2.ShardMap(version=1, owners=[0] * SHARDS)
+            self.map.owners[shard_of("bob")] = 1
+            for cell_id, addresses in enumerate(CELLS):
+                members = [{"client_address": each} for each in addresses]
+                self.map.cells.add(cell_id=cell_id, state=cell_pb2.CELL_STATE_OPEN, members=members)
+        self.cells.refresh_if_due(())
+        await asyncio.sleep(2)
+
+    def pause(self, *addresses: str) -> None:
+        self.paused |= {each: asyncio.Event() for each in addresses}
+
+    def resume(self, *addresses: str) -> None:
+        for each in addresses:
+            self.paused.pop(each).set()
+
+    async def stream(self, user_id: str = "", deadline_s: float = 2) -> str | None:
+        """Returns the node of a new stream, whose client leaves at its deadline."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(deadline_s):
+                return await self.caller.route(user_id).find_address()
+        return None
+
+
+Story = Callable[[Site], Awaitable[None]]
+Run = Callable[..., None]
+
+
+@pytest.fixture
+def run(monkeypatch: pytest.MonkeyPatch) -> Iterator[Run]:
+    site = Site()
+
+    async def unary(channel: NodeChannel, method: Any, _request: Any, **options: Any) -> Any:
+        response = await answer(site.respond(channel._address, method[0]), options.get("timeout", 3_600))
+        return method[2](response) if method[1:] else response
+
+    async def run_story(story: Story, cells: int) -> None:
+        async with asyncio.timeout(600):
+            await site.start(cells)
+            await story(site)
+        await site.backend.close()
+        await asyncio.sleep(0.001)  # a cancelled search for the leader ends
+        assert asyncio.all_tasks() == {asyncio.current_task()}
+
+    monkeypatch.setattr(NodeChannel, "_unary", unary)
+    monkeypatch.setattr(NodeChannel, "get_state", Mock(return_value=grpc.ChannelConnectivity.READY))
+    with asyncio.Runner(loop_factory=SkippingLoop) as runner:
+        monkeypatch.setattr("kvraft.proxy.cells.time", Mock(monotonic=runner.get_loop().time))
+        yield lambda story, cells=1: runner.run(run_story(story, cells))
+
+
+@pytest.mark.parametrize("pause_s", [1.5, 2.5, 4, 5.1, 20])
+@pytest.mark.parametrize("hung", range(3))
+@pytest.mark.parametrize("cells", [1, 2])
+def test_streams_open_as_soon_as_nodes_return_from_a_pause(
+    run: Run, cells: int, hung: int, pause_s: float
+) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME, *OTHER)
+        streams = []
+        for _ in range(round(pause_s * 10)):
+            streams.append(asyncio.create_task(site.stream("bob")))
+            await asyncio.sleep(0.1)
+        returned = [each for cell in CELLS for each in cell if each != cell[hung]]
+        site.resume(*returned)
+        async with asyncio.timeout(0.3):
+            assert set(await asyncio.gather(*streams[-15:])) <= set(returned)
+        for _ in range(30):
+            assert await site.stream("bob", deadline_s=0.6) in returned
+            await asyncio.sleep(0.2)
+
+    run(story, cells)
+
+
+def test_a_check_outlives_callers_with_short_deadlines(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.pause(HOME[1])
+        streams = [await site.stream(deadline_s=0.2) for _ in range(3)]
+        assert streams[-1] in (HOME[0], HOME[2])
+
+    run(story)
+
+
+@pytest.mark.parametrize("timeout_s", [0.3, 2, 5])
 @pytest.mark.parametrize(
-    ("step", "error"), [("write", asyncio.InvalidStateError), ("done_writing", grpc.aio.InternalError)]
+    ("method", "message"),
+    [(WHO_AM_I, auth_pb2.WhoAmIRequest()), (SEND, message_pb2.SendMessageRequest(ephemeral=True))],
+    ids=["any cell", "leader"],
 )
-def test_a_check_that_times_out_while_writing_tries_the_next_node(step: str, error: type[Exception]) -> None:
-    timed_out, serving = AsyncMock(cancel=Mock()), AsyncMock(cancel=Mock())
-    getattr(timed_out, step).side_effect = error
-    serving.read.return_value = HealthCheckResponse(status="SERVING").SerializeToString()
-    failover = Mock(endpoints=[Mock(relay=Mock(return_value=call)) for call in (timed_out, serving)])
-    assert asyncio.run(find_serving(failover))
-    failover.use.assert_called_once_with(failover.endpoints[1])
+def test_no_call_outlasts_its_timeout(run: Run, method: Any, message: Any, timeout_s: float) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME, *OTHER)
+        with pytest.raises(KvraftError) as failure:
+            await asyncio.wait_for(site.caller.call(method, message, timeout_s), timeout_s)
+        assert failure.value.applied == "no"
+
+    run(story, 2)
+
+
+@pytest.mark.parametrize(("header", "timeout_s"), [(b"0S", 0.01), (b"1S", 1), (b"1H", 5)])
+@pytest.mark.parametrize("rpc", ["KvService/Watch", "MessageService/ReceiveMessages"])
+def test_a_grpc_stream_is_refused_within_its_timeout(
+    run: Run, rpc: str, header: bytes, timeout_s: float
+) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME)
+        scope = {"path": f"/kvraft.v1.{rpc}", "headers": [(b"grpc-timeout", header)], METHOD: ""}
+        sent = asyncio.Queue[Any]()
+        await asyncio.wait_for(relay.serve(site.shared, scope, asyncio.Future, sent.put), timeout_s)
+        headers = [each for _ in range(sent.qsize()) for each in sent.get_nowait().get("headers", ())]
+        assert int(dict(headers)[b"grpc-status"]) == grpc.StatusCode.UNAVAILABLE.value[0]
+
+    run(story)
+
+
+def test_the_status_of_a_follower_is_returned_in_time_if_the_leader_hangs(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.pause(HOME[1])
+        await asyncio.wait_for(site.caller.call(STATUS, cluster_pb2.StatusRequest(), 0.5), 0.5)
+
+    run(story)
+
+
+@pytest.mark.parametrize(("user_id", "hung", "healthy"), [("", HOME, OTHER), ("bob", OTHER, HOME)])
+def test_a_route_leaves_a_hung_cell_and_returns(
+    run: Run, user_id: str, hung: list[str], healthy: list[str]
+) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*hung)
+        assert await site.stream(user_id, deadline_s=3) in healthy
+        site.resume(*hung)
+        await site.stream(user_id)
+        await asyncio.sleep(0.3)
+        await site.stream(user_id)
+        await asyncio.sleep(0.1)
+        assert await site.stream(user_id) in hung
+
+    run(story, 2)
+
+
+def test_a_busy_cell_stands_in_without_any_request(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.dead, site.latency_s = set(HOME), 1.5
+        await asyncio.sleep(2)
+        assert list(site.cells.default.calls.addresses) == OTHER
+
+    run(story, 2)
+
+
+@pytest.mark.parametrize("latency_s", [0.6, 1.1, 2.3])
+def test_calls_stay_in_place_while_all_nodes_are_equally_busy(run: Run, latency_s: float) -> None:
+    async def story(site: Site) -> None:
+        site.latency_s = latency_s
+        for _ in range(20):
+            await site.shared.readiness.check()
+            assert site.cells.default.current.endpoint.address == HOME[0]
+            await asyncio.sleep(0.3)
+
+    run(story, 2)
+
+
+def test_a_rolling_restart_interrupts_no_stream_of_other_nodes(run: Run) -> None:
+    async def story(site: Site) -> None:
+        with site.caller.route().on_outage(interrupt := Mock()):
+            for address in HOME * 2:
+                site.dead = {address}
+                await asyncio.sleep(3)
+                assert await site.stream(deadline_s=0.01) in set(HOME) - site.dead
+        interrupt.assert_not_called()
+
+    run(story, 2)
+
+
+def test_after_quorum_loss_a_stream_goes_to_the_node_that_responds(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME[1:])
+        site.leaderless = set(HOME)
+        assert await site.stream(deadline_s=1.1) == HOME[0]
+
+    run(story)
+
+
+@pytest.mark.parametrize("cells", [1, 2])
+def test_a_probe_fails_in_time_and_the_first_after_a_hang_passes(run: Run, cells: int) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME, *OTHER)
+        for _ in range(5):
+            with pytest.raises(Problem):
+                await asyncio.wait_for(site.shared.readiness.check(), 2.51)
+        site.dead = {*HOME, *OTHER}  # gRPC refuses calls until it has reconnected
+        await asyncio.sleep(5)
+        site.resume(*HOME, *OTHER)
+        asyncio.get_running_loop().call_later(0.1, site.dead.clear)
+        await site.shared.readiness.check()
+
+    run(story, cells)
+
+
+def test_a_probe_that_another_cell_passes_still_moves_calls_off_a_hung_node(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME)
+        await site.shared.readiness.check()
+        site.resume(HOME[2])
+        await asyncio.sleep(0.01)
+        assert site.cells.default.current.endpoint.address == HOME[2]
+
+    run(story, 2)
+
+
+def test_waiting_routes_share_checks_and_do_not_poll(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.pause(*HOME)
+        nodes = site.cells.home
+        choose = Mock(return_value=nodes)
+        routes = [NodeRoute(nodes, nodes.streams, (), choose) for _ in range(100)]
+        await asyncio.gather(*(each.find_address(60) for each in routes), return_exceptions=True)
+        assert choose.call_count <= (2 + len(HOME)) * len(routes), "at first, per node and for the cell"
+        assert max(site.checks.values()) <= 25
+
+    run(story)
+
+
+@pytest.mark.parametrize(("cells", "checks_per_s"), [(1, 0), (2, 4)])
+def test_an_idle_gateway_checks_only_a_home_cell_that_has_a_substitute(
+    run: Run, cells: int, checks_per_s: int
+) -> None:
+    async def story(site: Site) -> None:
+        await site.stream("bob")
+        site.checks.clear()
+        await asyncio.sleep(10)
+        assert site.checks.total() <= 10 * checks_per_s
+
+    run(story, cells)
