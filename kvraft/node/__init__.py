@@ -31,6 +31,7 @@ The replica and its components:
 Shared by them:
 
     core               the replica's interface to its components
+    scan_results       the digest mismatches that scans have found
     ports              its I/O interfaces
     settings           timeouts and limits
     connection_limits  each connection's part of a node-wide limit

@@ -20,7 +20,7 @@ from kvraft.node.disk.jobs import Job, Jobs
 from kvraft.node.disk.space import Room
 from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.ports import Disk
-from kvraft.node.protocols.scan_results import ScanResults
+from kvraft.node.scan_results import ScanResults
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
 from kvraft.raft.types import Fullness, Index, NodeId, SnapshotMetadata

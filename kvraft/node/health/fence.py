@@ -28,7 +28,7 @@ from kvraft.node.protocols.divergence import (
     DivergenceFound,
 )
 from kvraft.node.protocols.mismatches import NOT_SCANNED, Ruling, Verdict
-from kvraft.node.protocols.scan_results import ScanResults
+from kvraft.node.scan_results import ScanResults
 from kvraft.node.watches.watching import WatchHub
 from kvraft.raft.events import StateDiverged, SuspensionEnded, TransferLeadership
 from kvraft.raft.types import Index, NodeId, Standing, Term

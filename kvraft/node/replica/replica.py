@@ -31,13 +31,13 @@ from kvraft.node.membership.pending_changes import MembershipRequests, OnChanged
 from kvraft.node.ports import Disk, Peers
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
-from kvraft.node.protocols.scan_results import ScanResults
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.reads.pending_reads import OnFresh, Reader, Reads
 from kvraft.node.replica.applying import Applying
 from kvraft.node.replica.expiry import Expiry
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.replica.leading import Leading
+from kvraft.node.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.node.watches.watching import WatchHub
 from kvraft.node.writes.entry_traces import EntryTraces

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvraft.node import scans as running
-from kvraft.node.protocols.scan_results import ScanResults
+from kvraft.node.scan_results import ScanResults
 from kvraft.node.scans import Scan, Scans
 from kvraft.node.settings import NodeSettings
 from kvraft.server import scans

@@ -13,7 +13,7 @@ from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.node.disk.jobs import Jobs
 from kvraft.node.disk.maintenance import Maintenance
-from kvraft.node.protocols.scan_results import ScanResults
+from kvraft.node.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness

@@ -11,9 +11,9 @@ from kvraft.api import errors
 from kvraft.node.disk.erasures import Erasures
 from kvraft.node.disk.jobs import Jobs
 from kvraft.node.protocols.divergence import DigestAnswer, DigestComparison
-from kvraft.node.protocols.scan_results import ScanResults
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.replica.alarms import Alarms
+from kvraft.node.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Fullness, Index, NodeId, Standing
