@@ -189,6 +189,11 @@ class Host:
     def leads(self) -> bool:
         return self.replica is not None and self.replica.leads
 
+    @property
+    def is_applying(self) -> bool:
+        """Whether the work of the last turn still occupies the CPU."""
+        return self.world.timeline.now_us < self._busy_until_us
+
     def boot(self) -> None:
         """Starts a process from what the disk holds."""
         assert self.replica is None

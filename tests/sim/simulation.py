@@ -286,13 +286,18 @@ class Simulation:
                 return
 
     def _recover(self, hosts: Collection[Host]) -> None:
-        """These nodes serve a write and a read again, soon; the clients go on meanwhile."""
+        """These nodes serve a write and a read again, soon; the clients go on meanwhile.
+
+        Their load can exceed what the slowest node applies, which then rightly refuses callers. The time in
+        which all waiting nodes are busy applying therefore extends the limit, to at most twice its length."""
         probes = [Probe(self, host) for host in hosts]
-        healed_us = self.timeline.now_us
+        healed_us, busy_ms = self.timeline.now_us, 0
         while not all(probe.is_served for probe in probes):
             recovery_ms = (self.timeline.now_us - healed_us) // MS_US
             self.recovery_ms = max(self.recovery_ms, recovery_ms)
-            if recovery_ms > RECOVERY_MS_MAX:
+            if all(probe.is_served or probe.host.is_applying for probe in probes):
+                busy_ms = min(busy_ms + 10, RECOVERY_MS_MAX)
+            if recovery_ms - busy_ms > RECOVERY_MS_MAX:
                 waiting = [probe.host.name for probe in probes if not probe.is_served]
                 raise Violation(f"{', '.join(waiting)} did not serve within {RECOVERY_MS_MAX} ms")
             self.timeline.run_until(self.timeline.now_us + 10 * MS_US)
