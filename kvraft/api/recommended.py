@@ -121,7 +121,7 @@ SETTINGS = (
         value=True,
         release="0.9",
         reason="Without it, a digest mismatch that all nodes share, as a bug can cause, stops them all.",
-        remedy="Set `confirm_damage = true` on all nodes.",
+        remedy="Set `confirm_damage = true` on all nodes. It needs `fence_damaged_state`.",
     ),
     Setting(
         component="node",

@@ -97,7 +97,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "fence_damaged_state": "If the state is damaged, raise the alarm DIVERGED and keep voting, instead "
         "of exiting with code 6.",
         "confirm_damage": "Take rows that do not match their digest for damage only if another voter's scan "
-        "finds no mismatch. If a majority has one, raise the alarm DIVERGED and keep serving.",
+        "finds no mismatch. If all have one, raise the alarm DIVERGED and keep serving. Needs "
+        "fence_damaged_state.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "

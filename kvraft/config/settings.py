@@ -367,6 +367,8 @@ class _Found:
                 "initial_auth_file",
                 "needs require_auth = true, or anonymous clients would be served until it is applied",
             )
+        if config.confirm_damage and not config.fence_damaged_state:
+            self._refuse("confirm_damage", "needs fence_damaged_state = true, or a majority could exit")
         if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         if config.transport == "nghttp2" and why_unavailable():
@@ -380,6 +382,8 @@ class _Found:
         can_archive = "backup_key_file" in given and given & {"backup_directory", "backup_archive_store"}
         for key, value in recommended.values("node", release).items():
             if key in given or (key == "backup_archive_interval_ms" and not can_archive):
+                continue
+            if key == "confirm_damage" and self._values.get("fence_damaged_state") is False:
                 continue
             if key == "flush_replay_ms" and "flush_interval_ms" in given:  # it would postpone those flushes
                 self._values[key], self.sources[key] = 0, self.sources["flush_interval_ms"]

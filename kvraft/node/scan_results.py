@@ -8,7 +8,6 @@ from kvraft.node.protocols.mismatches import (
     Ruling,
     ScanResult,
     Verdict,
-    shared_offset,
     verdict_on,
 )
 from kvraft.raft.types import Index, NodeId
@@ -40,14 +39,15 @@ class ScanResults:
         )
 
     @property
-    def shared_offset(self) -> int:
-        """The mismatch that a snapshot or a rewrite may have, because a majority has it too."""
-        return 0 if self.ruling is None else self.ruling.shared_offset
+    def is_accepted(self) -> bool:
+        """Whether this state has a mismatch, and is used nevertheless. Snapshots and rewrites then do not
+        verify its digest, or no follower could catch up and no erasure complete."""
+        return bool(self.own.offset) and self.ruling is not None and self.ruling.verdict is Verdict.SERVE
 
     @property
     def may_copy(self) -> bool:
         """Whether a snapshot or a rewrite of the state can succeed, as far as is known."""
-        return self.own.offset in (0, self.shared_offset)
+        return not self.own.offset or self.is_accepted
 
     def is_undecided(self, peer: NodeId) -> bool:
         """Returns whether a follower has a mismatch that this leader has not judged to be damage."""
@@ -64,5 +64,4 @@ class ScanResults:
         return Ruling(
             verdict=verdict_on(results.get(node_id, NOT_SCANNED), voters, able, raft.configuration.quorum),
             scan_index=max((each.index for each in results.values() if each.offset), default=Index(0)),
-            shared_offset=shared_offset(voters, raft.configuration.quorum),
         )

@@ -268,7 +268,6 @@ def digest_from_request(frame: raft_pb2.AppendEntriesRequest) -> DigestMessage |
             ruling = Ruling(
                 verdict=_VERDICTS.get(question.ruling.verdict, Verdict.WAIT),
                 scan_index=Index(question.ruling.scan_index),
-                shared_offset=question.ruling.shared_offset,
             )
             return DigestQuestion(
                 Index(question.applied_index), ruling if question.HasField("ruling") else None

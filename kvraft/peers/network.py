@@ -383,7 +383,7 @@ class PeerNetwork:
                     self.envelope(order.target),
                     self._snapshot_reader,
                     state_bytes=state_bytes,
-                    accepted_offset=self.node.replica.scan_results.shared_offset,
+                    accepts_mismatch=self.node.replica.scan_results.is_accepted,
                 )
             # Each retry sends the whole state, so it waits for as long as the earlier failures took. A
             # restart of the peer or an election ends the wait.

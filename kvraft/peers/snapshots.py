@@ -76,7 +76,7 @@ async def _parts(
     reader: Executor,
     *,
     state_bytes: int,
-    accepted_offset: int,
+    accepts_mismatch: bool,
 ) -> AsyncIterator[raft_pb2.InstallSnapshotRequest]:
     """Yields the snapshot's requests, and the trailer only if the rows were sound. Raises StorageError,
     RequestError."""
@@ -93,7 +93,7 @@ async def _parts(
     )
     loop = asyncio.get_running_loop()
     checksum = RowsChecksum()
-    read = chunks(view.consume(accepted_offset))
+    read = chunks(view.consume(accepts_mismatch=accepts_mismatch))
     while (part := await loop.run_in_executor(reader, _read_chunk, read, checksum)) is not None:
         yield part
     yield raft_pb2.InstallSnapshotRequest(
@@ -101,7 +101,7 @@ async def _parts(
             row_count=checksum.row_count,
             checksum=checksum.digest(),
             state_digest=view.applied.digest,
-            accepted_offset=accepted_offset,
+            accepts_mismatch=accepts_mismatch,
         )
     )
 
@@ -114,7 +114,7 @@ async def send(
     reader: Executor,
     *,
     state_bytes: int = 0,
-    accepted_offset: int = 0,
+    accepts_mismatch: bool = False,
 ) -> bool:
     """Streams the view; True once the follower has installed it. Raises StorageError if the view cannot
     be read or is damaged."""
@@ -128,7 +128,7 @@ async def send(
         nonlocal progress_s
         try:
             async for part in _parts(
-                order, view, envelope, reader, state_bytes=state_bytes, accepted_offset=accepted_offset
+                order, view, envelope, reader, state_bytes=state_bytes, accepts_mismatch=accepts_mismatch
             ):
                 progress_s = loop.time()
                 yield part
@@ -268,6 +268,6 @@ def _finish(
 ) -> None:
     try:
         check.finish()
-        receiver.finish(metadata, trailer.state_digest, trailer.accepted_offset)
+        receiver.finish(metadata, trailer.state_digest, accepts_mismatch=trailer.accepts_mismatch)
     except ValueError as error:
         raise PeerProtocolError(str(error)) from error

@@ -103,11 +103,12 @@ def _append_change(
         # The new address is used as soon as the entry is appended. If it is wrong, the other voters must be
         # able to commit both this change and its correction.
         active = [voter for voter in active if voter != change.node_id]
-    has_sound_voter = any(
-        voter == state.node_id or leader.progress[voter].standing is Standing.MEMBER for voter in active
-    )
-    if not members.has_quorum(active) or not has_sound_voter:
+    if not members.has_quorum(active):
         return Refusal.NO_MAJORITY
+    if not any(
+        voter == state.node_id or leader.progress[voter].standing is Standing.MEMBER for voter in active
+    ):
+        return Refusal.ONLY_FENCED_VOTERS
     index = state.append_as_leader(leader, EntryKind.CONFIGURATION, members.encode())
     if isinstance(change, Reseed):
         leader.progress.pop(change.node_id, None)  # it has lost the entries that it acknowledged

@@ -50,6 +50,7 @@ class Refusal(Enum):
     NOT_CAUGHT_UP = "the learner is inactive, unhealthy or lagging"
     STILL_ACTIVE = "the member is active, so it has not lost its data"
     NO_VOTERS = "the new configuration would have no voters"
+    ONLY_FENCED_VOTERS = "all active voters of the new configuration would be fenced"
     NO_MAJORITY = "the new configuration would lack a majority of active, up-to-date voters"
 
 

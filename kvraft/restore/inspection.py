@@ -78,6 +78,8 @@ class Found(Log):
     data_format: int
     is_diverged: bool
     """Whether its state was found to differ from a majority's, or to be damaged."""
+    has_mismatch: bool
+    """Whether it has recorded that its rows do not match their digest."""
     applied: Applied
     """The last entry applied to the state on disk. It is committed."""
     revision: int
@@ -161,13 +163,17 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found | Unreadable:
                 f"{recovered.base_index} up to {recovered.last_index}: the state or the log was lost or "
                 "replaced"
             )
+        files = generation_path(directory.state_directory, generation)
+        mismatch = read_mismatch(files)
         return Found(
             path=directory.path,
             data_format=FORMAT_VERSION,
             identity=log.identity,
             recovered=recovered,
             is_diverged=recovered.hard_state.standing is Standing.DIVERGED
-            or _is_marked_as_damaged(generation_path(directory.state_directory, generation)),
+            or (files / DAMAGED).exists()
+            or (mismatch is not None and mismatch.is_suspended),
+            has_mismatch=mismatch is not None,
             applied=applied,
             revision=revision,
             rows=rows,
@@ -181,11 +187,6 @@ def _configuration_after(log: LogStorage, index: Index) -> Configuration | None:
     """Returns the last configuration among the entries that follow `index`."""
     found = [entry.data for entry in entries_after(log, index) if entry.kind is EntryKind.CONFIGURATION]
     return Configuration.decode(found[-1]) if found else None
-
-
-def _is_marked_as_damaged(generation: Path) -> bool:
-    mismatch = read_mismatch(generation)
-    return (generation / DAMAGED).exists() or (mismatch is not None and mismatch.is_suspended)
 
 
 def _read_state_in_child(

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from kvraft.api.digest import MASK, row_hash
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.origin import Origin
 from kvraft.config.settings import ServerConfig
@@ -56,9 +57,16 @@ class NewCluster:
     """Its cell, if that has to rejoin a sharded cluster."""
 
 
-def found_cluster(path: Path, config: ServerConfig | None = None, source: Log | None = None) -> NewCluster:
+def found_cluster(
+    path: Path,
+    config: ServerConfig | None = None,
+    source: Log | None = None,
+    *,
+    accepts_mismatch: bool = False,
+) -> NewCluster:
     """Makes the node whose data directory this is the one voter of a new cluster. With `config`, that has the
     initial members, and the node takes its ID. `source` is a more up-to-date log that continues its own.
+    With `accepts_mismatch`, the new cluster gets the digest that the rows have.
 
     Raises DataDirectoryError, CorruptionError and UnknownCommandError, all without having changed anything,
     StorageError, OSError."""
@@ -74,7 +82,7 @@ def found_cluster(path: Path, config: ServerConfig | None = None, source: Log | 
                 with contextlib.closing(state):
                     if config is not None:
                         _check_owner(config, directory, log.identity, state)
-                    founded = _found(log, state, target, config, source)
+                    founded = _found(log, state, target, config, source, accepts_mismatch=accepts_mismatch)
         except BaseException:
             directory.abandon_exchange()
             raise
@@ -91,7 +99,13 @@ def _check_owner(config: ServerConfig, directory: DataDirectory, old: Identity, 
 
 
 def _found(
-    log: SegmentedLog, state: LayeredState, target: Path, config: ServerConfig | None, source: Log | None
+    log: SegmentedLog,
+    state: LayeredState,
+    target: Path,
+    config: ServerConfig | None,
+    source: Log | None,
+    *,
+    accepts_mismatch: bool,
 ) -> NewCluster:
     old = log.identity
     if log.recovered.hard_state.standing is Standing.DIVERGED:
@@ -120,7 +134,7 @@ def _found(
     identity = replace(
         old, cluster_id=cluster_id, node_id=survivor.node_id, incarnation=incarnation, founders=configuration
     )
-    generation = _copy(state, target / "state")
+    generation = _copy(state, target / "state", accepts_mismatch=accepts_mismatch)
     has_others = len(shard_maps.live_cells(shard_maps.read(state))) > 1
     rejoins = has_others and configuration.level >= features.CELL_RESTORE
     term, level = max(log.recovered.hard_state.term, state.applied.term), state.applied.configuration.level
@@ -234,16 +248,17 @@ def _alone(configuration: Configuration, node_id: NodeId, incarnation: int) -> C
     return replace(configuration, records=(alone,))
 
 
-def _copy(state: LayeredState, directory: Path) -> int:
+def _copy(state: LayeredState, directory: Path, *, accepts_mismatch: bool) -> int:
     """Writes all rows into new files, durable. Returns the generation."""
     directory.mkdir(mode=0o700)
-    receiver = receive_state(directory)
+    receiver, digest = receive_state(directory), 0
     with contextlib.closing(state.view()) as view:
-        for chunk in chunks(view.consume()):
+        for chunk in chunks(view.consume(accepts_mismatch=accepts_mismatch)):
+            digest += sum(row_hash(key, value) for key, value in chunk)
             receiver.write_rows(chunk)
     applied = state.applied
     receiver.finish(
         SnapshotMetadata(index=applied.index, term=applied.term, configuration=applied.configuration),
-        applied.digest,
+        digest & MASK,
     )
     return receiver.generation

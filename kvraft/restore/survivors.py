@@ -21,7 +21,9 @@ def survivor(found: Sequence[Found | Unreadable]) -> Found | None:
     nodes = [each for each in found if isinstance(each, Found) and not each.is_diverged]
     if len({each.identity.cluster_id for each in nodes}) != 1:
         return None
-    return max(nodes, key=lambda each: (each.position, each.is_voter, -each.identity.node_id))
+    return max(
+        nodes, key=lambda each: (each.position, not each.has_mismatch, each.is_voter, -each.identity.node_id)
+    )
 
 
 def log_source(found: Sequence[Found | Unreadable], chosen: Found) -> Log:
@@ -76,14 +78,38 @@ def advice(found: Sequence[Found | Unreadable], chosen: Found | None) -> str:
         )
     recovery += f": to continue without the other nodes, run `{command}`"
     nodes = [each for each in logs if isinstance(each, Found)]
-    if _is_majority(nodes, chosen.configuration) and continues(_newest([chosen, *nodes]), chosen):
+    if _can_elect(nodes, chosen):
         fenced = ", ".join(str(each.path) for each in nodes if each.is_diverged)
         return (
             "a majority is readable: start these nodes to recover without data loss. "
             + (f"Start {fenced} too, with `fence_damaged_state = true`. " if fenced else "")
             + f"If that is impossible, {recovery}"
         )
-    return f"{recovery}. {_loss(logs, chosen, source)}"
+    recovery += f". {_loss(logs, chosen, source)}"
+    if _can_elect(logs, chosen):
+        return (
+            "first try to start these nodes with `fence_damaged_state = true`, which loses no data. If a "
+            f"damaged one does not start, {recovery}"
+        )
+    return recovery
+
+
+def mismatch_warning(node: Found) -> str:
+    """Returns the warning for a node that `has_mismatch`."""
+    return (
+        f"{node.path}: the rows do not match their digest, so some may be missing. A recovery from this node "
+        "accepts them as they are."
+    )
+
+
+def _can_elect(logs: Collection[Log], chosen: Found) -> bool:
+    """Returns whether these nodes would elect a leader: a sound voter that can get the newest log."""
+    newest = _newest([chosen, *logs])
+    voters = (newest.configuration or chosen.configuration).voters
+    sound = (each for each in logs if isinstance(each, Found) and not each.is_diverged)
+    return _is_majority(logs, chosen.configuration) and any(
+        each.identity.node_id in voters and continues(newest, each) for each in sound
+    )
 
 
 def _loss(logs: Collection[Log], chosen: Found, source: Log) -> str:

@@ -55,6 +55,8 @@ def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -
                 click.echo(f"{each.path}: {each.problem}")
                 if each.log is not None:
                     click.echo(f"{each.path}: its log is readable up to {_last_entry(each.log)}")
+            elif each.has_mismatch:
+                click.echo(survivors.mismatch_warning(each))
         if len(found) > 1:
             click.echo(survivors.advice(found, chosen))
     return max((each.exit_code for each in found if isinstance(each, Unreadable)), default=exit_codes.OK)
@@ -152,12 +154,16 @@ def recover(path: Path, words: str | None, config: ServerConfig | None, log_from
         return _refused(f"{problem}; nothing was changed", exit_codes.DATA_DIRECTORY_REFUSED)
     source = survivors.log_source([other], node)
     click.echo(_warning(node, source))
+    if node.has_mismatch:
+        click.echo(survivors.mismatch_warning(node))
     if words is None:
         words = click.prompt(f"Type '{WORDS}' to continue", default="", show_default=False)
     if words.strip() != WORDS:
         return _refused(f"the confirmation '{WORDS}' was not entered; nothing was changed", exit_codes.USAGE)
     try:
-        founded = found_cluster(path, config, None if source is node else source)
+        founded = found_cluster(
+            path, config, None if source is node else source, accepts_mismatch=node.has_mismatch
+        )
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
     except CorruptionError as error:

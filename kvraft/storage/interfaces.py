@@ -260,7 +260,7 @@ class History(Protocol):
 class StateRewrite(Protocol):
     """The progress of copying a state into new files, which purges the bytes of deleted rows."""
 
-    accepted_offset: int
+    accepts_mismatch: bool
     """As in `StateView.consume`."""
 
     @property
@@ -320,11 +320,10 @@ class StateView(StateReader, Protocol):
     @property
     def applied(self) -> Applied: ...
 
-    def consume(self, accepted_offset: int = 0) -> Iterator[tuple[bytes, bytes]]:
+    def consume(self, *, accepts_mismatch: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Yields all rows in key order. Those that it has passed cannot be read again, so their later changes
         take no space. It verifies them, and raises DamagedStateError instead of ending if they do not have
-        the digest of `applied`, or that digest plus `accepted_offset`. The view must be from between two
-        entries."""
+        the digest of `applied`, unless it `accepts_mismatch`. The view must be from between two entries."""
         ...
 
     def view(self) -> StateView:
@@ -475,9 +474,9 @@ class SnapshotReceiver(Protocol):
         """Writes rows in strictly ascending key order. Raises ValueError otherwise, StorageError."""
         ...
 
-    def finish(self, metadata: SnapshotMetadata, digest: int, accepted_offset: int = 0) -> None:
+    def finish(self, metadata: SnapshotMetadata, digest: int, *, accepts_mismatch: bool = False) -> None:
         """Verifies the sender's digest, and makes the generation durable. Raises ValueError on a mismatch
-        other than the accepted one, and StorageError."""
+        that is not accepted, and StorageError."""
         ...
 
     def abandon(self) -> None:

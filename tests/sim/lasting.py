@@ -158,11 +158,10 @@ def all_states_have_a_mismatch(ending: Ending) -> None:
         _scan(host)
     _scan_on_request(ending)
 
-    def is_agreed(host: Host) -> bool:
-        return bool(host.replica.scan_results.own.offset) and host.replica.scan_results.may_copy
-
-    ending.wait_until(lambda: all(map(is_agreed, hosts)), "all nodes know that they share the mismatch")
+    ending.wait_until(lambda: all(host.replica.scan_results.is_accepted for host in hosts), "the verdicts")
     ending.check()
+    for host in hosts:  # the bug strikes again
+        host.disk.generations[host.disk.generation].append([(b"\xff another such row", b"")])
     host = chance.choice(hosts)
     generation = host.disk.generation
     host.replica.maintenance.want_rewrite()

@@ -34,7 +34,7 @@ BY_FAULT = {
         "every mismatch is damage": _edit(Fence, "report", "self._replica.settings.confirm_damage", "False"),
         "a majority is suspended": _edit(mismatches, "verdict_on", "Verdict.SERVE", "Verdict.SUSPEND"),
         "a shared mismatch fails rewrites": _edit(
-            Maintenance, "flush_if_due", "self._replica.scan_results.shared_offset", "0"
+            Maintenance, "flush_if_due", "self._replica.scan_results.is_accepted", "False"
         ),
     },
 }

@@ -45,8 +45,8 @@ class Reception:
         self._view = view
         rows = list(view.scan(b"", None))
         self._rows_per_chunk = max(ROWS_PER_CHUNK, len(rows) // CHUNKS_MAX)
-        self._accepted_offset = sender.replica.scan_results.shared_offset
-        self._unsent = view.consume(self._accepted_offset)  # while the sender flushes
+        self._accepts_mismatch = sender.replica.scan_results.is_accepted
+        self._unsent = view.consume(accepts_mismatch=self._accepts_mismatch)  # while the sender flushes
         self._rows: list[tuple[bytes, bytes]] = []
         self._generation: int | None = None
         self._is_over = False
@@ -129,7 +129,7 @@ class Reception:
             return
         digest = self._view.applied.digest
         offset = (sum(row_hash(key, value) for key, value in self._rows) - digest) & MASK
-        assert offset in (0, self._accepted_offset), f"a view and its digest differ: {self._order}"
+        assert not offset or self._accepts_mismatch, f"a view and its digest differ: {self._order}"
         assert self._generation is not None
         durable = self._receiver.disk.finish_receiving(
             self._generation, self._rows, self._order.snapshot, digest

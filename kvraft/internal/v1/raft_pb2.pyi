@@ -180,14 +180,12 @@ class AppendEntriesRequest(_message.Message):
         ruling: AppendEntriesRequest.Ruling
         def __init__(self, applied_index: _Optional[int] = ..., ruling: _Optional[_Union[AppendEntriesRequest.Ruling, _Mapping]] = ...) -> None: ...
     class Ruling(_message.Message):
-        __slots__ = ("verdict", "scan_index", "shared_offset")
+        __slots__ = ("verdict", "scan_index")
         VERDICT_FIELD_NUMBER: _ClassVar[int]
         SCAN_INDEX_FIELD_NUMBER: _ClassVar[int]
-        SHARED_OFFSET_FIELD_NUMBER: _ClassVar[int]
         verdict: int
         scan_index: int
-        shared_offset: int
-        def __init__(self, verdict: _Optional[int] = ..., scan_index: _Optional[int] = ..., shared_offset: _Optional[int] = ...) -> None: ...
+        def __init__(self, verdict: _Optional[int] = ..., scan_index: _Optional[int] = ...) -> None: ...
     class DivergenceFound(_message.Message):
         __slots__ = ("applied_index", "digest")
         APPLIED_INDEX_FIELD_NUMBER: _ClassVar[int]
@@ -296,16 +294,16 @@ class InstallSnapshotRequest(_message.Message):
         values: _containers.RepeatedScalarFieldContainer[bytes]
         def __init__(self, keys: _Optional[_Iterable[bytes]] = ..., values: _Optional[_Iterable[bytes]] = ...) -> None: ...
     class Trailer(_message.Message):
-        __slots__ = ("row_count", "checksum", "state_digest", "accepted_offset")
+        __slots__ = ("row_count", "checksum", "state_digest", "accepts_mismatch")
         ROW_COUNT_FIELD_NUMBER: _ClassVar[int]
         CHECKSUM_FIELD_NUMBER: _ClassVar[int]
         STATE_DIGEST_FIELD_NUMBER: _ClassVar[int]
-        ACCEPTED_OFFSET_FIELD_NUMBER: _ClassVar[int]
+        ACCEPTS_MISMATCH_FIELD_NUMBER: _ClassVar[int]
         row_count: int
         checksum: bytes
         state_digest: int
-        accepted_offset: int
-        def __init__(self, row_count: _Optional[int] = ..., checksum: _Optional[bytes] = ..., state_digest: _Optional[int] = ..., accepted_offset: _Optional[int] = ...) -> None: ...
+        accepts_mismatch: bool
+        def __init__(self, row_count: _Optional[int] = ..., checksum: _Optional[bytes] = ..., state_digest: _Optional[int] = ..., accepts_mismatch: _Optional[bool] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     TRAILER_FIELD_NUMBER: _ClassVar[int]

@@ -23,7 +23,7 @@ from kvraft.node.ports import Disk
 from kvraft.node.scan_results import ScanResults
 from kvraft.raft.events import Compacted, Event
 from kvraft.raft.messages import InstallSnapshot
-from kvraft.raft.types import Fullness, Index, NodeId, SnapshotMetadata
+from kvraft.raft.types import Fullness, Index, NodeId, SnapshotMetadata, Standing
 from kvraft.storage.errors import CorruptionError
 from kvraft.storage.interfaces import Cleaned, DiskSpace, InstalledSnapshot, LogStorage
 from kvraft.storage.state.rewrite import COPY_BYTES_PER_FLUSH
@@ -141,7 +141,7 @@ class Maintenance:
         if due and not self._replica.is_amid_entry and not self._replica.damage:
             self.rewrite_if_due(now_ms)  # on a slow disk, no periodic check falls between two flushes
             if state.rewrite is not None:
-                state.rewrite.accepted_offset = self._replica.scan_results.shared_offset
+                state.rewrite.accepts_mismatch = self._replica.scan_results.is_accepted
             self._flushed_ms, self.replay_s = now_ms, 0.0
             if state.freeze(trims_history=self._must_trim_history):
                 self._become(Phase.FLUSHING)
@@ -186,6 +186,9 @@ class Maintenance:
         retained_bytes = replica.settings.log_retained_bytes
         if self.room is not None:
             retained_bytes = min(retained_bytes, self.room.log_retained_bytes)
+            if replica.raft.standing is not Standing.MEMBER:
+                # It sends no snapshot, so a lagging voter may need all of its log.
+                retained_bytes = self.room.log_retained_bytes
         droppable = min(replica.store.flushed_index, replica.raft.compactable_index, self._followed_index)
         droppable = min(droppable, self._catch_up_index())
         base_index = self._log.plan_compaction(Index(droppable), retained_bytes)

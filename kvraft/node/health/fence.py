@@ -104,10 +104,10 @@ class Fence:
             self.is_suspended = True
 
     def _obey(self, ruling: Ruling | None) -> None:
-        """Applies the leader's verdict. A leader that gives none asks for no scans either, so a mismatch then
-        counts as damage."""
+        """Applies the leader's verdict. Under a leader that gives none, a node with a mismatch is suspended
+        until a later one does."""
         self.scans.ruling, own = ruling, self.scans.own
-        verdict = Verdict.FENCE if ruling is None else ruling.verdict
+        verdict = Verdict.SUSPEND if ruling is None else ruling.verdict
         if not own.offset or verdict is Verdict.SERVE:
             if self.is_suspended:
                 self._replica.enqueue(SuspensionEnded())
@@ -192,7 +192,8 @@ class Fence:
         if replica.leads and (is_wanted or now_ms >= self._round_due_ms):
             self._round_due_ms = now_ms + replica.settings.digest_interval_ms
             self._transfer_if_outvoted()
-            if self._round_term != replica.raft.term:
+            has_reports = self._round_term == replica.raft.term
+            if not has_reports:
                 self.scans.reported.clear()
             self._round_term = replica.raft.term
             applied = replica.state.applied
@@ -201,7 +202,7 @@ class Fence:
             for peer in replica.raft.followers:
                 ruling = self.scans.ruling_for(peer) if rules else None
                 self._peers.send_digest(peer, DigestQuestion(applied.index, ruling))
-            if rules:
+            if rules and has_reports:
                 self._obey(self.scans.ruling_for(replica.node_id))
 
     def _transfer_if_outvoted(self) -> None:

@@ -328,6 +328,8 @@ class Members:
 
 
 def _error_of(refusal: Refusal) -> RequestError:
+    if refusal is Refusal.ONLY_FENCED_VOTERS:
+        return RequestError(Reason.MAJORITY_AT_RISK, f"{refusal.value}; first reseed one of them")
     return RequestError.of(_REASONS.get(refusal, Reason.INTERNAL))
 
 

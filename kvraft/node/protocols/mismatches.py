@@ -6,12 +6,12 @@ that finds it would stop the cell.
 
 With `confirm_damage`, each node therefore reports its last scan in the rounds of `divergence`. After a
 mismatch, the leader asks the others to scan, and gives a verdict in every round. It alone decides, so that
-nodes which find a mismatch at the same time do not all rely on each other.
+nodes which find a mismatch at the same time do not all rely on each other. It does not require
+equal mismatches: a bug may change them with every write, and the members scan at different indexes.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
@@ -26,8 +26,7 @@ class ScanResult:
     index: Index
     """Of the last scan, or of the first one that found a mismatch."""
     offset: int
-    """The digest of the rows minus the recorded one, modulo 2**64; 0 if they match. A write changes both
-    alike, so the offsets of scans at different indexes are comparable."""
+    """The digest of the rows minus the recorded one, modulo 2**64; 0 if they match."""
 
 
 NOT_SCANNED = ScanResult(Index(0), 0)
@@ -41,7 +40,7 @@ class Verdict(IntEnum):
     SUSPEND = 1
     """Neither lead nor serve, until more voters have scanned. A majority can serve without this node."""
     SERVE = 2
-    """Serve with an alarm, because the cell has no better state."""
+    """Serve and copy the state, with an alarm, because the cell has no better state."""
     FENCE = 3
     """The state is damaged: another voter has applied the same entries without a mismatch."""
 
@@ -53,8 +52,6 @@ class Ruling:
     verdict: Verdict
     scan_index: Index
     """A member without a mismatch must scan its state, unless it has done so at this index or later."""
-    shared_offset: int
-    """The mismatch that a majority of the voters has found, or 0."""
 
 
 def verdict_on(
@@ -71,9 +68,3 @@ def verdict_on(
     if not unaffected or sum(1 for each in voters.values() if each.offset) >= quorum:
         return Verdict.SERVE
     return Verdict.WAIT
-
-
-def shared_offset(voters: Mapping[NodeId, ScanResult], quorum: int) -> int:
-    """Returns the mismatch of a majority, or 0. A single voter cannot confirm its own."""
-    counts = Counter(each.offset for each in voters.values())
-    return next((offset for offset, count in counts.items() if count >= max(2, quorum)), 0)

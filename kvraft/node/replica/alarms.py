@@ -251,13 +251,13 @@ def _divergence(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
                 yield _suspended(node_id)
             else:
                 yield _fenced(replica, node_id, f"the state of node {node_id} is damaged or has diverged")
-    for node_id, index in sorted(replica.fence.digests.undecided.items()):
-        yield _diverged(
-            node_id,
-            f"the states of node {node_id} and of the leader, node {replica.node_id}, differ at index "
-            f"{index}; no majority confirms either, so both keep serving; start the other nodes, or compare "
-            "the data (`kvctl get --consistency stale`) and reseed the incorrect node",
-        )
+        elif (index := replica.fence.digests.undecided.get(node_id)) is not None:
+            yield _diverged(
+                node_id,
+                f"the states of node {node_id} and of the leader, node {replica.node_id}, differ at index "
+                f"{index}; no majority confirms either, so both keep serving; start the other nodes, or "
+                "compare the data (`kvctl get --consistency stale`) and reseed the incorrect node",
+            )
 
 
 def _fenced(replica: Replica, node_id: NodeId, problem: str) -> cluster_pb2.Alarm:
@@ -279,20 +279,22 @@ def _suspended(node_id: NodeId) -> cluster_pb2.Alarm:
     return _diverged(
         node_id,
         f"the rows of node {node_id} do not match their digest, so it neither leads nor serves while the "
-        "other voters scan their states; keep them running, and this alarm will name the remedy",
+        "other voters scan their states; keep them running with `confirm_damage`, and this alarm will name "
+        "the remedy",
     )
 
 
 def _mismatch(replica: Replica) -> cluster_pb2.Alarm:
-    if replica.scan_results.may_copy:
-        reason = "a majority of the voters has the same mismatch, which indicates a bug"
+    if replica.scan_results.is_accepted:
+        consequence = (
+            "it keeps serving, because no voter is known to be sound, but cannot back up or move shards"
+        )
     else:
-        reason = "no other voter is known to have a sound state"
+        consequence = "the scans of the other voters will show whether it is damaged"
     return _diverged(
         replica.node_id,
-        f"the rows of node {replica.node_id} do not match their digest, and some may be missing; it keeps "
-        f"serving, because {reason}; its backups and shard moves fail; see "
-        "docs/operating/recovery.md#digest-mismatch",
+        f"the rows of node {replica.node_id} do not match their digest, and some may be missing; "
+        f"{consequence}; see docs/operating/recovery.md#digest-mismatch",
     )
 
 

@@ -141,9 +141,9 @@ class StateReceiver:
             if self._rows_bytes >= COMMIT_BYTES:
                 self._commit()
 
-    def finish(self, metadata: SnapshotMetadata, digest: int, accepted_offset: int = 0) -> None:
+    def finish(self, metadata: SnapshotMetadata, digest: int, *, accepts_mismatch: bool = False) -> None:
         with self._lock:
-            if (self._digest - digest) & MASK not in (0, accepted_offset):
+            if self._digest & MASK != digest and not accepts_mismatch:
                 raise ValueError(
                     f"the received rows have digest {self._digest & MASK:016x}, but the sender's state has "
                     f"{digest:016x}"

@@ -50,7 +50,7 @@ class Rewrite:
         "_new_target",
         "_position",
         "_target",
-        "accepted_offset",
+        "accepts_mismatch",
         "cleaned",
         "copied_bytes",
         "has_failed",
@@ -67,7 +67,7 @@ class Rewrite:
         """The last key that was copied."""
         self._digest = 0
         """Of the copy, until it is complete."""
-        self.accepted_offset = 0
+        self.accepts_mismatch = False
         self.copied_bytes = 0
         self.is_complete = False
         self.has_failed = False
@@ -119,7 +119,8 @@ class Rewrite:
                 engine.grow()
                 engine.append(self._next_batch(reader.walk(before, None)))
                 if self._position == before:
-                    check_digest(self._digest, applied, self.accepted_offset)
+                    if not self.accepts_mismatch:
+                        check_digest(self._digest, applied)
                     # Before `is_complete`, which allows the log to refer to this generation.
                     self._target.sync_directories()
                     self.is_complete = True

@@ -32,12 +32,10 @@ ADVANCING_MAX = 16
 _SAVE_BYTES_MAX = 1 << 20
 
 
-def check_digest(digest: int, applied: Applied, accepted_offset: int = 0) -> None:
+def check_digest(digest: int, applied: Applied) -> None:
     """Raises DigestMismatchError unless the digest of a whole scan equals the one that the writes have
-    maintained, or differs by the accepted offset. That detects missing and stale rows, which their own
-    checksums cannot."""
-    offset = (digest - applied.digest) & MASK
-    if offset not in (0, accepted_offset):
+    maintained. That detects missing and stale rows, which their own checksums cannot."""
+    if offset := (digest - applied.digest) & MASK:
         raise DigestMismatchError(applied.index, offset)
 
 
@@ -227,13 +225,14 @@ class LayeredView:
             if row[1] is not None:
                 yield row[0], row[1]
 
-    def consume(self, accepted_offset: int = 0) -> Iterator[tuple[bytes, bytes]]:
+    def consume(self, *, accepts_mismatch: bool = False) -> Iterator[tuple[bytes, bytes]]:
         self.verifies_pages, digest = True, 0
         for row in self.scan(b"", None):
             self.needed_from = row[0]
             digest = after_change(digest, row[0], row[1], None)
             yield row
-        check_digest(digest, self.applied, accepted_offset)
+        if not accepts_mismatch:
+            check_digest(digest, self.applied)
 
     def view(self) -> LayeredView:
         self._check_readable(b"")

@@ -12,6 +12,8 @@ import lmdb
 import pytest
 
 from kvraft.client import STALE, AlarmKind, Unavailable
+from kvraft.restore.terminal import WORDS
+from tests.cluster.backups.test_disaster_recovery import run
 from tests.cluster.faults.test_damage import FLAGS, KEYS, SMALL_LOG, alarm_of, data_file, fill, kvctl, reseed
 from tests.cluster.support.harness import Cluster, eventually
 from tests.unit.storage.damage import hide_last_row
@@ -76,7 +78,7 @@ def test_voters_with_the_same_mismatch_keep_serving_and_can_replace_a_member(tmp
             await lose_a_row(cluster, 1, 2, 3)
             await kvctl(cluster, "scrub", str(await cluster.leader()), exit_code=1)
             for node_id in cluster.node_ids:
-                await alarm_says(cluster, node_id, "has the same mismatch")
+                await alarm_says(cluster, node_id, "it keeps serving")
                 async with cluster.client(node_id) as direct:
                     await direct.kv.put(b"served by %d" % node_id, b"")
             with pytest.raises(Unavailable, match="do not match their digest"):
@@ -85,12 +87,21 @@ def test_voters_with_the_same_mismatch_keep_serving_and_can_replace_a_member(tmp
             replaced = (await cluster.followers())[0]
             await reseed(cluster, client, replaced)
             await cluster.said(replaced, "snapshot received")
-            await alarm_says(cluster, replaced, "has the same mismatch")
+            await alarm_says(cluster, replaced, "it keeps serving")
             await cluster.kill(1, 2, 3)
             for node_id in cluster.node_ids:
                 cluster.start(node_id)
-            await alarm_says(cluster, await cluster.leader(), "has the same mismatch")
+            await alarm_says(cluster, await cluster.leader(), "it keeps serving")
             await client.kv.put(b"after", b"a restart of all")
+
+            survivor = await cluster.leader()
+            await cluster.kill(1, 2, 3)
+            words = ("--unsafe-new-cluster", f"--yes={WORDS}")
+            assert "do not match" in await run("kvraft", "recover", cluster.data_directory(survivor), *words)
+            cluster.start(survivor)
+            async with cluster.client(survivor) as recovered:
+                assert (await recovered.kv.get(b"after")).kv is not None
+                assert await recovered.cluster.scan_state() > len(KEYS)
 
     asyncio.run(story())
 

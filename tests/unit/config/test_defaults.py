@@ -114,6 +114,12 @@ def test_explicit_node_settings_win_from_every_source(run):
     assert (named(checked), named(checked, "is disabled explicitly$")) == (set(LATER_KEYS), set(NODE_KEYS))
 
 
+def test_damage_is_confirmed_only_by_nodes_that_keep_voting(run):
+    assert node(run, "", "--defaults=0.9", keys=["confirm_damage"]) == [True]
+    assert node(run, "fence_damaged_state = false", "--defaults=0.9", keys=["confirm_damage"]) == [False]
+    assert "needs fence_damaged_state" in run("node", "confirm_damage = true").stderr
+
+
 def test_an_explicit_flush_interval_is_not_postponed(run):
     text = DEFAULTS + "flush_interval_ms = 500\n"
     assert node(run, text, keys=["flush_replay_ms"]) == [0]

@@ -103,7 +103,7 @@ class Receiver:
             self._disk.writing.take()
         self._disk.events.append(f"written {self.generation}")
 
-    def finish(self, metadata: SnapshotMetadata, digest: int, accepted_offset: int) -> None:
+    def finish(self, metadata: SnapshotMetadata, digest: int, *, accepts_mismatch: bool) -> None:
         self._disk.events.append(f"finish {self.generation}")
 
     def abandon(self) -> None:

@@ -174,4 +174,4 @@ def test_the_last_sound_voter_is_not_removed() -> None:
     cluster.step(2, StateDiverged())
     cluster.step(3, StateDiverged())
     cluster.pass_ms(2_000)
-    assert cluster.change(1, Remove(node_id=1)) is Refusal.NO_MAJORITY
+    assert cluster.change(1, Remove(node_id=1)) is Refusal.ONLY_FENCED_VOTERS

@@ -94,3 +94,10 @@ def test_a_shorter_log_takes_no_entry_away(tmp_path: Path) -> None:
     sound, other = make_node(tmp_path / "sound", 1, last=10), make_node(tmp_path / "other", 2, last=7)
     assert recover(sound, *CONFIRMED, f"--log-from={other}").exit_code == 0
     assert found_in(sound).applied.index == 10
+
+
+def test_fenced_voters_and_a_sound_learner_need_a_recovery(tmp_path: Path) -> None:
+    fenced = [make_node(tmp_path / str(each), each, standing=Standing.DIVERGED) for each in (1, 2)]
+    text = advice(*fenced, make_node(tmp_path / "learner", 4))
+    assert "start these nodes" not in text
+    assert "loses no acknowledged write" in text

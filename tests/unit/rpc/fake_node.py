@@ -92,7 +92,7 @@ class Rows:
             raise self.failure
         return self.history.read(first, MemoryEngine().reader())
 
-    def consume(self, _accepted_offset: int = 0):
+    def consume(self, **_options):
         return self.scan(b"", None)
 
     def view(self) -> Rows:

@@ -16,7 +16,7 @@ from kvraft.node.disk.maintenance import Maintenance
 from kvraft.node.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
-from kvraft.raft.types import Fullness
+from kvraft.raft.types import Fullness, Standing
 from kvraft.storage.errors import CorruptionError
 from kvraft.storage.interfaces import DiskSpace
 from kvraft.storage.state import LayeredState, RewriteTarget, rewrite
@@ -40,7 +40,10 @@ class Site:
         )
         self.store = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
         self.machine, self.growth = Machine(self.store), SimpleNamespace(measured=Fullness.ROOMY)
-        self.raft, self.damage = SimpleNamespace(followers={}, first_log_index=1), ""
+        self.raft, self.damage = (
+            SimpleNamespace(followers={}, first_log_index=1, standing=Standing.MEMBER),
+            "",
+        )
         self.scan_results = ScanResults(self)
         self.flushes = self.attempts = self.rewrites = self.dropped_index = 0
         self.maintenance, self.fullest = Maintenance(self, self, self, 0), Fullness.ROOMY
@@ -256,3 +259,12 @@ def test_a_damaged_node_writes_no_state_and_exits_before_it_stops_the_writes_of_
     site.free_bytes = RESERVE // 2
     with pytest.raises(CorruptionError, match="page 7"):
         site.run(1)
+
+
+@pytest.mark.parametrize("standing", [Standing.MEMBER, Standing.DIVERGED])
+def test_a_fenced_node_keeps_as_much_of_its_log_as_the_disk_allows(standing: Standing) -> None:
+    site, retained = Site(800, log_retained_bytes=0), []
+    site.raft.standing = standing
+    site.plan_compaction = lambda index, size_bytes: retained.append(size_bytes) or index
+    site.run(5)
+    assert (retained[-1] > 0) is (standing is Standing.DIVERGED)

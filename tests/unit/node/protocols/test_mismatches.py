@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import random
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,12 +15,12 @@ from kvraft.node.protocols.mismatches import (
     Ruling,
     ScanResult,
     Verdict,
-    shared_offset,
     verdict_on,
 )
 from kvraft.peers import convert
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.storage.errors import DigestMismatchError
+from tests.sim.lasting import Ending
 from tests.sim.progress import ProgressRun
 
 FOUND, SAME, DIFFERENT = ScanResult(50, 7), ScanResult(60, 7), ScanResult(60, 8)
@@ -27,31 +28,28 @@ SOUND, SOUND_BEFORE = ScanResult(50, 0), ScanResult(49, 0)
 
 
 @pytest.mark.parametrize(
-    ("others", "quorum", "verdict", "offset"),
+    ("others", "quorum", "verdict"),
     [
-        ([NOT_SCANNED, SOUND_BEFORE], 2, Verdict.SUSPEND, 0),
-        ([NOT_SCANNED, SOUND], 2, Verdict.FENCE, 0),
-        ([NOT_SCANNED], 2, Verdict.WAIT, 0),
-        ([NOT_SCANNED, SAME], 2, Verdict.SERVE, 7),
-        ([NOT_SCANNED, DIFFERENT], 2, Verdict.SERVE, 0),
-        ([SOUND, DIFFERENT], 2, Verdict.FENCE, 0),
-        ([SAME, NOT_SCANNED, NOT_SCANNED, NOT_SCANNED], 3, Verdict.SUSPEND, 0),
-        ([], 1, Verdict.SERVE, 0),
+        ([NOT_SCANNED, SOUND_BEFORE], 2, Verdict.SUSPEND),
+        ([NOT_SCANNED, SOUND], 2, Verdict.FENCE),
+        ([NOT_SCANNED], 2, Verdict.WAIT),
+        ([NOT_SCANNED, SAME], 2, Verdict.SERVE),
+        ([NOT_SCANNED, DIFFERENT], 2, Verdict.SERVE),
+        ([SOUND, DIFFERENT], 2, Verdict.FENCE),
+        ([SAME, NOT_SCANNED, NOT_SCANNED, NOT_SCANNED], 3, Verdict.SUSPEND),
+        ([], 1, Verdict.SERVE),
     ],
 )
-def test_a_verdict_leaves_voters_that_serve(others, quorum, verdict, offset) -> None:
+def test_a_verdict_leaves_voters_that_serve(others, quorum, verdict) -> None:
     voters = dict(enumerate([FOUND, *others], 1))
     assert verdict_on(FOUND, voters, voters.keys(), quorum) is verdict
-    assert shared_offset(voters, quorum) == offset
 
 
 def test_a_sound_voter_that_cannot_lead_fences_nobody() -> None:
     assert verdict_on(FOUND, {1: FOUND, 2: SOUND, 3: NOT_SCANNED}, {1}, 2) is Verdict.SERVE
 
 
-@pytest.mark.parametrize(
-    "ruling", [None, *(Ruling(verdict=each, scan_index=0, shared_offset=0) for each in Verdict)]
-)
+@pytest.mark.parametrize("ruling", [None, *(Ruling(verdict=each, scan_index=0) for each in Verdict)])
 def test_rulings_and_results_cross_the_wire(ruling: Ruling | None) -> None:
     question, answer = DigestQuestion(5, ruling), DigestAnswer(5, 6, ScanResult(4, 2**64 - 1))
     assert convert.digest_from_request(convert.digest_to_proto(question)) == question
@@ -78,10 +76,27 @@ def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismat
     assert run.leader.replica.raft.keeps_up(host.node_id)
 
 
-def test_a_mismatch_is_damage_under_a_leader_without_the_setting() -> None:
+def test_a_mismatch_only_suspends_under_a_leader_without_the_setting() -> None:
     run = ProgressRun(1, is_idle=True, confirm_damage=True)
     host = run.followers[0]
-    host.may_be_damaged = True
     host.find_damage(DigestMismatchError(1, 7))
     host.take(run.leader.node_id, DigestQuestion(1))
-    assert "rows were lost" in host.damage
+    assert (host.replica.fence.is_suspended, host.damage) == (True, "")
+
+
+def test_a_restarted_leader_with_a_mismatch_sends_its_snapshot_to_the_only_other_voter() -> None:
+    run = ProgressRun(2, is_idle=True, confirm_damage=True, log_retained_bytes=0, flush_interval_ms=100)
+    ending = Ending(run.world, random.Random(1))
+    *lost, survivor = ending.voters[: ending.configuration.quorum]
+    lagging = ending.voters[ending.configuration.quorum :]
+    for host in lagging:
+        host.crash("of one")
+    for _ in range(40):
+        ending.serve([survivor])
+    for host in (*lost, survivor):
+        host.crash("with others")
+    survivor.disk.generations[survivor.disk.generation].append([(b"\xff a row outside the digest", b"")])
+    for host in (survivor, *lagging):
+        host.boot()
+    ending.check(without=lost)
+    assert run.report.events["snapshot received"]

@@ -140,6 +140,16 @@ def test_leader_raises_an_alarm_for_a_diverged_member(node: Asked) -> None:
     assert "differs from the majority's at index 5" in alarm.message
 
 
+def test_a_fenced_member_is_not_said_to_serve_while_no_majority_answers(node: Asked) -> None:
+    node.lead()
+    node.replica.raft.followers[THIRD].standing = Standing.DIVERGED
+    digests = node.replica.fence.digests
+    digests.begin_round(OWN, Index(5), 1)
+    digests.compare(THIRD, DigestAnswer(Index(5), 2), OWN, node.replica.raft.configuration)
+    (alarm,) = node.alarms()
+    assert "kvctl member reseed 3" in alarm.message
+
+
 def test_diverged_node_raises_an_alarm(node: Asked) -> None:
     node.replica.fence.refusal = errors.diverged()
     (alarm,) = node.alarms()
