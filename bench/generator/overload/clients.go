@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -95,7 +96,7 @@ func message(users []sender, number uint64) *pb.SendMessageRequest {
 		Destination: &pb.Message_UserId{UserId: fmt.Sprintf("user%d", number%*recipients)},
 	}
 	if *operation == "group" {
-		sent.Destination = &pb.Message_GroupId{GroupId: from}
+		sent.Destination = &pb.Message_GroupId{GroupId: cmp.Or(*group, from)}
 	}
 	return &pb.SendMessageRequest{Message: sent}
 }

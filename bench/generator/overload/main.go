@@ -29,6 +29,7 @@ var (
 	endpoints   = flag.String("endpoints", "", "comma-separated host:port of the nodes, or of a gateway for devices")
 	connections = flag.Int("connections", 4, "number of connections or libraries")
 	senders     = flag.String("senders", "", "file with a user ID and a token on each line; each owns the group of that name")
+	group       = flag.String("group", "", "the group of all senders, instead of their own")
 	recipients  = flag.Uint64("recipients", 1, "number of the users user0, user1 and so on")
 	callers     = flag.Int("callers", 64, "number of concurrent calls with which the capacity is measured")
 	factor      = flag.Float64("factor", 6, "the offered load, as a multiple of the capacity")
