@@ -86,8 +86,11 @@ def diverged() -> RequestError:
     return RequestError.of(Reason.DIVERGED)
 
 
-def overloaded(what: str) -> RequestError:
-    return RequestError.of(Reason.OVERLOADED, what)
+def overloaded(what: str, retry_after_ms: int = 0) -> RequestError:
+    """Returns a refusal. The delay is rounded, so that few distinct statuses have to be encoded."""
+    error = RequestError.of(Reason.OVERLOADED, what)
+    error.retry_after_ms = max(Reason.OVERLOADED.retry_after_ms, retry_after_ms // 100 * 100)
+    return error
 
 
 def refused_by_leader() -> RequestError:

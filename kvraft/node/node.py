@@ -43,6 +43,7 @@ from kvraft.node.replica.status import status_of
 from kvraft.node.replica.turn_timer import TurnTimer, count_page_faults
 from kvraft.node.scans import Scan, Scans
 from kvraft.node.writes.estimate import estimate
+from kvraft.node.writes.overload import Overload
 from kvraft.node.writes.refusals import request_error
 from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.raft.configuration import Configuration
@@ -374,8 +375,9 @@ class Node:
     def slack_s(self) -> float:
         return self.replica.health.latency.slack_ms / 1000
 
-    def note_refusals(self, count: int) -> None:
-        self.replica.proposals.backlog.refused += count
+    @property
+    def overload(self) -> Overload:
+        return self.replica.proposals.overload
 
     def compact_state(self) -> None:
         self.replica.maintenance.want_rewrite()

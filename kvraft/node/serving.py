@@ -25,6 +25,7 @@ from kvraft.node.reads.pending_reads import OnFresh
 from kvraft.node.reads.views import Views
 from kvraft.node.scans import Scans
 from kvraft.node.watches.watching import WatchHub
+from kvraft.node.writes.overload import Overload
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.interfaces import StateReader, StateView
@@ -168,8 +169,9 @@ class Serving(Protocol):
         """The extension of a timeout that spans a commit or an election, which grows on a slow disk."""
         ...
 
-    def note_refusals(self, count: int) -> None:
-        """Counts writes that were refused before they reached the node, for its overload alarm."""
+    @property
+    def overload(self) -> Overload:
+        """Counts the writes that this node refuses."""
         ...
 
     def compact_state(self) -> None:

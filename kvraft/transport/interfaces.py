@@ -35,7 +35,7 @@ class UnaryCalls(Protocol):
     Each must be ended with `respond` or `fail`, followed by `flush`, or be given to `serve_in_task`."""
 
     @property
-    def requests(self) -> Sequence[tuple[Stream, bytes]]:
+    def requests(self) -> list[tuple[Stream, bytes]]:
         """The stream and the serialized request of each call. `Stream.is_finished` means that the call was
         cancelled or has expired."""
         ...
@@ -54,6 +54,10 @@ class UnaryCalls(Protocol):
         """Returns False if the caller no longer waits."""
         ...
 
+    def fail_all(self, requests: list[tuple[Stream, bytes]], status: grpc.Status) -> None:
+        """Fails some of `requests` alike, and flushes."""
+        ...
+
     def when_sent(self, stream: Stream, callback: Callable[[], None]) -> None:
         """Calls back once the transport has released the response."""
         ...
@@ -66,9 +70,9 @@ class UnaryCalls(Protocol):
 
 
 UnaryHandler = Callable[[UnaryCalls], None]
-OnEnded = Callable[["grpc.StatusCode", str], None]
+OnEnded = Callable[["grpc.StatusCode", Mapping[str, str | bytes]], None]
 Admission: TypeAlias = "grpc.Status | OnEnded | None"
-AdmitUnbatched = Callable[[str, str], Admission]
+AdmitUnbatched = Callable[[str, str, "Stream"], Admission]
 PemSource = Callable[[], Pem]
 """Returns the current TLS files. Called for each new connection."""
 
@@ -79,8 +83,8 @@ class BatchingServer(ABC):
     on_expired_certificate: Callable[[str], None] | None = None
     """Receives the address of each client whose handshake fails for that reason. grpcio cannot report it."""
     admit_unbatched: AdmitUnbatched | None = None
-    """Receives the path and the peer of each call that its unary handler does not get. It returns a refusal,
-    or a callback for the call's status."""
+    """Receives the path, the peer and the stream of each call that its unary handler does not get. It returns
+    a refusal, or a callback for the call's code and trailing metadata."""
 
     @abstractmethod
     def add_port(self, address: str, tls: PemSource | None) -> int:

@@ -114,7 +114,8 @@ class ServerCall(Messages):
 
     def report(self, on_ended: OnEnded, task: asyncio.Task[None]) -> None:
         """Passes on the status of a finished task. A deadline counts as a cancellation."""
-        on_ended(grpc.StatusCode.CANCELLED if task.cancelled() else self._code, self._details)
+        code = grpc.StatusCode.CANCELLED if task.cancelled() else self._code
+        on_ended(code, dict(fields.decode_metadata(self._trailers)))
 
     def on_change(self) -> None:
         # Before the reader wakes, so that the handler sees a cancellation and not the end of its input.

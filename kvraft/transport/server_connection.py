@@ -149,7 +149,7 @@ class ServerConnection(Connection):
 
     def _start_unbatched(self, stream: Stream, head: RequestHead) -> None:
         admit = self._port.admit_unbatched
-        admission = None if admit is None or stream.is_finished else admit(head.method, self.peer)
+        admission = None if admit is None or stream.is_finished else admit(head.method, self.peer, stream)
         if isinstance(admission, grpc.Status):
             self._incomplete.pop(stream, None)
             UnaryGroup(self, head, []).fail(stream, admission)

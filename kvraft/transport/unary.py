@@ -54,6 +54,12 @@ class UnaryGroup:
         stream.finish(_encoded(status))
         return True
 
+    def fail_all(self, requests: list[tuple[Stream, bytes]], status: grpc.Status) -> None:
+        encoded = _encoded(status)
+        for stream, _ in requests:
+            stream.finish(encoded)
+        self.flush()
+
     def when_sent(self, stream: Stream, callback: Callable[[], None]) -> None:
         if stream.unsent_bytes:
             stream.owner, stream.reports_drain = _UntilSent(stream, callback), True
@@ -68,7 +74,7 @@ class UnaryGroup:
         self._origin.flush_responses()
 
 
-@lru_cache(maxsize=1)  # under overload, most calls fail alike
+@lru_cache(maxsize=32)  # under overload, the refusals differ only in their retry delay
 def _encoded(status: grpc.Status) -> Fields:
     return fields.status_only(status.code, status.details, status.trailing_metadata)
 

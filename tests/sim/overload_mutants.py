@@ -18,8 +18,8 @@ SIMULATED = {
     ),
 }
 UNBOUNDED = _edit(Window, "note", "min(self.work, work_max)", "1 << 30")
-NEVER_EARLY = _edit(Backlog, "refusal", "_connection_of(waiter) in self._limited", "False")
-ALWAYS_LIMITED = _edit(Backlog, "refusal", "_connection_of(waiter) in self._limited", "True")
+NEVER_EARLY = _edit(Backlog, "refusal", "self._is_limited(waiter, now_ms)", "False")
+ALWAYS_LIMITED = _edit(Backlog, "refusal", "self._is_limited(waiter, now_ms)", "True")
 FIRST_COME_FIRST_SERVED = _edit(Backlog, "_flow_of", "return ", "return None, 0\n    return ")
 IGNORES_COMMIT_TIME = _edit(Window, "note", "2 * commit_ms", "0")
 IGNORES_THE_LEADER = _edit(Replica, "receive", "message.lag_ms", "0")

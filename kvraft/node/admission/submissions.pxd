@@ -44,3 +44,5 @@ cdef class Submissions:
 @cython.locals(work=Py_ssize_t)
 cdef Py_ssize_t _work_of(Answer answer) except -1
 cdef bint _is_skipped(Answer answer) except -1
+@cython.locals(shift=int64_t)
+cdef int64_t _rounded(int64_t timeout_ms) except -1

@@ -23,6 +23,7 @@ from kvraft.machine.send_result import SendResult
 from kvraft.node.admission.fairness import EXPENSIVE_WORK_MIN, Lanes
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.connection_limits import ConnectionLimit, Credentials
+from kvraft.node.writes.overload import Cause, Overload
 from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester
 
 COMMAND_OVERHEAD_BYTES = 1_024
@@ -68,6 +69,9 @@ class Proposer(Protocol):
     def now_ms() -> int: ...
 
     @property
+    def overload(self) -> Overload: ...
+
+    @property
     def is_full(self) -> bool:
         """Whether new commands wait in the backlog."""
         ...
@@ -90,7 +94,7 @@ class Submission(Requester):
 
 
 class _Merged(Requester):
-    """The callers of a list. It has the earliest of their deadlines."""
+    """The callers of a list. It has the latest of their deadlines, so that none is refused for another's."""
 
     __slots__ = ("writes",)
 
@@ -118,7 +122,8 @@ class Submissions:
     def submit(self, write: Submission, mode: int) -> None:
         """Accepts a write. Raises RequestError if its connection has too many pending bytes."""
         if not self.pending_bytes.take(write.connection, len(write.command) + COMMAND_OVERHEAD_BYTES):
-            raise errors.overloaded(self.pending_bytes.refusal(write.connection, "bytes of pending commands"))
+            what = self.pending_bytes.refusal(write.connection, "bytes of pending commands")
+            raise self._node.overload.refuse(Cause.MEMORY, what)
         if mode == AT_ONCE:
             if self._may_propose(write):
                 self._route([write], write.work)
@@ -150,7 +155,7 @@ class Submissions:
         now_ms, is_full = self._node.now_ms(), self._node.is_full
         groups: dict[object, list[Submission]] = {}
         for write in writes:
-            urgency = max(0, write.deadline_ms - now_ms).bit_length()
+            urgency = _rounded(write.deadline_ms - now_ms)
             kind = write.caller, write.grows_state, urgency, write.connection if is_full else ""
             groups.setdefault(kind, []).append(write)
         return groups.values()
@@ -205,11 +210,11 @@ class Submissions:
             command, traces, options = first.command, first.traces, first.options
             on_outcome = partial(self._on_outcome, writes)
         else:
-            writer, traces, deadline_ms = Writer(), (), NO_DEADLINE_MS
+            writer, traces, deadline_ms = Writer(), (), first.deadline_ms
             for write in writes:
                 writer.data(fields.CommandList_commands, write.command)
                 traces += write.traces
-                deadline_ms = min(deadline_ms, write.deadline_ms)
+                deadline_ms = max(deadline_ms, write.deadline_ms)
             requester = _Merged(writes, deadline_ms)
             commands = writer.take()
             writer.data(fields.Command_list, commands)
@@ -276,6 +281,14 @@ class Submissions:
         writes[0].on_ended(writes, outcomes, stages)
         for write in followers:
             self._end([write], [errors.not_applied()], {})
+
+
+def _rounded(timeout_ms: int) -> int:
+    """Rounds a timeout down to four significant bits, which changes it by at most an eighth."""
+    shift = 0
+    while timeout_ms >> shift > 0b1111:
+        shift += 1
+    return max(0, timeout_ms) >> shift << shift
 
 
 def _work_of(answer: Answer) -> int:

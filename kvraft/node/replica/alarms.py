@@ -153,12 +153,12 @@ class Alarms:
             yield _fenced(replica, own, f"the state of this node {problem}")
         elif replica.scan_results.own.offset:
             yield _mismatch(replica)
-        if replica.proposals.backlog.is_overloaded:
+        if replica.proposals.is_overloaded:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_OVERLOADED,
                 member_id=own,
-                message=f"node {own} refuses writes, because more arrive than can be applied before their "
-                "deadlines; reduce the load, limit its source with `kvctl principal set "
+                message=f"node {own} refuses or delays writes, because more arrive than can be applied in "
+                "time; reduce the load, limit its source with `kvctl principal set "
                 "--operations-per-second`, or add a cell",
             )
         yield from _faults(replica)
@@ -204,7 +204,7 @@ class Alarms:
 def _faults(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
     """Yields the alarms about nodes that run but make no progress. A learner is expected to be behind."""
     for node_id, fault in replica.health.faults().items():
-        if fault is Fault.BEHIND and replica.proposals.backlog.is_overloaded:
+        if fault is Fault.BEHIND and replica.proposals.is_overloaded:
             continue  # a member that is slightly slower cannot keep up with a saturated one
         if fault in _FAULTS and (fault is Fault.DISK_STALLED or node_id in replica.raft.configuration.voters):
             kind, remedy = _FAULTS[fault]

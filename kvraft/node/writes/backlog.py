@@ -4,9 +4,8 @@ Commands of similar cost are a *flow*. Flows get equal shares of the work (self-
 Golestani, 1994), so a put does not wait behind 1,000 sends to a group. The cluster's own commands finish work
 that was accepted earlier, and get a larger share.
 
-A load that would be served in order of arrival must not be refused. Commands therefore wait for as long as
-their callers do, until one has waited in vain. Its connection is then *limited*: a command is refused at once
-unless it is expected to take half of its time. That lasts until none has been refused for `CALM_MS`.
+A command of a limited cohort (`overload`) is refused at once if it is expected to wait for over half of its
+time.
 
 For `FAIR_MS` after a refusal or a wait of `backlog_ms`, each connection has flows of its own, so that no
 client waits behind the flood of another.
@@ -14,22 +13,26 @@ client waits behind the flood of another.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable
 from heapq import heapify, heappop, heappush
-from operator import itemgetter
+from operator import attrgetter, itemgetter
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
-from kvraft.api.reasons import Reason
 from kvraft.node.settings import NodeSettings
+from kvraft.node.writes.overload import Cause, Cohort, Overload, patience
 from kvraft.node.writes.waiter import NO_DEADLINE_MS, Waiter
 from kvraft.node.writes.window import Window
 
-CALM_MS, FAIR_MS = 1_000, 10_000
-PERIOD_MS, OVERLOADED_SHARE = 3_000, 0.05
+FAIR_MS = 10_000
 OWN_WEIGHT = 64
 """The share of a flow of the cluster's own commands, relative to a client's."""
-MESSAGE = str(errors.overloaded("this node has more writes queued than it can apply in time"))
+CHECKED_MAX = 256
+"""The commands that one tick checks for a cancellation, which no event announces."""
+GAPS_SHARE_MAX = 1 / 8
+"""The queue is rebuilt when this share of it has been removed out of turn."""
+_WHAT = "this node has more writes queued than it can apply in time"
 
 _Flow = tuple[str | None, int]
 
@@ -37,39 +40,44 @@ _Flow = tuple[str | None, int]
 class Backlog:
     """The commands of one node that wait for room in its window."""
 
-    def __init__(self, settings: NodeSettings, window: Window) -> None:
+    def __init__(self, settings: NodeSettings, window: Window, overload: Overload) -> None:
         self._queue_ms, self._timeout_ms = settings.backlog_ms, settings.queue_timeout_ms
-        self._window = window
-        self._heap: list[tuple[int, int, Waiter]] = []
-        """By tag and number. A tag is the work that each flow has had when the command finishes."""
+        self._window, self._overload = window, overload
+        self._queued = OrderedDict[int, Waiter]()
+        """By number, oldest first. The three lists below may also have the numbers of commands that left."""
+        self._heap: list[tuple[int, int]] = []
+        """Tags and numbers. A tag is the work that each flow has had when the command finishes."""
+        self._expiries: list[tuple[int, int]] = []
+        """A heap of the times at which commands stop waiting, and their numbers."""
+        self._unchecked: list[int] = []
+        """The rest of the current search for cancellations."""
+        self._gaps = 0
+        """The commands that were removed out of turn since the last `_rebuild`."""
         self._tag = 0
         """That of the last command that has left."""
         self._last_tags: dict[_Flow, int] = {}
         self._tails: dict[object, tuple[int, int]] = {}
         """By stream, the tag and number of its last command."""
-        self._limited: dict[str | None, int] = {}
-        """Until when each connection is limited."""
         self._is_fair, self._fair_until_ms = False, 0
         """Whether each connection has flows of its own, and until when."""
         self.work = 0
         """The total work of the commands; 0 if there are none."""
-        self.refused = self._accepted = self._period_end_ms = 0
-        """The refusals in this period, and the number of commands that were accepted before it."""
-        self.is_overloaded = False
-        """Whether many commands were refused in the last period."""
+        self.is_long = False
+        """Whether a command has waited for `backlog_ms`."""
 
     def refusal(self, waiter: Waiter) -> RequestError | None:
         """Returns the error for a new command that should not wait."""
-        now_ms, window = waiter.accepted_ms, self._window
-        left_ms, wait_ms = waiter.left_ms(now_ms) - self._needed_ms(waiter, now_ms), 0
-        if _connection_of(waiter) in self._limited:
+        now_ms, wait_ms = waiter.accepted_ms, 0
+        if self._is_limited(waiter, now_ms):
             ahead = max(0, self._last_tags.get(self._flow_of(waiter), 0) - self._tag) * len(self._last_tags)
-            wait_ms = window.time_ms(min(ahead, self.work))
-        return (
-            self.refuse(waiter, now_ms, wait_ms)
-            if 2 * wait_ms > min(self._wait_ms_max(waiter), left_ms)
-            else None
-        )
+            wait_ms = self._window.time_ms(min(ahead, self.work))
+        spare_ms = waiter.left_ms(now_ms) - self._needed_ms(waiter, now_ms)
+        if 2 * wait_ms > min(self._wait_ms_max(waiter), spare_ms):
+            return self.refuse(waiter, now_ms, wait_ms)
+        return None
+
+    def _is_limited(self, waiter: Waiter, now_ms: int) -> bool:
+        return self._overload.is_limited(_cohort_of(waiter), now_ms)
 
     def _wait_ms_max(self, waiter: Waiter) -> int:
         """Returns how long a command may wait, apart from its deadline."""
@@ -81,26 +89,30 @@ class Backlog:
     def _needed_ms(self, waiter: Waiter, now_ms: int) -> int:
         """Returns the time that a command must have left when it is proposed."""
         latency_ms = self._window.recent_latency_ms(now_ms)
-        return 2 * latency_ms if _connection_of(waiter) in self._limited else latency_ms
+        return 2 * latency_ms if self._is_limited(waiter, now_ms) else latency_ms
 
     def refuse(self, waiter: Waiter, now_ms: int, wait_ms: int) -> RequestError:
         """Returns the error for a command. The retry delay is its time in the queue."""
         # A caller that leaves long before its deadline shows no overload.
         is_withdrawn = waiter.requester is not None and waiter.requester.is_cancelled()
-        if not is_withdrawn or waiter.left_ms(now_ms) < wait_ms:
-            self.note_late(waiter, now_ms)
-        delay_ms = max(Reason.OVERLOADED.retry_after_ms, min(wait_ms, self._queue_ms) // 100 * 100)
-        return RequestError(Reason.OVERLOADED, MESSAGE, retry_after_ms=delay_ms)
+        if is_withdrawn and waiter.left_ms(now_ms) >= wait_ms:
+            return errors.overloaded(_WHAT)
+        self._overload.limit(_cohort_of(waiter), now_ms)
+        self._fair_until_ms = now_ms + FAIR_MS
+        self._set_fair(is_fair=True)
+        return self._overload.refuse(Cause.DEADLINE, _WHAT, wait_ms)
 
     def note_late(self, waiter: Waiter, now_ms: int) -> None:
-        """Limits the connection of a command that has not finished in time, or would not."""
-        self._limited[_connection_of(waiter)] = now_ms + CALM_MS
-        self._is_fair, self._fair_until_ms = True, now_ms + FAIR_MS
-        self.refused += 1
+        """Records that a command was applied after its deadline."""
+        self._overload.note_late(_cohort_of(waiter), now_ms)
+        self._fair_until_ms = now_ms + FAIR_MS
 
     def add(self, waiter: Waiter) -> None:
         """Queues a command, behind the earlier ones of its flow and of its stream."""
-        heappush(self._heap, (self._next_tag(waiter), waiter.number, waiter))
+        self._queued[waiter.number] = waiter
+        heappush(self._heap, (self._next_tag(waiter), waiter.number))
+        expiry_ms = min(waiter.deadline_ms(), waiter.accepted_ms + self._wait_ms_max(waiter))
+        heappush(self._expiries, (expiry_ms, waiter.number))
         self.work += waiter.work
 
     def _next_tag(self, waiter: Waiter, tag_max: int = 1 << 62) -> int:
@@ -122,13 +134,20 @@ class Backlog:
     @property
     def next_work(self) -> int:
         """The work of the next command."""
-        return self._heap[0][2].work
+        return self._queued[self._heap[0][1]].work
 
     def pop(self) -> Waiter:
         """Removes the next command."""
-        self._tag, _, waiter = heappop(self._heap)
+        self._tag, number = heappop(self._heap)
+        return self._remove(number)
+
+    def _remove(self, number: int) -> Waiter:
+        """Removes any command. The heap always begins with one that is still queued."""
+        waiter = self._queued.pop(number)
         self.work -= waiter.work
-        if not self._heap:
+        while self._heap and self._heap[0][1] not in self._queued:
+            heappop(self._heap)
+        if not self._queued:
             self._last_tags.clear()
             self._tails.clear()
         return waiter
@@ -147,27 +166,62 @@ class Backlog:
 
     def take(self, is_taken: Callable[[Waiter], bool]) -> list[Waiter]:
         """Removes and returns some commands, oldest first."""
-        entries, taken = sorted(self._heap, key=itemgetter(1)), []
-        self._heap, self._last_tags, self._tails = [], {}, {}
-        for tag, number, waiter in entries:
-            if is_taken(waiter):
-                taken.append(waiter)
-                self.work -= waiter.work
-            else:  # it moves up, or its flow would pay for work that it never got
-                self._heap.append((self._next_tag(waiter, tag), number, waiter))
-        heapify(self._heap)
+        taken = [self._remove(each.number) for each in list(self._queued.values()) if is_taken(each)]
+        self._rebuild()
         return taken
 
-    def tick(self, now_ms: int, accepted: int) -> None:
-        """Ends the limits of calm connections, and updates `is_overloaded`. `accepted` is cumulative."""
-        if self._limited:
-            self._limited = {each: until_ms for each, until_ms in self._limited.items() if until_ms > now_ms}
-        if any(now_ms - waiter.accepted_ms >= self._queue_ms for _, _, waiter in self._heap):
+    def take_late(self, now_ms: int) -> list[Waiter]:
+        """Removes and returns commands that are late, oldest first. The amortized cost depends on their
+        number, not on the length of the queue."""
+        late = self._take_expired(now_ms) + self._take_cancelled(now_ms)
+        self._gaps += len(late)
+        if self._gaps > GAPS_SHARE_MAX * len(self._queued) or len(self._expiries) > 2 * len(self._queued):
+            self._rebuild()
+        return sorted(late, key=attrgetter("number"))
+
+    def _take_expired(self, now_ms: int) -> list[Waiter]:
+        expired = []
+        while self._expiries:
+            if (waiter := self._queued.get(self._expiries[0][1])) is not None:
+                if not self.is_late(waiter, now_ms):
+                    break
+                expired.append(self._remove(waiter.number))
+            heappop(self._expiries)
+        return expired
+
+    def _take_cancelled(self, now_ms: int) -> list[Waiter]:
+        self._unchecked = self._unchecked or list(self._queued)
+        checked = [self._queued[each] for each in self._unchecked[-CHECKED_MAX:] if each in self._queued]
+        del self._unchecked[-CHECKED_MAX:]
+        return [self._remove(each.number) for each in checked if self.is_late(each, now_ms)]
+
+    def _rebuild(self) -> None:
+        """Moves the commands up into the gaps, or their flows would pay for work that they never got."""
+        queued, entries = self._queued, sorted(self._heap, key=itemgetter(1))
+        self._last_tags, self._tails, self._gaps = {}, {}, 0
+        self._heap = [
+            (self._next_tag(queued[number], tag), number) for tag, number in entries if number in queued
+        ]
+        self._expiries = [each for each in self._expiries if each[1] in queued]
+        heapify(self._heap)
+        heapify(self._expiries)
+
+    def tick(self, now_ms: int) -> None:
+        """Updates `is_long`, and whether connections get equal shares."""
+        oldest = next(iter(self._queued.values()), None)
+        self.is_long = oldest is not None and now_ms - oldest.accepted_ms >= self._queue_ms
+        if self.is_long:
             self._fair_until_ms = now_ms + FAIR_MS
-        self._is_fair = now_ms < self._fair_until_ms
-        if now_ms >= self._period_end_ms:
-            self.is_overloaded = self.refused > OVERLOADED_SHARE * (accepted - self._accepted)
-            self.refused, self._accepted, self._period_end_ms = 0, accepted, now_ms + PERIOD_MS
+        self._set_fair(is_fair=now_ms < self._fair_until_ms)
+
+    def _set_fair(self, *, is_fair: bool) -> None:
+        if is_fair != self._is_fair:
+            self._is_fair = is_fair
+            self._rebuild()
+
+
+def _cohort_of(waiter: Waiter) -> Cohort:
+    return _connection_of(waiter), patience(waiter.timeout_ms)
 
 
 def _connection_of(waiter: Waiter) -> str | None:

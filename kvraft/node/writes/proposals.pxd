@@ -14,7 +14,7 @@ cdef class PendingGroup:
 
 @cython.final
 cdef class Proposals:
-    cdef readonly object _applied_term, _next_group_id, _probed_ms, _settings, _waiting, backlog, given_ms
+    cdef readonly object _applied_term, _next_group_id, _probed_ms, _settings, _waiting, backlog, given_ms, overload
     cdef readonly dict _pending
     cdef readonly list _held
     cdef readonly Py_ssize_t _pending_work, _waiting_bytes, _work, _accepted, in_flight

@@ -42,6 +42,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer
 from kvraft.node.settings import NodeSettings
 from kvraft.node.writes.backlog import Backlog
+from kvraft.node.writes.overload import Cause, Overload
 from kvraft.node.writes.waiter import NO_DEADLINE_MS, Waiter
 from kvraft.node.writes.window import Window
 from kvraft.raft.types import NodeId, Term
@@ -107,6 +108,7 @@ class Proposals:
         "backlog",
         "given_ms",
         "in_flight",
+        "overload",
         "slack_ms",
         "window",
     )
@@ -116,7 +118,8 @@ class Proposals:
         for new groups."""
         self._settings = settings
         self.window = Window(settings)
-        self.backlog = Backlog(settings, self.window)
+        self.overload = Overload()
+        self.backlog = Backlog(settings, self.window, self.overload)
         self._waiting: deque[Waiter] = deque()
         self._held: list[Waiter] = []
         """Those that wait for a pending group of their stream, and are not in `_waiting`."""
@@ -159,16 +162,23 @@ class Proposals:
         """Whether commands wait for room in the window."""
         return self.backlog.work > 0
 
+    @property
+    def is_overloaded(self) -> bool:
+        """Whether many writes are refused, or one has been queued for long."""
+        return self.overload.is_refusing or self.backlog.is_long
+
     def accept(self, waiter: Waiter) -> None:
         """Queues a command, or fails it with OVERLOADED."""
         if (
             self.in_flight >= self._settings.waiting_commands_max
             or self._waiting_bytes + len(waiter.command) > self._settings.waiting_bytes_max
         ):
-            waiter.on_answer(errors.overloaded(f"{self.in_flight} commands are already pending on this node"))
+            what = f"{self.in_flight} commands are already pending on this node"
+            waiter.on_answer(self.overload.refuse(Cause.MEMORY, what))
             return
+        waiter.timeout_ms = waiter.left_ms(waiter.accepted_ms)
         is_queued = self.window.is_full(self._work, waiter.accepted_ms) or self.backlog.work > 0
-        is_urgent = waiter.left_ms(waiter.accepted_ms) < 2 * self.window.latency_ms
+        is_urgent = waiter.timeout_ms < 2 * self.window.latency_ms
         if (is_queued or is_urgent) and (refusal := self.backlog.refusal(waiter)) is not None:
             waiter.on_answer(refusal)
             return
@@ -183,7 +193,7 @@ class Proposals:
 
     def _enqueue(self, waiter: Waiter) -> None:
         self._waiting.append(waiter)
-        self._deadline_ms = min(self._deadline_ms, waiter.left_ms(0))
+        self._deadline_ms = min(self._deadline_ms, waiter.deadline_ms())
 
     def advance(self, now_ms: int, committed_ms: int, leader_lag_ms: int) -> bool:
         """Ends a turn: adapts the window to what was applied, and fills it from the backlog. Returns whether
@@ -208,15 +218,19 @@ class Proposals:
         return has_released
 
     def _refuse(self, late: list[Waiter], now_ms: int) -> None:
-        """Fails commands that have left their queue, and the later ones of their streams."""
-        failures = [(each, self.backlog.refuse(each, now_ms, now_ms - each.accepted_ms)) for each in late]
-        if failures:
-            # Those are removed first, because a callback may submit the next.
-            followers = self._take_later(late)
-            for waiter, error in failures:
-                self._answer(waiter, error)
-            for waiter in followers:
-                self._answer(waiter, self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms))
+        """Fails commands that have left their queue, and the later ones of their streams. One of those that
+        has much more time fails only to keep the order, with an error that clients retry."""
+        timeouts_ms = {each.stream: each.timeout_ms for each in late}
+        # Those are removed first, because a callback may submit the next.
+        followers = self._take_later(late)
+        for waiter in late:
+            self._answer(waiter, self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms))
+        for waiter in followers:
+            if waiter.timeout_ms // 2 >= timeouts_ms[waiter.stream]:
+                error = RequestError.of(Reason.NOT_APPLIED, "an earlier write of the stream was refused")
+            else:
+                error = self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms)
+            self._answer(waiter, error)
 
     def must_forward(self, term: Term, now_ms: int) -> bool:
         """Returns whether a follower has a group to send. Holds back the streams that have a pending one."""
@@ -276,6 +290,7 @@ class Proposals:
         group = self._pending.get(group_id)
         match reason:
             case Reason.OVERLOADED if group is not None:
+                self.overload.count(Cause.MEMORY, len(group.waiters))
                 self._finish(group, errors.overloaded("the leader has too many uncommitted bytes"))
             case Reason.INVALID_ARGUMENT if group is not None:
                 self._finish(group, errors.refused_by_leader())
@@ -356,12 +371,13 @@ class Proposals:
             waiter = self._waiting.popleft()
             expired.append(waiter)
             self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
-        self.backlog.tick(now_ms, self._accepted)
+        self.overload.tick(now_ms, self._accepted)
+        self.backlog.tick(now_ms)
         if self.backlog.work and leaderless:
             for waiter in self.backlog.take(bool):
                 self._answer(waiter, errors.no_leader(now_ms - waiter.accepted_ms))
-        elif self.backlog.work:
-            self._refuse(self.backlog.take(partial(self.backlog.is_late, now_ms=now_ms)), now_ms)
+        elif late := self.backlog.take_late(now_ms):
+            self._refuse(late, now_ms)
         if expired:
             self._fail_followers(expired, errors.not_applied())
         if leaderless:

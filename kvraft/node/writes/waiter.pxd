@@ -18,5 +18,7 @@ cdef class Waiter:
     cdef public object stream
     cdef public Requester requester
     cdef public Py_ssize_t number
+    cdef public int64_t timeout_ms
 
+    cpdef int64_t deadline_ms(self)
     cpdef int64_t left_ms(self, int64_t now_ms)

@@ -60,7 +60,12 @@ class Waiter:
     requester: Requester | None = None
     number: int = 0
     """Its position among the commands that `Proposals` has accepted."""
+    timeout_ms: int = NO_DEADLINE_MS
+    """The time that it had left then."""
+
+    def deadline_ms(self) -> int:
+        return NO_DEADLINE_MS if self.requester is None else self.requester.deadline_ms
 
     def left_ms(self, now_ms: int) -> int:
         """Returns the time until its deadline."""
-        return (NO_DEADLINE_MS if self.requester is None else self.requester.deadline_ms) - now_ms
+        return self.deadline_ms() - now_ms

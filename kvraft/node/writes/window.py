@@ -17,6 +17,9 @@ RECENT_MS = 100
 GROWTH_MAX = 4
 """A window that is above the usual rate must be in use. Commands that cost less than their estimate would
 otherwise leave it open for others that do not."""
+SPARE_COMMANDS_MIN = 16
+"""A full window has one turn's work to spare for small commands. A command is small if this many fit in it,
+which by default includes a send to a group of 10."""
 
 
 class Window:
@@ -39,7 +42,7 @@ class Window:
         if not self.is_full(unapplied, now_ms):
             self._spare = self._work_min
             return True
-        if work > min(self._spare, 1 + self._work_min // 16):
+        if work > min(self._spare, 1 + self._work_min // SPARE_COMMANDS_MIN):
             return False
         self._spare -= work
         return True

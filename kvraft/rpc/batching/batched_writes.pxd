@@ -1,7 +1,7 @@
 cimport cython
 
 from kvraft.rpc.batching.call_group cimport CallGroup
-from kvraft.rpc.batching.shedding cimport Intake
+from kvraft.rpc.batching.shedding cimport Intake, deadline_ms_of
 from kvraft.rpc.commands.direct_writes cimport DirectWrite
 
 cdef class _Write(DirectWrite):
@@ -15,12 +15,9 @@ cdef class _Write(DirectWrite):
 @cython.final
 cdef class BatchedWrites:
     cdef object _node, _headers
-    cdef Py_ssize_t _in_flight, _intakes_max
-    cdef dict _intakes
+    cdef Py_ssize_t _in_flight
 
-    @cython.locals(intake=Intake)
-    cdef Intake _intake(self, operation, connection)
-    @cython.locals(write=_Write, accepted=Py_ssize_t, on_ended=object, intake=Intake)
-    cpdef accept(self, operation, CallGroup group, list requests)
+    @cython.locals(write=_Write, accepted=Py_ssize_t, on_ended=object)
+    cpdef accept(self, operation, Intake intake, CallGroup group, list requests)
     @cython.locals(write=_Write, group=CallGroup, is_refused=bint)
     cpdef _on_ended(self, list writes, outcomes, stages)

@@ -15,12 +15,10 @@ from kvraft.api.reasons import Reason
 from kvraft.node.admission.submissions import LIGHT_WORK_MAX, MERGED, NEXT_TURN, Stages
 from kvraft.node.cells.parts import Outcome
 from kvraft.node.serving import Serving
-from kvraft.node.writes.waiter import NO_DEADLINE_MS
 from kvraft.rpc.batching.call_group import CallGroup
-from kvraft.rpc.batching.shedding import Intake
+from kvraft.rpc.batching.shedding import Intake, deadline_ms_of
 from kvraft.rpc.commands.direct_writes import DirectWrite
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.transport.interfaces import OnEnded
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -33,7 +31,7 @@ class _Write(DirectWrite):
         self.group = group
         self.intake = intake
         self.stream = stream
-        self.deadline_ms = int(min(1000 * stream.deadline_s, NO_DEADLINE_MS))
+        self.deadline_ms = deadline_ms_of(stream)
 
     def is_cancelled(self) -> bool:
         return self.stream.is_finished
@@ -42,42 +40,18 @@ class _Write(DirectWrite):
 class BatchedWrites:
     """Submits the batched unary writes of one node, and responds to them."""
 
-    __slots__ = ("_headers", "_in_flight", "_intakes", "_intakes_max", "_node")
+    __slots__ = ("_headers", "_in_flight", "_node")
 
     def __init__(self, node: Serving, headers: ResponseHeaders) -> None:
         self._node = node
         self._headers = headers
         self._in_flight = 0
-        self._intakes: dict[tuple[str, str], Intake] = {}
-        """By connection and method."""
-        self._intakes_max = 0
 
-    def admit(self, operation: Operation, connection: str, count: int) -> int:
-        """Returns how many of a connection's new calls may be decoded."""
-        return self._intake(operation, connection).admit(count, self._node.now_ms())
-
-    def admit_task(self, operation: Operation, connection: str) -> OnEnded | None:
-        """Like `admit`, for one call that needs its ordinary handler. Returns None if it is refused."""
-        intake = self._intake(operation, connection)
-        if not intake.admit(1, self._node.now_ms()):
-            return None
-        intake.in_flight += 1
-        return intake.end_task
-
-    def _intake(self, operation: Operation, connection: str) -> Intake:
-        intake = self._intakes.get((connection, operation.name))
-        if intake is None:
-            now_ms = self._node.now_ms()
-            if len(self._intakes) >= self._intakes_max:
-                self._intakes = {key: each for key, each in self._intakes.items() if each.is_used(now_ms)}
-                self._intakes_max = 64 + 2 * len(self._intakes)
-            intake = self._intakes[connection, operation.name] = Intake(now_ms)
-        return intake
-
-    def accept(self, operation: Operation, group: CallGroup, requests: list[tuple[Stream, Any]]) -> None:
+    def accept(
+        self, operation: Operation, intake: Intake, group: CallGroup, requests: list[tuple[Stream, Any]]
+    ) -> None:
         """Submits each write. An invalid one fails alone."""
         node, call, on_ended, accepted = self._node, group.call, self._on_ended, 0
-        intake = self._intake(operation, call.connection)
         for stream, request in requests:
             write = _Write(call.connection, call.caller, group.traces, on_ended)
             write.bind(group, stream, intake)
@@ -109,7 +83,8 @@ class BatchedWrites:
             if not is_refused and not write.is_cancelled():
                 write.intake.served += 1
             elif write.work <= LIGHT_WORK_MAX:
-                write.intake.wasted += 1
+                left_ms = write.deadline_ms - self._node.now_ms()
+                write.intake.note_failure(Reason.OVERLOADED if is_refused else None, left_ms)
             if outcome is None:
                 group.drop()
             elif isinstance(response := write.response(outcome, header), bytes):

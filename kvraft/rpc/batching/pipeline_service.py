@@ -19,6 +19,7 @@ from kvraft.machine.records import HEADER
 from kvraft.machine.results import ListResult, UserDataResult
 from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.serving import Serving
+from kvraft.node.writes.overload import Cause
 from kvraft.rpc.admission.calls import CALL, set_deadline
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.admission.sending import send_held
@@ -120,7 +121,7 @@ class PipelineServicer:
                 case "writes":
                     set_deadline(request.timeout_ms / 1000 or None)
                     if request.dropped_writes and not call.is_end_user:
-                        self._node.note_refusals(request.dropped_writes)
+                        self._node.overload.count(Cause.DEADLINE, request.dropped_writes)
                     call.meters.batch_commands.note(len(request.writes.commands))
                     await outbox.until_room()
                     if request.writes.allow_interim and self._node.cells.is_sharded:

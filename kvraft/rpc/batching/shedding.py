@@ -4,41 +4,48 @@ The node's `backlog` refuses a write after it has been authorized and validated,
 a small one. It may also never see the excess: once a connection's streams are used up, gRPC queues further
 calls in the client, and sends each just before its deadline. Only fast refusals keep that queue empty.
 
-A method is limited on a connection once many of its writes have been in vain, and for as long as most
-of its calls are refused. The limit is the number of calls that were served in the last period. It counts
-those in flight, and those of this period that were in vain.
+Each cohort (`kvraft.node.writes.overload`) has an intake for each method. It is limited once many of its
+writes have been in vain, and for as long as most of its calls are refused. The limit is the number of calls
+that were served in the last period. It counts those in flight, and those of this period that were in vain. By
+Little's law, an admitted call then takes about one period, which grows with its timeout.
 """
 
 from __future__ import annotations
 
-from enum import Enum
+from typing import TYPE_CHECKING
 
 from kvraft.api import errors
-from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.node.writes import backlog
+from kvraft.node.writes.overload import patience
+from kvraft.node.writes.waiter import NO_DEADLINE_MS
 from kvraft.wire.status import to_status
 
-PERIOD_MS = 500
+if TYPE_CHECKING:
+    from kvraft.transport.nghttp2 import Stream
+
+PERIOD_MS, PERIOD_MS_MAX = 500, 4_000
+"""The period for timeouts of up to 2 s, and the longest one."""
+EXPIRY_MARGIN_MS = 100
+"""A client cancels an expired call itself, which can arrive before the deadline on the node's clock."""
 IN_FLIGHT_MIN, IN_FLIGHT_MAX = 16, 512
 """The maximum leaves half of a connection's streams to the refusals."""
-_MESSAGE = str(errors.overloaded("this connection sends more writes than can be applied in time"))
-STATUS = to_status(RequestError(Reason.OVERLOADED, _MESSAGE, retry_after_ms=1_000))
+STATUS = to_status(errors.overloaded("this connection sends more writes than can be applied in time", 1_000))
 
 
 class Intake:
-    """The calls of one method on one connection."""
+    """The calls of one cohort to one method."""
 
-    __slots__ = ("_limit", "_period_end_ms", "_refused", "in_flight", "served", "wasted")
+    __slots__ = ("_limit", "_period_end_ms", "_period_ms", "_refused", "in_flight", "served", "wasted")
 
-    def __init__(self, now_ms: int) -> None:
+    def __init__(self, now_ms: int, period_ms: int = PERIOD_MS) -> None:
+        self._period_ms = period_ms
         self.in_flight = self._limit = 0
         self.served = self.wasted = self._refused = 0
         """The calls of this period. A wasted one was refused by the backlog, or has ended too late."""
-        self._period_end_ms = now_ms + PERIOD_MS
+        self._period_end_ms = now_ms + period_ms
 
     def is_used(self, now_ms: int) -> bool:
-        return self.in_flight > 0 or now_ms < self._period_end_ms + 2 * PERIOD_MS
+        return self.in_flight > 0 or now_ms < self._period_end_ms + 2 * self._period_ms
 
     def admit(self, count: int, now_ms: int) -> int:
         """Returns how many of these new calls may be served."""
@@ -47,15 +54,54 @@ class Intake:
             is_excess = self.wasted > IN_FLIGHT_MIN + self.served // 10 or self._refused > self.served
             self._limit = min(IN_FLIGHT_MIN + self.served, IN_FLIGHT_MAX) if is_recent and is_excess else 0
             self.served = self.wasted = self._refused = 0
-            self._period_end_ms = now_ms + PERIOD_MS
+            self._period_end_ms = now_ms + self._period_ms
         if not self._limit:
             return count
         admitted = min(count, max(0, self._limit - self.in_flight - self.wasted))
         self._refused += count - admitted
         return admitted
 
-    def end_task(self, code: Enum, details: str) -> None:
-        """Counts a call that its ordinary handler has ended with a gRPC status."""
-        self.in_flight -= 1
-        self.served += code.name == "OK"
-        self.wasted += code.name == "CANCELLED" or details == backlog.MESSAGE
+    def note_failure(self, reason: Reason | None, left_ms: int) -> None:
+        """Counts a call that has failed, or has no `reason` because its caller has left. A cancellation
+        long before the deadline shows no overload."""
+        self.wasted += reason is Reason.OVERLOADED or (reason is None and left_ms <= EXPIRY_MARGIN_MS)
+
+
+class Intakes:
+    """Those of one node."""
+
+    __slots__ = ("_count_max", "_intakes")
+
+    def __init__(self) -> None:
+        self._intakes: dict[tuple[str, str, int], Intake] = {}
+        self._count_max = 0
+        """The number at which the unused ones are dropped."""
+
+    def of(self, connection: str, method: str, timeout_ms: int, now_ms: int) -> Intake:
+        """Returns the intake for a new call."""
+        its_patience = patience(timeout_ms)
+        intake = self._intakes.get((connection, method, its_patience))
+        if intake is None:
+            if len(self._intakes) >= self._count_max:
+                self._intakes = {key: each for key, each in self._intakes.items() if each.is_used(now_ms)}
+                self._count_max = 64 + 2 * len(self._intakes)
+            period_ms = min(PERIOD_MS << max(0, its_patience - patience(2_000)), PERIOD_MS_MAX)
+            intake = self._intakes[connection, method, its_patience] = Intake(now_ms, period_ms)
+        return intake
+
+
+def deadline_ms_of(stream: Stream) -> int:
+    """Returns a call's deadline on the node's monotonic clock."""
+    at_ms = 1000 * stream.deadline_s
+    return int(at_ms) if at_ms < NO_DEADLINE_MS else NO_DEADLINE_MS
+
+
+def end_of_cohort(requests: list[tuple[Stream, bytes]], start: int, now_ms: int) -> int:
+    """Returns the position of the first call after `start` that has another patience."""
+    high_ms = (1 << patience(deadline_ms_of(requests[start][0]) - now_ms)) - 1
+    low_ms = high_ms // 2
+    for end in range(start + 1, len(requests)):
+        timeout_ms = deadline_ms_of(requests[end][0]) - now_ms
+        if not low_ms < timeout_ms <= high_ms:
+            return end
+    return len(requests)

@@ -6,7 +6,8 @@ ordinary handler in `gate`, and both routes share the validators, `policy.admit`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
+from enum import Enum
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -18,16 +19,19 @@ from kvraft.api.authorization import LEADER_PROBE_KEY
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
 from kvraft.node.serving import Serving
+from kvraft.node.writes.overload import Cause
 from kvraft.rpc.admission.calls import Call, Calls
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.batching import shedding
 from kvraft.rpc.batching.batched_reads import BatchedReads
 from kvraft.rpc.batching.batched_writes import BatchedWrites
 from kvraft.rpc.batching.call_group import CallGroup
+from kvraft.rpc.batching.shedding import Intake, Intakes, deadline_ms_of, end_of_cohort
 from kvraft.rpc.commands.writes import needs_no_task
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.transport.interfaces import Admission, UnaryCalls, UnaryHandler
 from kvraft.v1 import common_pb2, kv_pb2, message_pb2
+from kvraft.wire.status import DETAILS_TRAILER, from_status
 
 if TYPE_CHECKING:
     from kvraft.transport.nghttp2 import Stream
@@ -39,7 +43,6 @@ class _Route(NamedTuple):
     operation: Operation
     decode: Callable[[bytes], Any]
     needs_task: Callable[[Any], bool] | None
-    accept: Callable[[CallGroup, Requests], None]
 
 
 def _is_special_get(request: kv_pb2.GetRequest) -> bool:
@@ -62,6 +65,7 @@ class UnaryBatches:
         self._authority = authority
         self._reads = BatchedReads(node, headers)
         self._writes = BatchedWrites(node, headers)
+        self._intakes = Intakes()
         self._routes: dict[str, _Route] = {}
 
     def handlers(self, service: ServiceDescriptor, servicer: object) -> Mapping[str, UnaryHandler]:
@@ -74,40 +78,66 @@ class UnaryBatches:
         self._routes.update(routes)
         return {path: partial(self._serve, route) for path, route in routes.items()}
 
-    def admit_unbatched(self, path: str, connection: str) -> Admission:
+    def admit_unbatched(self, path: str, connection: str, stream: Stream) -> Admission:
         """Sheds the writes that are too large or too slow to be batched. See `BatchingServer`."""
         operation = self._routes[path].operation
         if not operation.changes_state:
             return None
-        if (on_ended := self._writes.admit_task(operation, connection)) is None:
+        now_ms, deadline_ms = self._node.now_ms(), deadline_ms_of(stream)
+        intake = self._intakes.of(connection, operation.name, deadline_ms - now_ms, now_ms)
+        if not intake.admit(1, now_ms):
             self._count_refusals(operation, 1)
-        return on_ended or shedding.STATUS
+            return shedding.STATUS
+        intake.in_flight += 1
+        return partial(self._end_unbatched, intake, deadline_ms)
+
+    def _end_unbatched(
+        self, intake: Intake, deadline_ms: int, code: Enum, trailers: Mapping[str, str | bytes]
+    ) -> None:
+        intake.in_flight -= 1
+        if code.name == "OK":
+            intake.served += 1
+            return
+        details = trailers.get(DETAILS_TRAILER)
+        reason = from_status(details).reason if isinstance(details, bytes) else None
+        intake.note_failure(reason, deadline_ms - self._node.now_ms())
 
     def _route(self, method: MethodDescriptor, *, has_handler: bool) -> _Route | None:
         """Returns how a method's calls are batched; None if each needs a task."""
         request = message_factory.GetMessageClass(method.input_type)
         operation = operations()[request]
-        write = partial(self._writes.accept, operation)
         if request is kv_pb2.GetRequest:
             # Keys are in cell 0, and only the ordinary handler can forward a call.
             needs_task = (lambda _: True) if self._node.cells.cell_id else _is_special_get
-            return _Route(operation, request.FromString, needs_task, self._reads.accept)
+            return _Route(operation, request.FromString, needs_task)
         if not needs_no_task(request, has_handler=has_handler):
             return None
         is_send = request is message_pb2.SendMessageRequest
-        return _Route(operation, request.FromString, _is_ephemeral if is_send else None, write)
+        return _Route(operation, request.FromString, _is_ephemeral if is_send else None)
 
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
-        """Decodes the calls that arrived together, and batches them. An undecodable one goes to its ordinary
-        handler, which reports the error."""
-        operation, decode, needs_task, _ = route
+        """Serves the calls that arrived together, except for the excess of writes."""
+        operation, arrived = route.operation, unary.requests
+        if not operation.changes_state:
+            self._decode(route, unary, arrived, None)
+            return
+        now_ms, start = self._node.now_ms(), 0
+        while start < len(arrived):  # the calls usually have the same timeout
+            end = end_of_cohort(arrived, start, now_ms)
+            timeout_ms = deadline_ms_of(arrived[start][0]) - now_ms
+            intake = self._intakes.of(unary.peer(), operation.name, timeout_ms, now_ms)
+            first_refused = start + intake.admit(end - start, now_ms)
+            if first_refused < end:
+                unary.fail_all(arrived[first_refused:end], shedding.STATUS)
+                self._count_refusals(operation, end - first_refused)
+            self._decode(route, unary, arrived[start:first_refused], intake)
+            start = end
+
+    def _decode(self, route: _Route, unary: UnaryCalls, arrived: Requests, intake: Intake | None) -> None:
+        """Decodes calls, and batches them. An undecodable one goes to its ordinary handler, which reports the
+        error. Only writes have an intake."""
+        _, decode, needs_task = route
         requests: Requests = []
-        arrived = unary.requests
-        if operation.changes_state:
-            admitted = self._writes.admit(operation, unary.peer(), len(arrived))
-            if admitted < len(arrived):
-                arrived, refused = arrived[:admitted], arrived[admitted:]
-                self._refuse(operation, unary, refused)
         for stream, data in arrived:
             try:
                 request = decode(data)
@@ -120,23 +150,15 @@ class UnaryBatches:
                 requests.append((stream, request))
         if self._calls.meters.tracer is not None:  # each call is sampled and has spans of its own
             for each in requests:
-                self._accept(route, unary, [each])
+                self._accept(route, unary, [each], intake)
         elif requests:
-            self._accept(route, unary, requests)
-
-    def _refuse(
-        self, operation: Operation, unary: UnaryCalls, refused: Sequence[tuple[Stream, bytes]]
-    ) -> None:
-        for stream, _ in refused:
-            unary.fail(stream, shedding.STATUS)
-        unary.flush()
-        self._count_refusals(operation, len(refused))
+            self._accept(route, unary, requests, intake)
 
     def _count_refusals(self, operation: Operation, count: int) -> None:
         self._calls.meters.calls[operation.name].ended[Reason.OVERLOADED.name] += count
-        self._node.note_refusals(count)
+        self._node.overload.count(Cause.DEADLINE, count)
 
-    def _accept(self, route: _Route, unary: UnaryCalls, requests: Requests) -> None:
+    def _accept(self, route: _Route, unary: UnaryCalls, requests: Requests, intake: Intake | None) -> None:
         """Authenticates and counts the calls as one group. If either fails, each call gets its ordinary
         handler."""
         calls, count = self._calls, len(requests)
@@ -146,7 +168,10 @@ class UnaryBatches:
             calls.on_call(call)
         if self._is_authenticated(call) and calls.enter_many(call.connection, count):
             group = CallGroup(self._node, calls, route.operation, unary, call, count=count)
-            group.variables.run(route.accept, group, requests)
+            if intake is None:
+                group.variables.run(self._reads.accept, group, requests)
+            else:
+                group.variables.run(self._writes.accept, route.operation, intake, group, requests)
         else:
             for stream, _ in requests:
                 unary.serve_in_task(stream)

@@ -311,6 +311,14 @@ METRICS: tuple[Metric[NodeSample], ...] = (
         lambda seen: seen.node.replica.proposals.in_flight,
     ),
     Metric(
+        COUNTER,
+        "kvraft_overload_refusals_total",
+        "Writes that this node refused with `OVERLOADED`, for their `deadline` or a bound on `memory`, or "
+        "that a library dropped from its queue. A refused batch counts as one.",
+        lambda seen: {(cause.value,): count for cause, count in seen.node.overload.refusals.items()},
+        ("cause",),
+    ),
+    Metric(
         GAUGE,
         "kvraft_watches",
         "Key ranges watched on this node.",

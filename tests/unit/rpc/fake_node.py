@@ -34,6 +34,7 @@ from kvraft.node.reads.views import Views
 from kvraft.node.replica.status import member_of
 from kvraft.node.settings import NodeSettings
 from kvraft.node.watches.watching import WatchHub
+from kvraft.node.writes.overload import Overload
 from kvraft.node.writes.refusals import request_error
 from kvraft.node.writes.waiter import OnAnswer
 from kvraft.raft.configuration import Build, Configuration, Member
@@ -155,6 +156,7 @@ class FakeNode:
         self.command_seconds = Histogram(REQUEST_SECONDS)
         self.jobs = Jobs()
         self.views = Views(lambda: self.state.view())  # noqa: PLW0108 - the state is exchanged
+        self.overload = Overload()
         self.submissions = Submissions(self, NodeSettings().waiting_bytes_max)
         self.gather_s = 0.0
         """How long batched calls are collected."""
@@ -352,9 +354,6 @@ class FakeNode:
         self._spawn(write())
 
     is_full = False
-
-    def note_refusals(self, count: int) -> None:
-        pass
 
     def is_fresh(self) -> bool:
         return False

@@ -35,7 +35,7 @@ class Asked:
             raft=SimpleNamespace(followers={}, configuration=Configuration.of((OWN, OTHER, THIRD))),
             fence=SimpleNamespace(refusal=None, damage="", is_suspended=False, digests=DigestComparison(16)),
             health=SimpleNamespace(faults=dict),
-            proposals=SimpleNamespace(backlog=SimpleNamespace(is_overloaded=False)),
+            proposals=SimpleNamespace(is_overloaded=False),
             refusals=PeerRefusals(),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
             maintenance=SimpleNamespace(

@@ -8,6 +8,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine.results import Answer, DeleteResult
 from kvraft.node.settings import NodeSettings
+from kvraft.node.writes.overload import Cause
 from kvraft.node.writes.proposals import Proposals
 from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester, Waiter, remote_requester, timeout_ms_of
 from kvraft.raft.types import Term
@@ -107,13 +108,14 @@ def test_a_small_command_does_not_overtake_its_stream() -> None:
 
 def test_later_commands_of_a_stream_fail_with_a_refused_one_but_not_earlier_ones() -> None:
     node = Node()
-    for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 100), ("d", 9_000)):
+    for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 100), ("d", 190), ("e", 9_000)):
         node.submit(name, stream="phone", timeout_ms=timeout_ms)
     node.submit("other", by="other")
     assert sorted(node.drain()) == ["a", "b", "other"]
     assert {name: (each.reason.name, each.applied) for name, each in node.errors.items()} == {
         "c": ("OVERLOADED", "no"),
         "d": ("OVERLOADED", "no"),
+        "e": ("NOT_APPLIED", "no"),
     }
 
 
@@ -190,7 +192,7 @@ def test_a_late_result_makes_an_idle_node_refuse_calls_that_are_about_to_expire(
     """A transport without shedding delivers them in order, each just before its deadline."""
     node = Node()
     node.drain()
-    node.submit("late", timeout_ms=100)
+    node.submit("late", timeout_ms=140)
     node.step(0)
     node.step(150)
     node.submit("expiring", timeout_ms=200)
@@ -227,3 +229,48 @@ def test_a_client_does_not_wait_for_all_of_another_clients_patient_burst() -> No
 def test_a_call_without_a_deadline_has_none_in_another_cell() -> None:
     assert remote_requester(timeout_ms_of(Caller("app"), 5), 70).deadline_ms == NO_DEADLINE_MS
     assert remote_requester(timeout_ms_of(Caller("app", 500_005), 5), 70).deadline_ms == 500_070
+
+
+def test_hopeless_calls_do_not_limit_the_patient_ones_of_their_connection() -> None:
+    node = Node()
+    node.submit("hopeless", timeout_ms=-1)
+    for number in range(50):
+        node.submit(str(number), timeout_ms=10_000)
+    node.drain()
+    assert list(node.errors) == ["hopeless"]
+    assert node.proposals.overload.refusals == {Cause.DEADLINE: 1, Cause.MEMORY: 0}
+
+
+def test_refusals_for_memory_are_counted_and_show_an_overload() -> None:
+    node = Node(waiting_commands_max=2)
+    for number in range(4):
+        node.submit(str(number))
+    node.step()
+    assert node.proposals.overload.refusals == {Cause.DEADLINE: 0, Cause.MEMORY: 3}
+    assert node.proposals.is_overloaded
+
+
+def test_a_long_wait_without_a_deadline_shows_an_overload() -> None:
+    node = Node()
+    for number in range(250):
+        node.submit(str(number))
+    while node.now_ms < 8_000:
+        assert not node.proposals.is_overloaded
+        node.step()
+    assert node.proposals.is_overloaded
+    node.drain()
+    assert not node.errors
+    assert not node.proposals.is_overloaded
+
+
+def test_a_tick_examines_few_commands_of_a_long_queue_but_finds_the_late_ones(monkeypatch) -> None:
+    node, examined = Node(), []
+    callers = [node.submit(str(each), timeout_ms=100 if each == 2_000 else 60_000) for each in range(5_000)]
+    callers[3_000].has_left = True
+    monkeypatch.setattr(Caller, "is_cancelled", lambda caller: examined.append(caller) or caller.has_left)
+    node.proposals.expire(100, 0)
+    assert "2000" in node.errors
+    assert len(examined) < 500
+    for now_ms in range(200, 3_000, 100):
+        node.proposals.expire(now_ms, 0)
+    assert list(node.errors) == ["2000", "3000"]

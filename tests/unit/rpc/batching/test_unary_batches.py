@@ -18,8 +18,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
-from kvraft.node.writes import backlog
-from kvraft.rpc.batching.shedding import PERIOD_MS
+from kvraft.rpc.batching.shedding import PERIOD_MS_MAX
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, lease_pb2, message_pb2, message_pb2_grpc
 from tests.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
@@ -288,35 +287,49 @@ def test_a_connection_has_only_its_share_of_the_pending_bytes(run):
     run(story)
 
 
-def test_large_writes_are_shed_once_many_have_been_in_vain(run):
+@pytest.mark.parametrize("size_bytes", [1, 20_000])
+@pytest.mark.parametrize("has_expired", [True, False])
+def test_writes_are_shed_only_after_many_with_a_similar_timeout_have_expired(run, size_bytes, has_expired):
     async def story(batch):
-        now_ms, large, write = 0, bytes(20_000), batch.node.write
-        batch.node.now_ms = lambda: now_ms
-        batch.node.write = lambda *_, **__: asyncio.Event().wait()
+        node, may_finish, write = batch.node, asyncio.Event(), batch.node.write
+        began_ms = now_ms = int(1000 * time.monotonic())
+        node.now_ms, node.collect = lambda: now_ms, lambda submit, **_: submit()
 
-        async def flood():
-            calls = [put(batch.kv[0], b"k", large) for _ in range(40)]
-            await until(lambda: batch.calls.in_flight.taken + sum(call.done() for call in calls) == 40)
-            refused = [await outcome(call) for call in calls if call.done()]
-            for call in calls:
-                call.cancel()
-            await until(lambda: not batch.calls.in_flight.taken)
-            return refused
+        async def slow_write(*arguments, **options):
+            await may_finish.wait()
+            return await write(*arguments, **options)
 
-        assert await flood() == []
-        now_ms += PERIOD_MS
-        refused = await flood()
-        assert len(refused) >= 20
-        assert set(refused) == {("OVERLOADED", "no")}
-        batch.node.write, now_ms = write, now_ms + PERIOD_MS
-        assert (await put(batch.kv[0], b"k", large)).header.revision
+        async def start(timeouts_s):
+            may_finish.clear()
+            ahead_s = (now_ms - began_ms) / 1000
+            calls = [put(batch.kv[0], b"k", bytes(size_bytes), timeout=ahead_s + each) for each in timeouts_s]
+            await until(
+                lambda: batch.calls.in_flight.taken + sum(call.done() for call in calls) == len(calls)
+            )
+            return calls
+
+        node.write = slow_write
+        calls = await start([300] * 40)
+        now_ms += 500_000 * has_expired
+        for call in calls:
+            call.cancel()
+        await outcome(put(batch.kv[0], b""))  # arrives after the cancellations
+        may_finish.set()
+        await until(lambda: not batch.calls.in_flight.taken)
+        now_ms = began_ms + PERIOD_MS_MAX
+        calls = await start([300, 3_000] * 40)
+        may_finish.set()
+        refused = [await outcome(call) == ("OVERLOADED", "no") for call in calls]
+        assert sum(refused[0::2]) >= 20 if has_expired else not any(refused)
+        assert not any(refused[1::2])
+        assert sum(node.overload.refusals.values()) == sum(refused)
 
     run(story)
 
 
 @pytest.mark.parametrize(
     ("refusal", "is_shed"),
-    [(RequestError(Reason.OVERLOADED, backlog.MESSAGE), True), (RequestError.of(Reason.NO_SPACE), False)],
+    [(errors.overloaded("another cell is busy"), True), (RequestError.of(Reason.NO_SPACE), False)],
 )
 def test_only_refusals_for_overload_make_large_writes_count_as_in_vain(run, refusal, is_shed):
     async def story(batch):
@@ -330,7 +343,7 @@ def test_only_refusals_for_overload_make_large_writes_count_as_in_vain(run, refu
         batch.node.write = write
         for _ in range(80):
             assert await outcome(put(batch.kv[0], b"k", bytes(20_000))) == (refusal.reason.name, "no")
-            now_ms += PERIOD_MS // 40
+            now_ms += PERIOD_MS_MAX // 40
         assert (len(decoded) < 80) == is_shed
 
     run(story)
