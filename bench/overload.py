@@ -133,7 +133,13 @@ def _tls_flags(tls: TlsFiles) -> list[str]:
 @click.option("--generator", required=True, type=click.Path(exists=True, dir_okay=False))
 @click.option("--before", type=click.Path(exists=True, dir_okay=False), help="The `kvraft` command to run.")
 @click.option("--client", "clients", multiple=True, default=_CLIENTS, type=click.Choice(_CLIENTS))
-@click.option("--load", "loads", multiple=True, default=_LOADS, help="`remote` is one group in another cell. It and `group` take any size.")
+@click.option(
+    "--load",
+    "loads",
+    multiple=True,
+    default=_LOADS,
+    help="`remote` is one group in another cell. It and `group` take any size.",
+)
 @click.option("--cells", default=1, type=click.IntRange(1, 4), help="Cells of three nodes.")
 @click.option("--share", default=0.0, help="Each node's share of a core. [default: 0.1 to 0.4, by load]")
 @click.argument("generator_flags", nargs=-1)

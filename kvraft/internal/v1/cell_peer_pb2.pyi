@@ -28,14 +28,16 @@ class CellEnvelope(_message.Message):
     def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., cluster_name: _Optional[str] = ..., source_cell_id: _Optional[int] = ..., source_incarnation: _Optional[int] = ..., incarnation: _Optional[int] = ..., may_relay: _Optional[bool] = ...) -> None: ...
 
 class CellError(_message.Message):
-    __slots__ = ("reason", "message", "maybe_applied")
+    __slots__ = ("reason", "message", "maybe_applied", "retry_after_ms")
     REASON_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     MAYBE_APPLIED_FIELD_NUMBER: _ClassVar[int]
+    RETRY_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
     reason: str
     message: str
     maybe_applied: bool
-    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ...) -> None: ...
+    retry_after_ms: int
+    def __init__(self, reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ...) -> None: ...
 
 class CellReply(_message.Message):
     __slots__ = ("error", "leader_address", "superseded_by")

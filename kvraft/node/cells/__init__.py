@@ -4,6 +4,7 @@ cells          the entry point: `Serving.cells`
 routed_write   splits a write into commands, and applies those for cell 0
 router         sends each command to the cell that owns it
 parts          the commands of a routed write, and their order
+queue_time     refuses those that have waited too long for their turn
 foreign_rows   attaches the rows that they read in other shards
 sender_rows    does so for the direct sends of many users at once
 frames         carries writes and outbox entries between the leaders of two cells

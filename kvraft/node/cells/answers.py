@@ -95,6 +95,7 @@ def fill_error(reply: CellReply, error: RequestError) -> None:
     """Reports a failed call."""
     reply.error.reason, reply.error.message = error.reason.name, str(error)
     reply.error.maybe_applied = error.applied == "unknown"
+    reply.error.retry_after_ms = error.retry_after_ms or 0
 
 
 def error_of(reply: CellReply) -> RequestError | None:
@@ -103,4 +104,9 @@ def error_of(reply: CellReply) -> RequestError | None:
         return None
     # A newer version may send a reason that this one does not know.
     reason = Reason.__members__.get(reply.error.reason, Reason.INTERNAL)
-    return RequestError(reason, reply.error.message, applied="unknown" if reply.error.maybe_applied else "no")
+    return RequestError(
+        reason,
+        reply.error.message,
+        applied="unknown" if reply.error.maybe_applied else "no",
+        retry_after_ms=reply.error.retry_after_ms,
+    )

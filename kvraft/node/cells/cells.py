@@ -343,6 +343,9 @@ class Cells:
             ),
         )
 
+    def is_failing(self, cell_id: int) -> bool:
+        return self.links.failing_since_s(cell_id) is not None
+
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[host.Proposed]:
         return await self._transfer(
             cell_id, request.ByteSize(), lambda: self.links.propose_all(cell_id, request)

@@ -8,13 +8,12 @@ cdef class Stream:
     cdef readonly object cell_id, ended, opened_s
     cdef readonly dict channels
     cdef readonly bint is_retired
-    cdef public Py_ssize_t serving
     cdef Frames _frames
     cdef object _cells, _frame, _heard_s, _limit, _sent, _write
-    cdef dict _entries, _writes
+    cdef dict _entries, _serving, _writes
     cdef list _listed
     cdef bint _is_due, _is_peer_retired
-    cdef Py_ssize_t _result_bytes, _size_bytes, _slack_ms
+    cdef Py_ssize_t _queued_ms, _result_bytes, _size_bytes, _slack_ms
 
     cpdef bint has_room(self, Py_ssize_t size_bytes) except -1
     cdef _next_frame(self, bint may_linger=*)

@@ -50,7 +50,8 @@ WINDOW_ITEMS, WINDOW_BYTES = ENTRIES_MAX, BYTES_MAX
 """The limits on a stream's writes and entries without an outcome. A frame thus fits in one log entry. On a
 slow link, the `BatchLimit` is lower."""
 LATE_S = 3.0
-"""The timeout of a write or entry, which equals that of a call. An end whose disk is slow has it extended."""
+"""The timeout of a write or entry, which equals that of a call. An end has it extended while its disk
+is slow, or writes wait in its backlog."""
 LINGER_S, BUSY_LINGER_S = 0.1, 0.5
 """How long receipts and confirmations may wait for a frame or log entry that they can join."""
 _CONFIRMATIONS_MIN = 25
@@ -89,8 +90,10 @@ class Stream:
         self._entries: dict[int, tuple[_Channel, int, float, int]] = {}
         """By number, the entries without a receipt: channel, sequence number, time of sending and size."""
         self._size_bytes = self._result_bytes = 0
-        self.serving = 0
-        """The other end's writes that have no result yet."""
+        self._serving: dict[int, float] = {}
+        """By number, when the other end's writes that have no result yet arrived. Oldest first."""
+        self._queued_ms = 0
+        """How long the oldest of them has waited for this node's backlog."""
         self.is_retired = self._is_peer_retired = False
         self.opened_s = self._heard_s = self._cells.now_s()
         self._slack_ms = 0
@@ -149,7 +152,7 @@ class Stream:
             return
         if self._listed:
             frame.entries, self._listed = b"".join(self._listed), []
-        if slack_ms := self._frames.slack_ms:
+        if slack_ms := self._frames.slack_ms + self._queued_ms:
             frame.slack_ms = slack_ms
         if not self._write(frame):
             self.close()
@@ -174,7 +177,7 @@ class Stream:
         if not self.is_retired and (entries := frame.entries):  # otherwise their courier takes over
             self._frames.deliver(self, entries, frame.entry_numbers[:])
         for write in frame.writes:
-            self.serving += 1
+            self._serving[write.number] = self._heard_s
             self._frames.propose(self, write, self._frames.arrivals)
         for result in frame.results:
             self._end_write(result.number, answers.decode_proposed(result.result))
@@ -182,7 +185,7 @@ class Stream:
     def respond(self, number: int, proposed: Proposed) -> None:
         """Queues the result of the other end's write. Large results are sent early, to bound the frame's
         size."""
-        self.serving -= 1
+        self._serving.pop(number, None)
         result = self._next_frame().results.add(number=number).result
         answers.encode_proposed(proposed, result)
         self._result_bytes += len(result.response.answer)
@@ -223,6 +226,7 @@ class Stream:
         """Sends lingering receipts, and times out late writes and entries. Returns whether another sweep is
         needed."""
         self.flush()
+        is_queued = self._announce_wait()
         late_s = self._cells.now_s() - LATE_S - self._slack_ms / 1000
         writes = [number for number, each in self._writes.items() if each[1] < late_s]
         entries = [number for number, each in self._entries.items() if each[2] < late_s]
@@ -233,13 +237,24 @@ class Stream:
             self._cells.links.note_silence(self.cell_id, late_s)
             self.close()
         # A retired stream stays open until both ends have their results, or the other end is silent.
-        is_finished = self.is_retired and not (self._writes or self.serving)
+        is_finished = self.is_retired and not (self._writes or self._serving)
         if is_finished and (self._is_peer_retired or self._heard_s < late_s):
             self.close()
         self._fail(writes, "timed out")
         for number in entries:
             self._end_entry(number, False)
-        return bool(self._writes or self._entries) or self.is_retired
+        return bool(self._writes or self._entries) or self.is_retired or is_queued
+
+    def _announce_wait(self) -> bool:
+        """Keeps the other end from timing out the writes that wait in this node's backlog, which they may do
+        until their deadlines. Returns whether some may still be waiting."""
+        now_s, has_backlog = self._cells.now_s(), self._frames.has_backlog
+        waited_ms = int(1000 * (now_s - next(iter(self._serving.values()), now_s)))
+        queued_ms = waited_ms if has_backlog else min(waited_ms, self._queued_ms)
+        if queued_ms != self._queued_ms:
+            self._queued_ms = queued_ms
+            self._next_frame()
+        return queued_ms > 0 or (has_backlog and bool(self._serving))
 
     def retire(self) -> None:
         """Leaves the channels to the courier, and new writes to calls."""
@@ -296,6 +311,10 @@ class Frames:
         """Whether this node still leads in the term of its streams, and matches its cell."""
         node = self._node
         return node.knows_all_committed and node.term == self._era[0] and not self.cells.problem
+
+    @property
+    def has_backlog(self) -> bool:
+        return self._node.replica.proposals.is_full
 
     def open(self, cell_id: int, write: Callable[[Frame], bool]) -> Stream:
         """Begins a stream that both ends have authenticated. `write` returns False if the frame was not
@@ -386,8 +405,10 @@ class Frames:
             on_answer=partial(self._on_proposed, stream, write),
             work=write.work,
             traces=tuple(write.trace_parents),
-            requester=remote_requester(min(write.timeout_ms, int(1000 * LATE_S) + self.slack_ms), now_ms),
+            requester=remote_requester(write.timeout_ms, now_ms),
         )
+        if self._timer is None and self.has_backlog:
+            self.schedule_sweep()
         node.gather()
 
     def _on_proposed(self, stream: Stream, write: Frame.Write, outcome: Answer | RequestError) -> None:

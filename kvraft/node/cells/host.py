@@ -161,6 +161,10 @@ class RoutingHost(Host, RetryHost, Protocol):
 
     def serves_shard(self, shard: int) -> bool: ...
 
+    def is_failing(self, cell_id: int) -> bool:
+        """Returns whether the last call to another cell has failed."""
+        ...
+
     async def propose_all(self, cell_id: int, request: ProposeAllRequest) -> list[Proposed]:
         """Proposes independent commands in another cell."""
         ...

@@ -14,6 +14,7 @@ cdef class RoutedParts:
     cdef Router _router
     cdef Order _order
     cdef object _host, _parsed, _traces, _options, _on_answer, _requester, _started_s, _answered_s
+    cdef object _queue_time
     cdef bytes _data
     cdef list _parts, _open, _at_home, _timers
     cdef set _busy_cells
@@ -25,6 +26,8 @@ cdef class RoutedParts:
     cdef _advance(self)
     @cython.locals(part=Part, blocker=Part, owners=object)
     cdef dict _due(self)
+    cdef _note_queued(self)
+    cdef _refusal(self, cell_id)
     cdef _let_overtake(self, Part part)
     @cython.locals(first=Part)
     cdef _dispatch(self, cell_id, list parts)

@@ -32,6 +32,7 @@ from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.host import Proposed, RoutingHost
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import ListOptions, Order, Outcome, Part, Stage, has_error, is_send
+from kvraft.node.cells.queue_time import QueueTime
 from kvraft.node.cells.retry import TRANSIENT, Retries, in_doubt
 from kvraft.node.cells.sender_rows import SenderRows
 from kvraft.node.writes.refusals import request_error
@@ -97,6 +98,7 @@ class RoutedParts:
         self._options, self._order = options, options.order or Order()
         self._on_answer: OnAnswer | None = on_answer
         self._requester: Requester | None = None
+        self._queue_time: QueueTime | None = None
         self._started_s = self._host.now_s()
         self._is_starting = True  # within `start`, whose caller schedules the turn
         self._parts: list[Part] = []
@@ -213,6 +215,8 @@ class RoutedParts:
             cell_id, blocker = host.cell_id if is_local else owners[part.shard], part.blocker()
             is_next = blocker is None or blocker in taken or (is_local and blocker.stage is Stage.LOCAL)
             if cell_id in self._busy_cells or not is_next:
+                if not is_local:
+                    self._note_queued()
                 continue
             sizes[cell_id] = sizes.get(cell_id, 0) + (len(part.encoded) or part.command.ByteSize())
             if cell_id not in due or sizes[cell_id] <= LIST_BYTES_MAX:
@@ -224,6 +228,18 @@ class RoutedParts:
                     self._wake_followers(part)
         return due
 
+    def _note_queued(self) -> None:
+        if self._queue_time is None and self._requester is not None:
+            age_s = self._host.now_s() - self._started_s
+            self._queue_time = QueueTime(self._router.node, self._requester, age_s)
+
+    def _refusal(self, cell_id: int) -> RequestError | None:
+        """Returns the error for a list that has waited too long. This cell has its backlog for that, and a
+        wait for a failing cell is no overload."""
+        if self._queue_time is None or cell_id == self._host.cell_id or self._host.is_failing(cell_id):
+            return None
+        return self._queue_time.refusal()
+
     def _let_overtake(self, part: Part) -> None:  # see `_OVERTAKABLE`
         if part.stage is Stage.PREPARING and not (part.may_be_overtaken or part.sender_id):
             part.may_be_overtaken = part.command.user_data.WhichOneof("command") in _OVERTAKABLE
@@ -233,6 +249,10 @@ class RoutedParts:
     def _dispatch(self, cell_id: int, parts: list[Part]) -> None:
         """Makes one attempt, whose outcome goes to `_finish`."""
         node, first, stream = self._router.node, parts[0], self._router.frames.streams.get(cell_id)
+        if (refusal := self._refusal(cell_id)) is not None:
+            self._retry(cell_id, parts, refusal)  # fails them, and keeps the doubt of an earlier attempt
+            self._busy_cells.remove(cell_id)
+            return
         if stream is not None and not self._is_list and self._stream(stream, first):
             return
         if first.after_seq:  # only a frame can make it wait for that entry
@@ -374,6 +394,8 @@ class RoutedParts:
     def _finish(self, cell_id: int, parts: list[Part], outcome: Outcome) -> dict[Part, Answer]:
         """Settles or retries the commands of an attempt. Returns those that must wait for their effects."""
         self._busy_cells.remove(cell_id)
+        if self._queue_time is not None:
+            self._queue_time.note(outcome)
         awaiting: dict[Part, Answer] = {}
         if not isinstance(outcome, Answer):
             self._retry(cell_id, parts, outcome)
@@ -395,6 +417,7 @@ class RoutedParts:
                 moved.append(part)
             elif reason is Reason.TOO_MUCH_WORK and not part.encoded:
                 part.stage = Stage.READY  # skipped by its list, so it joins the next one
+                self._note_queued()
             elif part.is_in_doubt and isinstance(answer.result, Failed) and is_send(part):
                 # The refusal of a send is not stored, so an attempt that is still in flight may succeed.
                 self._fail([part], request_error(answer.result), cell_id)
