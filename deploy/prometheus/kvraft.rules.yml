@@ -135,6 +135,18 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanizePercentage }} of requests fail with server-side errors."
           runbook: docs/operating/monitoring.md#kvraftcallsfail
 
+      # A node has been refusing calls for 5 minutes, even if they are a small share. The cell is
+      # [overloaded](capacity.md#overload), a client's deadlines are too short, or a [limit](../reference/limits.md#nodes) is reached.
+      - alert: KvraftNodeRefuses
+        expr: |
+          sum by (job, instance) (rate(kvraft_overload_refusals_total[2m])) > 0
+          or sum by (job, instance) (rate(kvraft_calls_total{reason="OVERLOADED"}[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the node keeps refusing calls with OVERLOADED."
+          runbook: docs/operating/monitoring.md#kvraftnoderefuses
+
       # Uploads, downloads or deletions have been failing at the [media store](media-store.md#errors) for 10 minutes. Search
       # the node's log for "media store". After a restore, [adopt the store](media-store.md#adopting-the-store).
       - alert: KvraftMediaStoreFails
@@ -352,6 +364,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the gateway reaches a leader only through a follower."
           runbook: docs/operating/monitoring.md#kvraftgatewayleaderunreachable
+
+      # A gateway has been [refusing requests](../clients/rest.md#overload) for 5 minutes. The nodes never see them, and may raise no alarm.
+      # Add workers or gateways if its CPU is busy or it logs `refusing connections`. Otherwise reduce the load or add a cell.
+      - alert: KvraftGatewayRefuses
+        expr: sum by (job, instance) (rate(kvraft_gateway_admission_refusals_total[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the gateway keeps refusing requests with OVERLOADED."
+          runbook: docs/operating/monitoring.md#kvraftgatewayrefuses
 
       # A cell has no quorum, or the gateway cannot reach it. The gateway logs its addresses, and stays ready for other cells.
       - alert: KvraftDevicesDetached

@@ -529,6 +529,35 @@ tests:
               summary: "g: no leader serves some of the gateway's devices."
               runbook: docs/operating/monitoring.md#kvraftdevicesdetached
 
+  - name: refusals that last raise an alert, and a burst does not
+    interval: 1m
+    input_series:
+      - {series: 'kvraft_gateway_admission_refusals_total{job="j", instance="g", worker="1"}', values: 0+10x10}
+      - {series: 'kvraft_gateway_admission_refusals_total{job="j", instance="h"}', values: 0 0 0 0 9000x6}
+      - {series: 'kvraft_overload_refusals_total{job="j", instance="a", cause="deadline"}', values: 0+10x10}
+      - {series: 'kvraft_overload_refusals_total{job="j", instance="b", cause="deadline"}', values: 0x10}
+      - {series: 'kvraft_calls_total{job="j", instance="b", reason="OVERLOADED"}', values: 0+10x10}
+      - {series: 'kvraft_overload_refusals_total{job="j", instance="c", cause="memory"}', values: 0 0 0 0 9000x6}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: KvraftGatewayRefuses
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: g}
+            exp_annotations:
+              summary: "g: the gateway keeps refusing requests with OVERLOADED."
+              runbook: docs/operating/monitoring.md#kvraftgatewayrefuses
+      - eval_time: 8m
+        alertname: KvraftNodeRefuses
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: a}
+            exp_annotations:
+              summary: "a: the node keeps refusing calls with OVERLOADED."
+              runbook: docs/operating/monitoring.md#kvraftnoderefuses
+          - exp_labels: {severity: warning, job: j, instance: b}
+            exp_annotations:
+              summary: "b: the node keeps refusing calls with OVERLOADED."
+              runbook: docs/operating/monitoring.md#kvraftnoderefuses
+
   - name: one gateway's hook fails behind cached approvals, and another's mostly refuses
     interval: 1m
     input_series:

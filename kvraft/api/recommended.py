@@ -104,7 +104,7 @@ SETTINGS = (
         key="queue_timeout_ms",
         value="8s",
         release="0.8",
-        reason="Without it, a flood of writes without deadlines can queue for minutes, and raises no alarm.",
+        reason="Without it, a flood of writes without deadlines can queue for minutes.",
         remedy='Give a deadline to calls that may wait longer, and then set `queue_timeout_ms = "8s"`.',
     ),
     Setting(
@@ -189,6 +189,14 @@ SETTINGS = (
         "refreshed, or if its app has a chat SDK before 0.8.",
         remedy="Give your tokens a login time, name it with `kvctl issuer set --login-time-claim`, and then "
         "set `keep_removed_out = true`.",
+    ),
+    Setting(
+        component="gateway",
+        key="queue_by_timeout",
+        value=True,
+        release="0.9",
+        reason="Without it, a burst is refused after 2 s, even if its callers would wait longer.",
+        remedy="Set `queue_by_timeout = true`.",
     ),
     Setting(
         component="push",

@@ -29,9 +29,11 @@ from kvraft.gateway.identity import origin_refusal
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
+from kvraft.gateway.slots import Slots
 from kvraft.gateway.streaming import sockets
 from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.backend import Backend
+from kvraft.proxy.budget import Budget
 from kvraft.proxy.problems import TYPE, Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
 
@@ -57,6 +59,8 @@ class Gateway:
         self._shared = Shared(
             backend,
             self._streams,
+            budget=Budget(on_refusal=self.note_refusal),
+            slots=Slots(queues_by_timeout=settings.queue_by_timeout),
             hook=self._hook,
             requires_leader=settings.require_leader,
             keeps_removed_out=settings.keep_removed_out,
@@ -87,6 +91,10 @@ class Gateway:
         with suppress(TimeoutError):
             async with asyncio.timeout(STOP_GRACE_S):
                 await self._streams.end_all()
+
+    def note_refusal(self) -> None:
+        """Counts a refusal for the limit on connections or memory, together with those for lack of slots."""
+        self._shared.slots.refused += 1
 
     def let_go(self) -> None:
         """Ends the open streams; their clients reconnect."""

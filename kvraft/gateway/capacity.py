@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import structlog
@@ -27,7 +27,8 @@ _log = structlog.get_logger(__name__)
 class WhenFull:
     """An ASGI application."""
 
-    def __init__(self, app: ASGIApp, origins: Sequence[str]) -> None:
+    def __init__(self, app: ASGIApp, origins: Sequence[str], on_refusal: Callable[[], None]) -> None:
+        self._on_refusal = on_refusal
         self._app = app
         self._refusing = let_in(origins, self._refuse) if origins else self._refuse
         self._log_due_s = 0.0
@@ -42,6 +43,7 @@ class WhenFull:
             _log.warning(
                 "refusing connections; add a gateway, or raise --connections-max or the open file limit"
             )
+        self._on_refusal()
         refusal = Overloaded(random.randint(*_RETRY_MS))
         response = Response(refusal.body, refusal.status, refusal.headers, TYPE)
         if scope["type"] == "websocket":

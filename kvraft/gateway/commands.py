@@ -96,6 +96,11 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "Default: false.",
 )
 @click.option(
+    "--queue-by-timeout/--no-queue-by-timeout",
+    help="Let a request with a timeout wait for admission for half of it, instead of at most 2 s. "
+    "Default: false.",
+)
+@click.option(
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "
@@ -205,4 +210,4 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
     app.metrics_socket = sockets.metrics
     if inherited is not None:
         app.on_started = send_heartbeats
-    serve(app, settings, app, sockets.clients, WhenFull(app, settings.origins))
+    serve(app, settings, app, sockets.clients, WhenFull(app, settings.origins, app.note_refusal))

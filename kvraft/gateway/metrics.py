@@ -153,7 +153,8 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
     Metric(
         Kind.COUNTER,
         "kvraft_gateway_admission_refusals_total",
-        "Requests and streams that admission control refused with `OVERLOADED`.",
+        "Requests and streams that the gateway itself refused with `OVERLOADED`, for lack of slots, "
+        "connections or memory.",
         lambda seen: seen.slots.refused,
     ),
     Metric(

@@ -39,7 +39,7 @@ async def refuse_early(
         token, timeout_s, kind = token_of(headers), timeout_of(headers), kind_of(method.name)
     except KvraftError:
         return receive
-    if not slots.is_full(token, kind):
+    if not slots.is_full(token, kind, timeout_s):
         return receive
     unread = [await _read_small(receive)]
     if unread[0]["type"] != "http.request" or unread[0].get("more_body"):

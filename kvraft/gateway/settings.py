@@ -28,6 +28,8 @@ class GatewaySettings(WebSettings):
     """Whether a new gateway is ready only after it has reached a node that has a leader."""
     keep_removed_out: bool = False
     """Whether every hello gets `stay_removed`, and a refreshed token never counts as a new login."""
+    queue_by_timeout: bool = False
+    """Whether a request waits for admission for half of its timeout, even if that is over 2 s."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

@@ -61,7 +61,8 @@ def kind_of(method: str) -> Kind:
 class Slots:
     """Those of one gateway process."""
 
-    def __init__(self, admission: Admission | None = None) -> None:
+    def __init__(self, admission: Admission | None = None, *, queues_by_timeout: bool = False) -> None:
+        self._queues_by_timeout = queues_by_timeout
         self.admission = admission or Admission()
         self.refused = 0
         self.held = OrderedDict[asyncio.Future[None], None]()
@@ -85,14 +86,20 @@ class Slots:
         for held in self.held:
             _wake(held)
 
-    def is_full(self, token: str, kind: Kind) -> bool:
+    def is_full(self, token: str, kind: Kind, timeout_s: float | None = None) -> bool:
         """Returns whether a request would be refused at once."""
-        return self.admission.is_full(self._kind_for(token, kind, self._outstanding.get(token, 0)))
+        kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
+        return self.admission.is_full(kind, self._wait_s(timeout_s))
+
+    def _wait_s(self, timeout_s: float | None) -> float:
+        """Returns how long a request may wait, or 0 for the default of `admission`."""
+        return timeout_s / 2 if self._queues_by_timeout and timeout_s else 0.0
 
     def refuse(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> Awaitable[int]:
         """Refuses a request whose queue is full, and returns its retry delay in milliseconds."""
         kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
-        return self._refuse(token, hash(request), self.admission.refuse_now(kind), timeout_s or math.inf)
+        retry_after_s = self.admission.refuse_now(kind, self._wait_s(timeout_s))
+        return self._refuse(token, hash(request), retry_after_s, timeout_s or math.inf)
 
     def _kind_for(self, token: str, kind: Kind, others: int) -> Kind:
         return Kind.BULK if others >= OUTSTANDING_MAX or hash(token) in self._stalled_callers else kind
@@ -119,7 +126,12 @@ class Slots:
         ends_s = loop.time() + (timeout_s or math.inf)
         outcome: asyncio.Future[float | None] = loop.create_future()
         kind = self._kind_for(token, kind, self._outstanding[token] - 1)
-        self.admission.submit(partial(self._start, outcome), partial(_refuse, outcome), kind=kind)
+        self.admission.submit(
+            partial(self._start, outcome),
+            partial(_refuse, outcome),
+            kind=kind,
+            wait_s=self._wait_s(timeout_s),
+        )
         if self._sweeping is None:
             self._sweep()
         expiry = None

@@ -5,14 +5,15 @@ Little's law, admitted requests then take about `WINDOW_S` under any overload, w
 cluster or this process's CPU, and a fast cluster gets as much concurrency as it can use.
 
 A request over the limit waits in a queue, for a bounded time. Once one has waited in vain, its queue is kept
-short and the excess is refused at once, until nothing has been refused for `CALM_S`.
+short and the excess is refused at once, until nothing has been refused for `CALM_S`. Requests that may wait
+much longer than others have queues of their own, so that neither is refused for the other.
 """
 
 from __future__ import annotations
 
 import asyncio
 import random
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Callable
 from enum import IntEnum
 from functools import cached_property
@@ -70,7 +71,8 @@ class Admission:
         self.limit = limit_min
         self.in_flight = 0
         self.queued = 0
-        self._queues = [_Queue() for _ in Kind]
+        self._queues = [OrderedDict[int, _Queue]() for _ in Kind]
+        """For each kind, by the binary logarithm of the wait. They take turns, in this order."""
         self._turns = deque(_TURNS)
         """Weighted round robin among the queues that have waiters."""
         self._window_began_s = 0.0
@@ -93,33 +95,46 @@ class Admission:
         refuse: Callable[[float], None],
         *,
         kind: Kind = Kind.ORDINARY,
+        wait_s: float = 0.0,
     ) -> None:
-        """Calls either `start()` or `refuse(retry_after_s)`, now or later. Each start needs a `release`."""
+        """Calls either `start()` or `refuse(retry_after_s)`, now or later. Each start needs a `release`.
+
+        `wait_s` extends the maximum wait beyond `GATEWAY_QUEUE_S_MAX`."""
         if self.try_acquire():
             start()
-        elif self.is_full(kind):
-            refuse(self.refuse_now(kind))
+        elif self.is_full(kind, wait_s):
+            refuse(self.refuse_now(kind, wait_s))
         else:
             loop = asyncio.get_running_loop()
-            self._queues[kind].waiters.append((loop.time() + GATEWAY_QUEUE_S_MAX, start, refuse))
+            refused_s = loop.time() + max(wait_s, GATEWAY_QUEUE_S_MAX)
+            self._queue(kind, wait_s).waiters.append((refused_s, start, refuse))
             self.queued += 1
             if self._expiry is None:
                 self._expiry = loop.call_later(GATEWAY_QUEUE_S_MAX, self._on_expiry)
 
-    def is_full(self, kind: Kind) -> bool:
+    def _queue(self, kind: Kind, wait_s: float) -> _Queue:
+        queues, patience = self._queues[kind], max(1, int(wait_s / GATEWAY_QUEUE_S_MAX)).bit_length()
+        if patience not in queues:
+            queues[patience] = _Queue()
+        return queues[patience]
+
+    def is_full(self, kind: Kind, wait_s: float = 0.0) -> bool:
         """Returns whether `submit` would refuse a request at once."""
-        queue = self._queues[kind]
-        if len(queue.waiters) <= self.limit // 2:
+        if self.queued <= self.limit // 2:
             return False
-        return len(queue.waiters) >= GATEWAY_QUEUED_MAX or self.clock() < queue.short_until_s
+        queue = self._queue(kind, wait_s)
+        if len(queue.waiters) > self.limit // 2 and self.clock() < queue.short_until_s:
+            return True
+        return sum(len(each.waiters) for each in self._queues[kind].values()) >= GATEWAY_QUEUED_MAX
 
-    def refuse_now(self, kind: Kind) -> float:
-        """Records the refusal of a request, and returns its retry delay in seconds.
+    def refuse_now(self, kind: Kind, wait_s: float = 0.0) -> float:
+        """Records the refusal of a request, and returns its retry delay in seconds."""
+        return self._refuse(self._queue(kind, wait_s))
 
-        Each refusal books the next free time, so the delays grow with the excess demand.
-        """
+    def _refuse(self, queue: _Queue) -> float:
+        """Each refusal books the next free time, so the delays grow with the excess demand."""
         now_s = self.clock()
-        self._queues[kind].short_until_s = now_s + CALM_S
+        queue.short_until_s = now_s + CALM_S
         backlog_s = min(
             max(self._booked_until_s - now_s, 0.0) + WINDOW_S / self.limit, GATEWAY_RETRY_AFTER_S_MAX
         )
@@ -159,12 +174,21 @@ class Admission:
                 kind = self._turns[0]
                 self._turns.rotate(-1)
                 self._refuse_expired(kind, now_s)  # the timer is late when the event loop lags
-                if waiters := self._queues[kind].waiters:
+                if waiters := self._next_waiters(kind):
                     self.queued -= 1
                     self.in_flight += 1
                     waiters.popleft()[1]()
         finally:
             self._is_starting = False
+
+    def _next_waiters(self, kind: Kind) -> deque[_Waiter] | None:
+        """Returns the queue of a kind whose turn it is."""
+        queues = self._queues[kind]
+        for patience, queue in queues.items():
+            if queue.waiters:
+                queues.move_to_end(patience)
+                return queue.waiters
+        return None
 
     def _on_expiry(self) -> None:
         loop = asyncio.get_running_loop()
@@ -174,11 +198,14 @@ class Admission:
             self._refuse_expired(kind, now_s)
         self._expiry = None
         if self.queued:
-            first_s = min(queue.waiters[0][0] for queue in self._queues if queue.waiters)
-            self._expiry = loop.call_later(max(first_s - now_s, 0.01), self._on_expiry)
+            queues = [queue for of_kind in self._queues for queue in of_kind.values() if queue.waiters]
+            first_s = min(queue.waiters[0][0] for queue in queues)
+            # A new request may expire before those that are queued.
+            delay_s = min(first_s - now_s, GATEWAY_QUEUE_S_MAX)
+            self._expiry = loop.call_later(max(delay_s, 0.01), self._on_expiry)
 
     def _refuse_expired(self, kind: Kind, now_s: float) -> None:
-        waiters = self._queues[kind].waiters
-        while waiters and waiters[0][0] <= now_s:
-            self.queued -= 1
-            waiters.popleft()[2](self.refuse_now(kind))
+        for queue in list(self._queues[kind].values()):  # a callback may add one
+            while queue.waiters and queue.waiters[0][0] <= now_s:
+                self.queued -= 1
+                queue.waiters.popleft()[2](self._refuse(queue))

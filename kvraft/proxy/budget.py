@@ -8,6 +8,7 @@ copy a body several times, so only a fraction of the buffered bytes is processed
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 from starlette.requests import ClientDisconnect
 from starlette.types import Message, Receive
@@ -45,13 +46,21 @@ class _Lane:
 class Budget:
     """The accounting shared by all `Upload`s."""
 
-    def __init__(self, size_bytes: int = BUFFERED_BYTES_MAX) -> None:
+    def __init__(
+        self, size_bytes: int = BUFFERED_BYTES_MAX, on_refusal: Callable[[], None] = lambda: None
+    ) -> None:
+        self._on_refusal = on_refusal
         self.size_bytes = size_bytes
         self.reserve_bytes = size_bytes // 8
         self.used_bytes = 0
         self.small_lane, self.large_lane = _Lane(size_bytes // 16), _Lane(size_bytes // 12)
         self.unfinished: dict[Upload, asyncio.Timeout] = {}
         """Oldest first, each with the handle that interrupts its read."""
+
+    def refuse(self) -> RequestError:
+        """Counts a refusal, and returns its error."""
+        self._on_refusal()
+        return overloaded("the memory budget for request bodies is exhausted")
 
 
 class Upload:
@@ -112,9 +121,9 @@ class Upload:
                     while len(self.buffer) < size_bytes and not self.is_complete:
                         self._append(self._chunk_of(await self._receive()))
                         if self not in self._budget.unfinished:  # evicted just as data arrived
-                            raise _exhausted()
+                            raise self._budget.refuse()
             except TimeoutError:
-                raise _exhausted() from None
+                raise self._budget.refuse() from None
             finally:
                 self._budget.unfinished.pop(self, None)
         return len(self.buffer) >= size_bytes
@@ -126,7 +135,7 @@ class Upload:
         while growth > 0 and budget.used_bytes + growth > limit:
             oldest = next(iter(budget.unfinished), self)
             if oldest is self:
-                raise _exhausted()
+                raise self._budget.refuse()
             budget.unfinished.pop(oldest).reschedule(0)
             oldest._discard()
         budget.used_bytes += growth
@@ -140,7 +149,7 @@ class Upload:
             async with asyncio.timeout(timeout_s):
                 await lane.acquire(size_bytes)
         except TimeoutError:
-            raise _exhausted() from None
+            raise self._budget.refuse() from None
         self._lane = lane, size_bytes
 
     def _chunk_of(self, event: Message) -> bytes:
@@ -165,7 +174,3 @@ def too_large(size_bytes_max: int) -> RequestError:
     return RequestError(
         Reason.MESSAGE_TOO_LARGE, f"the request exceeds {size_bytes_max:,} bytes; nothing was applied"
     )
-
-
-def _exhausted() -> RequestError:
-    return overloaded("the memory budget for request bodies is exhausted")

@@ -761,6 +761,16 @@ spec:
       for: 5m
       labels:
         severity: critical
+    - alert: KvraftNodeRefuses
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftnoderefuses
+        summary: '{{ $labels.instance }}: the node keeps refusing calls with OVERLOADED.'
+      expr: |
+        sum by (job, instance) (rate(kvraft_overload_refusals_total[2m])) > 0
+        or sum by (job, instance) (rate(kvraft_calls_total{reason="OVERLOADED"}[2m])) > 0
+      for: 5m
+      labels:
+        severity: warning
     - alert: KvraftMediaStoreFails
       annotations:
         runbook: docs/operating/monitoring.md#kvraftmediastorefails
@@ -941,6 +951,15 @@ spec:
           a follower.'
       expr: max by (job, instance) (kvraft_gateway_unreachable_leaders) > 0
       for: 1m
+      labels:
+        severity: warning
+    - alert: KvraftGatewayRefuses
+      annotations:
+        runbook: docs/operating/monitoring.md#kvraftgatewayrefuses
+        summary: '{{ $labels.instance }}: the gateway keeps refusing requests with OVERLOADED.'
+      expr: sum by (job, instance) (rate(kvraft_gateway_admission_refusals_total[2m]))
+        > 0
+      for: 5m
       labels:
         severity: warning
     - alert: KvraftDevicesDetached

@@ -35,6 +35,9 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {
         "unit.config.test_defaults.test_explicit_node_settings_win_from_every_source": Correction(
             "The advice is text for people, and names a new setting.", "`confirm_damage`"
         ),
+        "unit.config.test_defaults.test_a_hook_counts_as_require_auth": Correction(
+            "The advice is text for people, and names a new setting.", "`queue_by_timeout`"
+        ),
         "unit.etcd.test_compaction.test_no_read_returns_a_compacted_revision": _STRICT,
         "unit.etcd.test_compaction."
         "test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader": _STRICT,

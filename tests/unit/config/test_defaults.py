@@ -62,7 +62,11 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
     ("component", "selected", "manual"),
     [
         ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8", "node"]), BACKUP_KEYS + LATER_KEYS),
-        ("gateway", ("require_auth", "require_leader", "streams_max", "keep_removed_out"), ()),
+        (
+            "gateway",
+            ("require_auth", "require_leader", "streams_max", "keep_removed_out"),
+            ("queue_by_timeout",),
+        ),
         ("push", PUSH_KEYS, ()),
     ],
 )
@@ -191,7 +195,12 @@ def test_the_stream_limit_of_a_gateway(gateway, tmp_path, text, policy, limit):
 def test_a_hook_counts_as_require_auth(run, tmp_path):
     (tmp_path / "secret").write_text("whsec_" + "A" * 44)
     flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret"]
-    assert named(run("gateway", "", *flags)) == {"streams_max", "require_leader", "keep_removed_out"}
+    assert named(run("gateway", "", *flags)) == {
+        "streams_max",
+        "require_leader",
+        "keep_removed_out",
+        "queue_by_timeout",
+    }
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kvraft.gateway.app import Gateway, application
+from kvraft.gateway.capacity import WhenFull
 from kvraft.gateway.commands import gateway as command
 from kvraft.gateway.grpc_frames import framed
 from kvraft.gateway.settings import GatewaySettings
@@ -194,5 +195,16 @@ def test_slow_bodies_long_polls_and_open_streams_hold_no_slot() -> None:
                 assert not each.task.done(), each.sent
                 each.task.cancel()
                 await asyncio.wait((each.task,))
+
+    asyncio.run(story())
+
+
+def test_refusals_for_connections_and_memory_are_counted_once() -> None:
+    async def story() -> None:
+        async with serving() as gateway:
+            gateway._shared.budget.used_bytes = 2 * gateway._shared.budget.size_bytes
+            for count, app in enumerate((gateway, WhenFull(gateway, (), gateway.note_refusal)), 1):
+                status, _, _ = await Exchange(app, "PUT /v1/keys/k", {}, body(bytes(50_000))).response()
+                assert (status, gateway._shared.slots.refused) == (429, count)
 
     asyncio.run(story())

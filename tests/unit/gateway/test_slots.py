@@ -155,3 +155,18 @@ def test_held_clients_return_as_soon_as_the_overload_ends() -> None:
             await asyncio.gather(*(retry(f"page{index}") for index in range(3_000)))
 
     run(story)
+
+
+@pytest.mark.parametrize("queues_by_timeout", [False, True])
+def test_a_patient_burst_is_served_beside_a_flood_if_it_queues_by_timeout(queues_by_timeout: bool) -> None:
+    async def story(site: LoadedGateway) -> None:
+        site.slots = Slots(site.slots.admission, queues_by_timeout=queues_by_timeout)
+        site.start(site.offer("flood", 1_000, 2 * RATE, 14))
+        await asyncio.sleep(6)
+        served = site.outcomes["flood", "ok"]
+        await asyncio.gather(*(site.call(f"patient{each}", each, 60) for each in range(3 * RATE)))
+        assert site.outcomes["flood", "ok"] - served >= site.outcomes["patient", "ok"] / 2
+
+    site = run(story)
+    assert (site.outcomes["patient", "ok"] == 3 * RATE) == queues_by_timeout
+    assert site.slots.refused == site.outcomes["flood", "refused"] + site.outcomes["patient", "refused"] > 0
