@@ -96,6 +96,10 @@ class _ByKindReader:
         with self._reading(key):
             return self._reader.get(key)
 
+    def verify_miss(self, key: bytes) -> int:
+        with self._reading(key):
+            return self._reader.verify_miss(key)
+
     def scan(self, start: bytes, end: bytes | None, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
         rows = self._reader.scan(start, end, reverse=reverse)
         while True:

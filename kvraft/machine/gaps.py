@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator
 
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateTransaction
 
 GAP_ROWS_MIN = 16
@@ -27,6 +28,9 @@ class WithGaps:
 
     def get(self, key: bytes) -> bytes | None:
         return self._state.get(key)
+
+    def get_verified(self, key: bytes) -> bytes | None:
+        return row_access.verified_row(self._state, key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvraft.storage.interfaces import StateTransaction
+from kvraft.storage.interfaces import StateReader, StateTransaction
 
 
 class RowAccess:
@@ -26,3 +26,12 @@ class RowAccess:
 def of(state: StateTransaction) -> RowAccess:
     """Returns the access to a state."""
     return state if isinstance(state, RowAccess) else RowAccess(state)
+
+
+def verified_row(state: StateReader, key: bytes) -> bytes | None:
+    """Like `get`, but raises DamagedStateError if a damaged key hides the row, also during a command. It is
+    for a miss whose result cannot be taken back by the time that the digests show it.
+
+    The store has `get_verified` for this, and so must each layer through which commands read the store."""
+    row: bytes | None = (getattr(state, "get_verified", None) or state.get)(key)
+    return row

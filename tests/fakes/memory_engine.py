@@ -113,9 +113,13 @@ class MemoryReader:
         self._blocks = blocks
         self._is_closed = False
 
-    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
+    def get(self, key: bytes) -> bytes | None:
         value: bytes | None = self._rows.get(key)
         return value
+
+    def verify_miss(self, key: bytes) -> int:
+        assert key not in self._rows
+        return 0
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False

@@ -13,6 +13,7 @@ from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features, shards
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateReader
 
 
@@ -40,6 +41,9 @@ class WithForeignRows:
 
     def get(self, key: bytes) -> bytes | None:
         return self._state.get(key) if self._is_own(key) else self._rows.get(key)
+
+    def get_verified(self, key: bytes) -> bytes | None:
+        return row_access.verified_row(self._state, key) if self._is_own(key) else self._rows.get(key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False

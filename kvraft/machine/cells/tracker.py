@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from kvraft.machine.cells.move_digest import MoveDigest
 from kvraft.machine.shards import of_row
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateTransaction
 
 
@@ -24,6 +25,9 @@ class Tracker:
 
     def get(self, key: bytes) -> bytes | None:
         return self.state.get(key)
+
+    def get_verified(self, key: bytes) -> bytes | None:
+        return row_access.verified_row(self.state, key)
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False

@@ -27,8 +27,13 @@ class Block(NamedTuple):
 class EngineReader(StateReader, Protocol):
     """A read transaction, which sees no later writes. One thread may use it at a time."""
 
-    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
-        """`verifies_miss` checks that damage has not hidden the row, which costs as much as four lookups."""
+    def get(self, key: bytes) -> bytes | None:
+        """Verifies the row that it returns, but not a miss. A scan verifies both."""
+        ...
+
+    def verify_miss(self, key: bytes) -> int:
+        """Raises DamagedStateError if a damaged key may have hidden this one from `get`. It costs about three
+        lookups, and more beside large rows, for which it returns the number of bytes that it has read."""
         ...
 
     def stream(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:

@@ -66,9 +66,9 @@ _READERS_HEADER_BYTES, _READER_BYTES = 128, 64
 """The layout of the lock file. LMDB keeps an existing file that is large enough."""
 LONG_SCAN_BYTES = 64 << 10
 """A scan reads ahead once it has returned this much."""
-NEIGHBOR_BYTES, NEIGHBOR_BYTES_MAX = 8 << 10, 1 << 20
-"""Once a transaction has read the maximum to verify the neighbors of searches, it reads only the first amount
-for each on average."""
+_LARGE_ROW_BYTES = 8 << 10
+_GAPS_MAX = 10_000
+"""A transaction remembers this many gaps beside large rows, so that it need not read those rows again."""
 _META_PAGES = 2
 _CHECKSUM_BYTES = CHECKSUM_BYTES
 
@@ -408,7 +408,16 @@ class LmdbEngine:
 class LmdbReader:
     """Implements `EngineReader`: one read transaction."""
 
-    __slots__ = ("_block_files", "_blocks", "_cursor", "_file", "_neighbor_bytes", "_transaction", "_walk")
+    __slots__ = (
+        "_block_files",
+        "_blocks",
+        "_cursor",
+        "_file",
+        "_gaps",
+        "_large_bytes",
+        "_transaction",
+        "_walk",
+    )
 
     def __init__(
         self,
@@ -419,48 +428,52 @@ class LmdbReader:
         walk: Callable[[lmdb.Transaction, bytes, bytes | None], Iterator[tuple[bytes, bytes]]] | None = None,
     ) -> None:
         self._walk = walk
-        self._neighbor_bytes = 0
+        self._gaps: set[tuple[bytes, bytes]] = set()
+        """The keys of rows that are verified to be adjacent, where one of them is large."""
+        self._large_bytes = 0
+        """The size of the large rows that the last `_verify_gap` has read."""
         self._file = file
         self._transaction = transaction
         self._cursor: Any = transaction.cursor()
-        """For point reads. A cursor first checks its current leaf page, which often has the next key of a
+        """For searches. A cursor first checks its current leaf page, which often has the next key of a
         batch."""
         self._blocks = blocks
         """The `history` database. The binding does not export its type."""
         self._block_files = block_files
 
-    def get(self, key: bytes, verifies_miss: bool = True) -> bytes | None:
-        cursor = self._cursor
+    def get(self, key: bytes) -> bytes | None:
         try:
-            stored: bytes | None = cursor.get(key)
-            if stored is not None:
-                return _checked(self._file, key, stored)
-            if verifies_miss:
-                if (has_next := cursor.set_range(key)) and self._neighbor(cursor) <= key:
-                    raise _misled(self._file, key)
-                self._seek_before(cursor, key, has_next)
+            stored: bytes | None = self._cursor.get(key)
         except lmdb.Error as error:  # `errors_of` would cost more than the lookup
             raise translated(error, self._file) from error
-        return None
+        return None if stored is None else _checked(self._file, key, stored)
+
+    def verify_miss(self, key: bytes) -> int:
+        try:
+            if self._verify_gap(key)[1] == key:
+                raise _misled(self._file, key)
+        except lmdb.Error as error:
+            raise translated(error, self._file) from error
+        return self._large_bytes
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
         try:
-            with self._transaction.cursor() as cursor:
-                if not reverse:
-                    found = cursor.set_range(start)
-                    if self._seek_before(cursor, start, found) and found:
-                        cursor.next()
-                elif end is None:
-                    found = cursor.last()
-                else:
-                    if (found := cursor.set_range(end)) and self._neighbor(cursor) < end:
-                        raise _misled(self._file, end)
-                    found = self._seek_before(cursor, end, found)
-                for key, stored in (
-                    _rows_of(cursor.iterprev() if reverse else cursor.iternext()) if found else ()
-                ):
+            if not reverse:
+                first = self._verify_gap(start)[1]
+            elif end is None:
+                first = self._neighbor() if self._cursor.last() else b""
+            else:
+                first = self._verify_gap(end)[0]
+            if not first or first < start or (end is not None and first >= end):
+                return
+            # The scan takes over the cursor, which is on the right page already.
+            cursor, self._cursor = self._cursor, self._transaction.cursor()
+            with cursor:
+                if not cursor.set_key(first):
+                    raise _misled(self._file, first)
+                for key, stored in _rows_of(cursor.iterprev() if reverse else cursor.iternext()):
                     value = _checked(self._file, key, stored)  # first, because damage may end the range
                     if key < start and not reverse:
                         raise _misled(self._file, start)
@@ -470,25 +483,41 @@ class LmdbReader:
         except lmdb.Error as error:
             raise translated(error, self._file) from error
 
-    def _seek_before(self, cursor: Any, key: bytes, has_next: bool) -> bool:
-        """Steps back from the result of `set_range`, and returns whether a row precedes the key.
+    def _verify_gap(self, key: bytes) -> tuple[bytes, bytes]:
+        """Returns the key of the last row before `key` and of the next row, each empty if there is none.
 
         A damaged key or branch that misleads a search leaves the cursor beside that key, or beside a row on
         the wrong side. Verifying both neighbors therefore shows that the search has missed no row."""
-        has_previous: bool = cursor.prev() if has_next else cursor.last()
-        if has_previous and self._neighbor(cursor) >= key:
-            raise _misled(self._file, key)
-        return has_previous
+        self._large_bytes = 0
+        gap = self._find_gap(key, False) if self._gaps else None
+        if gap is None or gap not in self._gaps:
+            gap = self._find_gap(key, True)
+            if self._large_bytes:
+                if len(self._gaps) >= _GAPS_MAX:
+                    self._gaps.clear()
+                self._gaps.add(gap)
+        return gap
 
-    def _neighbor(self, cursor: Any) -> bytes:
-        """Returns the cursor's key. It verifies the row, unless large ones have used up the allowance."""
-        if self._neighbor_bytes > NEIGHBOR_BYTES_MAX:
-            self._neighbor_bytes -= NEIGHBOR_BYTES
-            return bytes(cursor.key())
-        row: tuple[bytes, bytes] = cursor.item()
+    def _find_gap(self, key: bytes, reads_rows: bool) -> tuple[bytes, bytes]:
+        """Like `_verify_gap`. Without `reads_rows`, it verifies only the order of the keys."""
+        cursor = self._cursor
+        before = after = b""
+        if cursor.set_range(key):
+            after = self._neighbor() if reads_rows else cursor.key()
+            if after < key:
+                raise _misled(self._file, key)
+        if cursor.prev() if after else cursor.last():
+            before = self._neighbor() if reads_rows else cursor.key()
+            if before >= key:
+                raise _misled(self._file, key)
+        return before, after
+
+    def _neighbor(self) -> bytes:
+        """Verifies the cursor's row, and returns its key."""
+        row: tuple[bytes, bytes] = self._cursor.item()
         key, stored = row
-        if len(stored) > NEIGHBOR_BYTES:
-            self._neighbor_bytes += len(stored)
+        if len(stored) > _LARGE_ROW_BYTES:
+            self._large_bytes += len(stored)
         _checked(self._file, key, stored)
         return key
 

@@ -109,7 +109,7 @@ class Rewrite:
         changes = list(takewhile(lambda row: row[0] <= self._position, flushed))
         with closing(engine.reader()) as copied:
             for key, value in changes:
-                previous = copied.get(key, False)
+                previous = copied.get(key)
                 self._digest = after_change(self._digest, key, value, previous)
         engine.write(changes, applied)
         reader = source.reader()

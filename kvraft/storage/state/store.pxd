@@ -7,7 +7,7 @@ from kvraft.storage.shard_digests cimport ShardDigests
 from kvraft.storage.state.tables cimport ScanCost, Table
 
 cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK, _USER_DATA
-cdef object _ABSENT
+cdef object _ABSENT, _UNVERIFIED
 
 cdef class LayeredState(RowAccess):
     cdef public object history, lacks_space
@@ -18,10 +18,13 @@ cdef class LayeredState(RowAccess):
     cdef readonly tuple _frozen
     cdef dict _cache
     cdef uint64_t _digest
-    cdef Py_ssize_t _cache_bytes, _misses, _scans
+    cdef Py_ssize_t _cache_bytes, _misses, _neighbor_bytes, _scans
+    cdef bint _can_be_outvoted
     cdef ScanCost _scan_cost
 
-    @cython.locals(table=Table, found=object, row=bytes)
     cpdef bytes get(self, bytes key)
+    @cython.locals(table=Table, found=object, row=bytes)
+    cdef bytes _find(self, bytes key, bint may_trust_miss)
+    cdef bint _verify_miss(self, bytes key, bint may_trust_miss) except -1
     cpdef put(self, bytes key, bytes value, bytes previous)
     cpdef delete(self, bytes key, bytes previous)

@@ -34,6 +34,9 @@ CACHED_ROW_BYTES_MAX = 256
 ABSENT_KEYS_MAX = 20_000
 """Misses that are cached. Each message looks for blocks and revocations, which most users do not have."""
 _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
+NEIGHBOR_BYTES, NEIGHBOR_BYTES_MAX = 8 << 10, 1 << 20
+"""Once commands have read the maximum from large rows to verify their misses, they read only the first amount
+for each miss on average, until the next flush."""
 _USER_DATA = 0x03
 """The first key space after those of the key-value pairs and leases."""
 _ABSENT: Any = object()
@@ -84,7 +87,8 @@ class LayeredState(RowAccess):
         self._reader: EngineReader = engine.reader()
         self._cache: dict[bytes, bytes | None] = {}
         """Rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
-        self._cache_bytes = self._misses = 0
+        self._cache_bytes = self._misses = self._neighbor_bytes = 0
+        self._can_be_outvoted = _can_outvote_one(self._applied.configuration)
         self._scans, self._scan_cost = 0, ScanCost()
         self.history = History(engine.history)
         self._is_closed = self.is_applying = False
@@ -92,6 +96,14 @@ class LayeredState(RowAccess):
     # --- reads and writes -----------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
+        # The other voters' digests show if a command has missed a row.
+        return self._find(key, self.is_applying and self._can_be_outvoted)
+
+    def get_verified(self, key: bytes) -> bytes | None:
+        """See `row_access.verified_row`."""
+        return self._find(key, False)
+
+    def _find(self, key: bytes, may_trust_miss: bool) -> bytes | None:
         found: bytes | None = self._active.rows.get(key, _ABSENT)
         if found is not _ABSENT:
             return found
@@ -101,21 +113,34 @@ class LayeredState(RowAccess):
                 return found
         found = self._cache.get(key, _ABSENT)
         if found is _UNVERIFIED:
-            if self.is_applying:
+            if may_trust_miss:
                 return None
         elif found is not _ABSENT:
             return found
-        # Verifying the misses of each message would cost 7%. The digests show if a command has missed a row.
-        verifies = not self.is_applying or key[0] < _USER_DATA
-        row = self._reader.get(key, verifies)
+        row = self._reader.get(key)
         if row is None:
+            is_verified = self._verify_miss(key, may_trust_miss)
             if self._misses < ABSENT_KEYS_MAX and len(key) <= CACHED_ROW_BYTES_MAX:
-                self._cache[key] = None if verifies else _UNVERIFIED
+                self._cache[key] = None if is_verified else _UNVERIFIED
                 self._misses += 1
         elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
             self._cache[key] = row
             self._cache_bytes += len(key) + len(row) + ROW_OVERHEAD_BYTES
         return row
+
+    def _verify_miss(self, key: bytes, may_trust_miss: bool) -> bool:
+        """Verifies a miss of the engine, unless that is both optional and expensive. Returns whether it
+        has."""
+        if not may_trust_miss:
+            self._reader.verify_miss(key)
+        elif key[0] >= _USER_DATA:  # it would add 7% to the cost of each message
+            return False
+        elif self._neighbor_bytes > NEIGHBOR_BYTES_MAX:
+            self._neighbor_bytes -= NEIGHBOR_BYTES
+            return False
+        else:
+            self._neighbor_bytes += self._reader.verify_miss(key)
+        return True
 
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
@@ -157,6 +182,8 @@ class LayeredState(RowAccess):
             configuration=configuration or self._applied.configuration,
             digest=self._digest,
         )
+        if configuration is not None:
+            self._can_be_outvoted = _can_outvote_one(configuration)
         if self._frozen:
             self._thaw()
 
@@ -334,7 +361,8 @@ class LayeredState(RowAccess):
         self._reader.close()
         self._shared.grow()
         self._reader = self._shared.engine.reader()
-        self._cache, self._cache_bytes, self._misses = {}, 0, 0
+        self._cache = {}
+        self._cache_bytes = self._misses = self._neighbor_bytes = 0
 
     def _freeze_active(self) -> None:
         """Makes the active table immutable, for a view or a flush. A small one is merged with the previous
@@ -364,3 +392,8 @@ class LayeredState(RowAccess):
 
     def _set_frozen(self, frozen: tuple[Table, ...]) -> None:
         self._frozen, self._frozen_bytes = frozen, sum(table.size_bytes for table in frozen)
+
+
+def _can_outvote_one(configuration: Configuration) -> bool:
+    """Returns whether the voters are a majority without one of them, and so can fence it."""
+    return len(configuration.voters) > configuration.quorum

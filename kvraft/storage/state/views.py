@@ -133,7 +133,12 @@ class _Snapshot:
             if key in table.rows:
                 return table.rows[key]
         saved = None if self.undo is None else self.undo.find(key)
-        return self.reader.get(key) if saved is None else saved[1]
+        if saved is not None:
+            return saved[1]
+        row = self.reader.get(key)
+        if row is None:
+            self.reader.verify_miss(key)
+        return row
 
     def rows(self, start: bytes, end: bytes | None, *, reverse: bool, walks: bool) -> Iterator[Row]:
         """Returns rows and tombstones. The iterator is valid until `reader` is replaced."""
@@ -169,7 +174,7 @@ class _Snapshot:
         for key, _ in islice(changes, WRITE_CHUNK_ROWS):
             count += 1
             if key >= needed_from:
-                old_rows.append((key, value := self.reader.get(key, False)))
+                old_rows.append((key, value := self.reader.get(key)))
                 if (size_bytes := size_bytes + len(value or b"")) >= _SAVE_BYTES_MAX:
                     break
         if old_rows:

@@ -13,12 +13,14 @@ import pytest
 
 from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine.machine import BATCH_VERSION, Machine
+from kvraft.raft.configuration import Configuration
 from kvraft.storage.errors import CorruptionError, DamagedStateError
 from kvraft.storage.interfaces import Cleaned, HistoryLimits
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, create_rewrite_target, open_state, rewrite
 from tests.unit.storage.damage import flip, hide_last_row, key_offset, live_bytes, random_place
 
 Rows = dict[bytes, bytes]
+THREE_VOTERS = Configuration.of([1, 2, 3])
 
 
 def opened(directory: Path) -> contextlib.closing[LayeredState]:
@@ -126,7 +128,7 @@ def test_only_a_command_on_user_data_leaves_a_miss_unverified(tmp_path: Path) ->
     with opened(tmp_path) as state:
         for key in (b"\x01key", b"\x04user"):
             state.put(key, b"value", None)
-        state.mark_applied(1, 1)
+        state.mark_applied(1, 1, THREE_VOTERS)
         state.flush_now()
         list(Machine(state).apply(CommandBatch(version=BATCH_VERSION).SerializeToString(), 1))
         for part in (b"key", b"user"):
@@ -149,9 +151,53 @@ def test_searches_beside_large_values_do_not_read_them_each_time(tmp_path: Path)
         state.flush_now()
         assert state.get(b"b") is None
         flip(data_file(tmp_path), data_file(tmp_path).stat().st_size // 2)
-        assert all(state.get(b"b%d" % number) is None for number in range(100))
+        assert all(state.get(b"b%d" % number) is None for number in range(1_000))
+        assert list(state.scan(b"b", None)) == []
         with pytest.raises(DamagedStateError):
-            all(state.get(b"c%d" % number) is None for number in range(1_000))
+            state.get(b"0")  # on its other side
+
+
+def test_a_command_on_one_of_three_voters_reads_few_large_values_for_its_misses(tmp_path: Path) -> None:
+    with opened(tmp_path) as state:
+        state.put(b"\x01b", bytes(2 << 20), None)
+        state.mark_applied(1, 1, THREE_VOTERS)
+        state.flush_now()
+        state.is_applying = True
+        assert state.get(b"\x01a") is None
+        flip(data_file(tmp_path), data_file(tmp_path).stat().st_size // 2)
+        assert all(state.get(b"\x01c%d" % number) is None for number in range(100))
+        with pytest.raises(DamagedStateError):
+            all(state.get(b"\x01d%d" % number) is None for number in range(1_000))
+
+
+READS = (
+    lambda state, key: state.get(key),
+    lambda state, key: list(state.scan(key, key + b"\0")),
+    lambda state, key: list(state.scan(key, key + b"\0", reverse=True)),
+)
+
+
+@pytest.mark.parametrize("value_bytes", [10, 400_000])
+@pytest.mark.parametrize(("voters", "is_command"), [([1], True), ([1, 2], True), ([1, 2, 3], False)])
+def test_a_miss_is_verified_unless_a_majority_would_notice_it(
+    tmp_path: Path, voters: list[int], is_command: bool, value_bytes: int
+) -> None:
+    keys, file = [b"\x04row%d" % number for number in range(8)], data_file(tmp_path)
+    with opened(tmp_path) as state:
+        for key in keys:
+            state.put(key, bytes(value_bytes), None)
+        state.mark_applied(1, 1, THREE_VOTERS)
+        state.mark_applied(2, 1, Configuration.of(voters, [4, 5]))
+        state.flush_now()
+        state.is_applying = is_command
+        assert all(state.get(key + b"!") is None for key in keys)
+        offset = key_offset(file, keys[5]) + 4
+        for bit in range(8):  # some turn the key into that of another row
+            flip(file, offset, bit)
+            for read in READS:
+                with pytest.raises(DamagedStateError):
+                    read(state, keys[5])
+            flip(file, offset, bit)
 
 
 def make_stale(directory: Path, rows: Rows) -> None:

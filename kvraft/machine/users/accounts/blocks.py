@@ -20,6 +20,7 @@ from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, journal
 from kvraft.machine.users.queues import locators, outcomes, purges
+from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 
@@ -29,7 +30,7 @@ def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact
     if it is 0, no row is read."""
     if not blocked:
         return None
-    row = state.get(keys.blocked_key(user_id, other))
+    row = row_access.verified_row(state, keys.blocked_key(user_id, other))
     return None if row is None else contact_pb2.BlockedUser.FromString(row).scope
 
 
