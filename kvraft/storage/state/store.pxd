@@ -4,7 +4,7 @@ from libc.stdint cimport uint64_t
 from kvraft.api.digest cimport after_change
 from kvraft.storage.row_access cimport RowAccess
 from kvraft.storage.shard_digests cimport ShardDigests
-from kvraft.storage.state.tables cimport ScanCost, Table
+from kvraft.storage.state.tables cimport Table, Tombstones
 
 cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK, _USER_DATA
 cdef object _ABSENT, _UNVERIFIED
@@ -20,7 +20,7 @@ cdef class LayeredState(RowAccess):
     cdef uint64_t _digest
     cdef Py_ssize_t _cache_bytes, _misses, _neighbor_bytes, _scans
     cdef bint _can_be_outvoted
-    cdef ScanCost _scan_cost
+    cdef Tombstones _tombstones
 
     cpdef bytes get(self, bytes key)
     @cython.locals(table=Table, found=object, row=bytes)

@@ -18,7 +18,7 @@ from kvraft.storage.state import tables
 from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
-from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, ScanCost, Table
+from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, Table, Tombstones
 from kvraft.storage.state.views import LayeredView, SharedEngine
 
 SMALL_TABLE_ROWS = 512
@@ -89,7 +89,7 @@ class LayeredState(RowAccess):
         """Rows and misses of `_reader`. The tables take precedence, so writes leave it valid."""
         self._cache_bytes = self._misses = self._neighbor_bytes = 0
         self._can_be_outvoted = _can_outvote_one(self._applied.configuration)
-        self._scans, self._scan_cost = 0, ScanCost()
+        self._scans, self._tombstones = 0, Tombstones()
         self.history = History(engine.history)
         self._is_closed = self.is_applying = False
 
@@ -147,16 +147,18 @@ class LayeredState(RowAccess):
     ) -> Iterator[tuple[bytes, bytes]]:
         self._scans += 1
         layers = (self._active, *self._frozen)
-        return tables.scan(layers, self._reader, start, end, reverse=reverse, cost=self._scan_cost)
+        return tables.scan(layers, self._reader, start, end, reverse=reverse, tombstones=self._tombstones)
 
     def take_scan_work(self) -> int:
-        work = _SCAN_WORK * self._scans + self._scan_cost.tombstones // _TOMBSTONES_PER_WORK
-        self._scans = self._scan_cost.tombstones = 0
+        work = _SCAN_WORK * self._scans + self._tombstones.skipped // _TOMBSTONES_PER_WORK
+        self._scans = self._tombstones.skipped = 0
         return work
 
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self._digest = after_change(self._digest, key, value, previous)
         self._active.put(key, value, previous)
+        if previous is None:
+            self._tombstones.note_row(key)
         if self.shard_digests is not None:
             self.shard_digests.replace(key, value, previous)
 
@@ -293,6 +295,7 @@ class LayeredState(RowAccess):
         # Only the renewed reader has the flushed rows. Tables that were frozen during the flush stay.
         self._set_frozen(self._frozen[: len(self._frozen) - len(flush.tables)])
         self.history.flush_done(flush.history)
+        self._tombstones.forget_runs()
         self._flushed = flush.applied
         self._flush = None
 

@@ -6,8 +6,12 @@ cdef Py_ssize_t _BLOCK_KEYS, _OVERHEAD_BYTES
 cdef object _ABSENT
 
 @cython.final
-cdef class ScanCost:
-    cdef public Py_ssize_t tombstones
+cdef class Tombstones:
+    cdef public Py_ssize_t skipped
+    cdef list _runs
+
+    @cython.locals(run=tuple)
+    cdef note_row(self, bytes key)
 
 @cython.final
 cdef class _Keys:

@@ -13,18 +13,46 @@ from kvraft.storage.state.engine import Row
 
 ROW_OVERHEAD_BYTES = _OVERHEAD_BYTES = 120
 """The memory of a row in addition to its key and value."""
+RUN_TOMBSTONES_MIN = 256
+"""A shorter run of tombstones is not remembered."""
 _BLOCK_KEYS = 64
 _ABSENT: Any = object()
 """Distinguishes a key that is not in a table from a tombstone."""
 
 
-class ScanCost:
-    """Counts the tombstones that scans skip, which take time without yielding a row."""
+class Tombstones:
+    """The tombstones that a store's scans skip, which take time without yielding a row.
 
-    __slots__ = ("tombstones",)
+    An index that is consumed from its start, such as that of deadlines, begins with ever more of them until
+    the next flush. The last such run in each key space is remembered, so that scans can start behind it.
+
+    Invariant: no row exists within a run."""
+
+    __slots__ = ("_runs", "skipped")
 
     def __init__(self) -> None:
-        self.tombstones = 0
+        self.skipped = 0
+        self.forget_runs()
+
+    def forget_runs(self) -> None:
+        self._runs: list[tuple[bytes, bytes] | None] = [None] * 256
+        """The start and end of a run, by the first byte of its keys."""
+
+    def note_run(self, start: bytes, end: bytes) -> None:
+        """Records that a range has no rows."""
+        if start and start[0] == end[0]:
+            self._runs[start[0]] = start, end
+
+    def note_row(self, key: bytes) -> None:
+        """Must be called for each new row."""
+        run = self._runs[key[0]]
+        if run is not None and run[0] <= key < run[1]:
+            self._runs[key[0]] = None
+
+    def skip_run(self, start: bytes) -> bytes:
+        """Returns a key from which an ascending scan finds the same rows as from `start`."""
+        run = self._runs[start[0]] if start else None
+        return run[1] if run is not None and run[0] <= start < run[1] else start
 
 
 class _Keys:
@@ -190,22 +218,28 @@ def scan(
     end: bytes | None,
     *,
     reverse: bool,
-    cost: ScanCost | None = None,
+    tombstones: Tombstones,
 ) -> Iterator[tuple[bytes, bytes]]:
     """Yields the live rows of `tables`, newest first, over those of `below`, in key order. It reads only as
     far as the caller iterates."""
-    if end is not None and start >= end:
+    first = start if reverse else tombstones.skip_run(start)
+    if end is not None and first >= end:
         return
-    engine_rows = below.scan(start, end, reverse=reverse)
-    layers = [rows for table in tables if (rows := table.scan(start, end, reverse)) is not None]
+    engine_rows = below.scan(first, end, reverse=reverse)
+    layers = [rows for table in tables if (rows := table.scan(first, end, reverse)) is not None]
     if not layers:
         yield from engine_rows
         return
+    is_leading, skipped = not reverse, 0
     for key, value in merge_layers([*layers, engine_rows], reverse=reverse):
         if value is not None:
+            is_leading = False
             yield key, value
-        elif cost is not None:
-            cost.tombstones += 1
+            continue
+        tombstones.skipped += 1
+        skipped += 1
+        if is_leading and skipped >= RUN_TOMBSTONES_MIN:
+            tombstones.note_run(start, key)
 
 
 def merge(tables: Iterable[Table]) -> Iterator[Row]:

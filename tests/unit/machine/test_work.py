@@ -343,7 +343,8 @@ def test_the_receipts_for_a_reader_in_another_cell_are_queued_in_steps() -> None
     assert store.queue(users[0], "phone").live == queued + 1
 
 
-def test_skipping_deleted_keys_counts_toward_the_turn_budget() -> None:
+def test_skipping_deleted_keys_counts_toward_the_turn_budget(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kvraft.storage.state.tables.RUN_TOMBSTONES_MIN", 1_000)
     state = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
     machine, delete = Machine(state), Command(delete_range={"limit": 1_000})
     list(machine.apply(entry(many(900), delete), 1))
