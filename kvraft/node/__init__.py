@@ -34,5 +34,6 @@ Shared by them:
     scan_results       the digest mismatches that scans have found
     ports              its I/O interfaces
     settings           timeouts and limits
+    lease_batches      how many leases and sessions end in one log entry
     connection_limits  each connection's part of a node-wide limit
 """

@@ -17,6 +17,7 @@ from kvraft.machine.machine import read_memory
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import calendar_time, fingerprints, keys
 from kvraft.machine.users.queues import outcomes
+from kvraft.node import lease_batches
 from kvraft.node.cells.host import Host, apply
 from kvraft.storage.interfaces import StateReader
 
@@ -225,9 +226,21 @@ class LeaseWatch:
             for lease_id, row in zip(lease_ids, response.rows, strict=True)
             if not row.HasField("value") or leases.Lease.of_row(lease_id, row.value).is_ending
         ]
-        if ended:
-            # The revision spares sessions that were opened after this check, perhaps with a new lease of that
-            # ID.
-            command = CellCommand(end_sessions={"lease_ids": ended, "through_revision": revision})
-            await apply(host, host.cell_id, command)
+        await self._end_sessions(ended, revision)
         return bool(ended)
+
+    async def _end_sessions(self, lease_ids: list[int], revision: int) -> None:
+        """Ends the sessions of these leases. The revision spares sessions that were opened after the check,
+        perhaps with a new lease of that ID."""
+        host = self._host
+        while batches := lease_batches.by_sessions(host.state, keys.BY_LEASE, lease_ids):
+            commands = [{"lease_ids": each, "through_revision": revision} for each in batches]
+            await apply(host, host.cell_id, *(CellCommand(end_sessions=each) for each in commands))
+            if len(batches) < lease_batches.SESSION_COMMANDS_MAX:
+                return
+            unfinished = batches[-1][-1]
+            if unfinished == lease_ids[0]:
+                # Its remaining sessions may be spared ones, so the next poll checks this lease again.
+                self._start = keys.BY_LEASE.slot_range(unfinished)[0]
+                return
+            lease_ids = lease_ids[lease_ids.index(unfinished) :]

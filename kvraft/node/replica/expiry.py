@@ -20,13 +20,16 @@ from collections.abc import Iterator
 from itertools import islice
 
 from kvraft.api.errors import RequestError
-from kvraft.internal.v1 import command_pb2
+from kvraft.internal.v1.command_pb2 import Command, ExpireCommand
 from kvraft.machine import clients, keyed_answers, leases
 from kvraft.machine.cells import shard_answers
 from kvraft.machine.results import Answer
 from kvraft.machine.users import due
 from kvraft.machine.users.accounts import gateway_leases
+from kvraft.machine.users.core.keys import BY_GATEWAY
+from kvraft.node import lease_batches
 from kvraft.node.core import Proposer
+from kvraft.node.lease_batches import CANDIDATES_MAX
 from kvraft.storage.interfaces import StateReader
 
 CHECK_INTERVAL_MS = 500
@@ -39,14 +42,12 @@ LEASES_AT_ONCE_MAX = 5_000
 CLIENTS_INTERVAL_MS = 60_000
 CLIENTS_AT_ONCE_MAX = 5_000
 """The most clients that one turn examines."""
-CANDIDATES_MAX = 100
-"""The most leases or clients in one entry. The next check, right after it is applied, finds the rest."""
 
 
 class Expiry:
     """The expiry checks of one replica."""
 
-    __slots__ = ("_clients_due_ms", "_grace_until_ms", "_is_proposed", "_last_client", "_led_ms", "due_ms")
+    __slots__ = ("_clients_due_ms", "_grace_until_ms", "_in_flight", "_last_client", "_led_ms", "due_ms")
 
     def __init__(self, now_ms: int) -> None:
         self.due_ms = now_ms
@@ -54,7 +55,8 @@ class Expiry:
         self._clients_due_ms = now_ms + CLIENTS_INTERVAL_MS
         self._last_client = 0
         """The ID after which the scan of clients continues."""
-        self._is_proposed = False
+        self._in_flight = 0
+        """The commands of the last check that have no result yet."""
         self._led_ms: int | None = None
         """The time of the previous check, if this node was the leader then."""
         self._grace_until_ms = 0
@@ -82,7 +84,7 @@ class Expiry:
         if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
             self._grace_until_ms = now_ms + GRACE_MS + slack_ms
         self._led_ms = now_ms if replica.knows_all_committed else None
-        if self._is_proposed or not replica.knows_all_committed:
+        if self._in_flight or not replica.knows_all_committed:
             return
         # The time at which the entry will be applied. The state's own clock stands still while the cell is
         # idle.
@@ -103,20 +105,22 @@ class Expiry:
         announces = corrects or (leaps and _has_leases(replica.state))
         if not (ended or gateways or idle or user_data or announces or answers_before):
             return
-        command = command_pb2.Command(
-            expire={
-                "term": replica.state.applied.term,  # the leader's own term (`knows_all_committed`)
-                "lease_ids": ended,
-                "gateway_lease_ids": gateways,
-                "client_ids": idle,
-                "user_data": user_data,
-                "answers_before": answers_before,
-            }
+        first = ExpireCommand(
+            lease_ids=ended,
+            gateway_lease_ids=gateways,
+            client_ids=idle,
+            user_data=user_data,
+            answers_before=answers_before,
         )
-        self._is_proposed = True
-        replica.submit(
-            command.SerializeToString(), grows_state=False, now_ms=now_ms, on_answer=self._on_answer
-        )
+        self._propose(replica, [first, *_further_commands(replica, first, due_leases)], now_ms)
+
+    def _propose(self, replica: Proposer, commands: list[ExpireCommand], now_ms: int) -> None:
+        """Submits commands together, so that they share a log entry."""
+        self._in_flight = len(commands)
+        for expire in commands:
+            expire.term = replica.state.applied.term  # the leader's own term (`knows_all_committed`)
+            encoded = Command(expire=expire).SerializeToString()
+            replica.submit(encoded, grows_state=False, now_ms=now_ms, on_answer=self._on_answer)
 
     def _idle_clients(self, state: StateReader, now_ms: int, clock_ms: int) -> list[int]:
         """Returns the idle clients in the next page of a scan. After the last page, it pauses for a
@@ -136,9 +140,22 @@ class Expiry:
     def _on_answer(self, answer: Answer | RequestError) -> None:
         """Checks again at once after a success, because more may be due, as of a lease with many keys. After
         a failure, the next regular check finds the same candidates."""
-        self._is_proposed = False
-        if isinstance(answer, Answer):
+        self._in_flight -= 1
+        if not self._in_flight and isinstance(answer, Answer):
             self.due_ms = 0
+
+
+def _further_commands(
+    replica: Proposer, first: ExpireCommand, due_leases: Iterator[int]
+) -> Iterator[ExpireCommand]:
+    """Yields the commands that continue where the first stops. There are none while the state is read from a
+    slow disk, because choosing them reads many rows within one turn."""
+    if replica.machine.reads_slowly:
+        return
+    for lease_ids in lease_batches.following(replica.state, first.lease_ids, due_leases):
+        yield ExpireCommand(lease_ids=lease_ids)
+    for lease_ids in lease_batches.by_sessions(replica.state, BY_GATEWAY, first.gateway_lease_ids)[1:]:
+        yield ExpireCommand(gateway_lease_ids=lease_ids)
 
 
 def _has_leases(state: StateReader) -> bool:

@@ -28,7 +28,7 @@ from kvraft.api.limits import (
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import plain
-from kvraft.node.replica.expiry import CANDIDATES_MAX
+from kvraft.node.lease_batches import CANDIDATES_MAX
 from kvraft.node.writes.proposals import size_refusal
 from kvraft.raft.types import Term
 from kvraft.rpc.core.rules import invalid

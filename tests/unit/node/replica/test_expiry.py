@@ -9,11 +9,13 @@ from collections.abc import Callable
 import pytest
 
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import GATEWAY_LEASE_TTL_MS
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import clients, erased_answers, kv, lease_commands, leases
 from kvraft.machine.clients import CLIENT_IDLE_MS
 from kvraft.machine.results import Answer, GrantLeaseResult, RegisterClientResult, RenewLeasesResult, Result
 from kvraft.machine.users import due
+from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.queues import queues
 from kvraft.node.protocols.divergence import DigestMessage
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
@@ -269,7 +271,7 @@ def test_only_one_proposal_is_in_flight(cluster: Cluster) -> None:
     assert cluster.expiries() == 1
 
 
-def test_many_leases_end_at_once_in_several_entries(cluster: Cluster) -> None:
+def test_many_leases_end_at_once_in_several_commands(cluster: Cluster) -> None:
     count = 2 * CANDIDATES_MAX + 1
     for _ in range(count):
         cluster.leader.replica.submit(
@@ -284,6 +286,43 @@ def test_many_leases_end_at_once_in_several_entries(cluster: Cluster) -> None:
 
     assert [len(each.lease_ids) for each in cluster.leader.expiries()] == [100, 100, 1]
     assert cluster.leader.lease_ids() == []
+
+
+def lease_with_keys(lease_id: int, count: int) -> list[Command]:
+    puts = [Command(put={"key": b"%d/%d" % (lease_id, each), "lease_id": lease_id}) for each in range(count)]
+    return [Command(grant_lease={"lease_id": lease_id, "ttl_ms": TTL_MS}), *puts]
+
+
+def entries_of_expiry(cluster: Cluster, commands: list[Command]) -> int:
+    """Applies the commands, and returns the number of log entries in which their leases expire."""
+    cluster.write(Command(list={"commands": commands}))
+    before = cluster.leader.replica.state.applied.index
+    cluster.run(max(TTL_MS, GATEWAY_LEASE_TTL_MS) + 2 * CHECK_INTERVAL_MS)
+    state = cluster.leader.replica.state
+    assert not any(any(each.due(state, leases.END_OF_TIME_MS)) for each in (leases, gateway_leases))
+    return state.applied.index - before
+
+
+@pytest.mark.parametrize(("count", "keys", "entries"), [(1_000, 1, 1), (200, 20, 2)])
+def test_leases_share_an_entry_unless_they_hold_many_keys(
+    cluster: Cluster, count: int, keys: int, entries: int
+) -> None:
+    commands = [each for lease_id in range(1, count + 1) for each in lease_with_keys(lease_id, keys)]
+    assert entries_of_expiry(cluster, commands) == entries
+
+
+@pytest.mark.parametrize("gateways", [1, 7])
+def test_an_entry_ends_500_sessions_of_gateways(cluster: Cluster, gateways: int) -> None:
+    hellos = (
+        {
+            "user_id": f"user{each}",
+            "device_id": "phone",
+            "lease_id": 1 + each % gateways,
+            "may_register": True,
+        }
+        for each in range(550)
+    )
+    assert entries_of_expiry(cluster, [Command(user_data={"connect_device": each}) for each in hellos]) == 2
 
 
 def test_a_lease_with_many_keys_ends_step_by_step_without_a_pause(
