@@ -7,6 +7,7 @@ from kvraft.storage.shard_digests cimport ShardDigests
 from kvraft.storage.state.tables cimport Table, Tombstones
 
 cdef Py_ssize_t _SCAN_WORK, _TOMBSTONES_PER_WORK, _USER_DATA
+cdef Py_ssize_t _ABSENT_KEYS_MAX, _CACHE_BYTES, _CACHED_ROW_BYTES_MAX
 cdef object _ABSENT, _UNVERIFIED
 
 cdef class LayeredState(RowAccess):

@@ -28,10 +28,10 @@ THAWED_ROWS_MAX = 8_192
 """The most rows that are moved at once into a table that no view needs any more, in a few milliseconds."""
 FROZEN_TABLES_MAX = 4
 """Beyond this number, reads are slow enough to justify a flush."""
-CACHE_BYTES = 4 << 20
-CACHED_ROW_BYTES_MAX = 256
+_CACHE_BYTES = 4 << 20
+_CACHED_ROW_BYTES_MAX = 256
 """Limits of the cache of small rows read from the engine, such as the user row that every send needs."""
-ABSENT_KEYS_MAX = 20_000
+_ABSENT_KEYS_MAX = 20_000
 """Misses that are cached. Each message looks for blocks and revocations, which most users do not have."""
 _SCAN_WORK, _TOMBSTONES_PER_WORK = 3, 3
 NEIGHBOR_BYTES, NEIGHBOR_BYTES_MAX = 8 << 10, 1 << 20
@@ -120,10 +120,10 @@ class LayeredState(RowAccess):
         row = self._reader.get(key)
         if row is None:
             is_verified = self._verify_miss(key, may_trust_miss)
-            if self._misses < ABSENT_KEYS_MAX and len(key) <= CACHED_ROW_BYTES_MAX:
+            if self._misses < _ABSENT_KEYS_MAX and len(key) <= _CACHED_ROW_BYTES_MAX:
                 self._cache[key] = None if is_verified else _UNVERIFIED
                 self._misses += 1
-        elif len(row) <= CACHED_ROW_BYTES_MAX and self._cache_bytes < CACHE_BYTES:
+        elif len(row) <= _CACHED_ROW_BYTES_MAX and self._cache_bytes < _CACHE_BYTES:
             self._cache[key] = row
             self._cache_bytes += len(key) + len(row) + ROW_OVERHEAD_BYTES
         return row
