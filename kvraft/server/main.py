@@ -13,7 +13,7 @@ import random
 import time
 from collections.abc import Callable, Coroutine, Set
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 import structlog
 
@@ -59,7 +59,8 @@ from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import CorruptionError, DamagedStateError, DataDirectoryError, StorageError
 from kvraft.storage.interfaces import StateStore
-from kvraft.storage.state import FIRST_GENERATION, open_state, receive_state
+from kvraft.storage.log.segmented_log import SegmentedLog
+from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_state, receive_state
 from kvraft.transport.interfaces import BatchingServer
 from kvraft.v1 import cluster_pb2
 from kvraft.wire import servers, transports
@@ -164,11 +165,20 @@ async def _serve(
                 return exit_codes.OK
             create_log(directory, identity, config)
         directory.remove_scratch()
+        data = _open_data(directory, config)
+        if data.scans.must_scan_first:
+            if ops is not None:
+                ops.note_data_open()
+            await _unless(stop_requested, data.scans.scan_first(data.state, supervisor))
+            if stop_requested.is_set():
+                data.state.close()
+                data.log.close()
+                return exit_codes.OK
         server = _Server(
             config,
             tls=tls,
             peer_port=peer_port,
-            directory=directory,
+            data=data,
             stop_requested=stop_requested,
             ops=ops,
             supervisor=supervisor,
@@ -178,6 +188,23 @@ async def _serve(
         return await server.run()
     finally:
         await peer_port.close()
+
+
+class _Data(NamedTuple):
+    """The open contents of the data directory."""
+
+    directory: DataDirectory
+    log: SegmentedLog
+    state: LayeredState
+    scans: ScanSchedule
+
+
+def _open_data(directory: DataDirectory, config: ServerConfig) -> _Data:
+    log = open_log(directory, config)
+    installed = log.recovered.installed_snapshot
+    generation = FIRST_GENERATION if installed is None else installed.generation
+    state = open_state(directory.state_directory, generation, configuration=log.identity.founders)
+    return _Data(directory, log, state, ScanSchedule(directory, generation))
 
 
 def _raft_settings(config: ServerConfig) -> Settings:
@@ -220,25 +247,19 @@ class _Server:
         *,
         tls: NodeTls,
         peer_port: PeerPort,
-        directory: DataDirectory,
+        data: _Data,
         stop_requested: asyncio.Event,
         ops: OpsEndpoint | None,
         supervisor: Supervisor,
     ) -> None:
-        """Opens the data directory, without serving yet."""
+        """Assembles the node, without serving yet."""
         self._ops, self._config = ops, config
         self._tls = tls
         self._peer_port = peer_port
-        self._directory = directory
-        self._log = open_log(directory, config)
+        directory, state = data.directory, data.state
+        self._directory, self._log, self._scans = directory, data.log, data.scans
         identity = self._identity = self._log.identity
         self._address_book = AddressBook(identity.founders, config.initial_members)
-        installed = self._log.recovered.installed_snapshot
-        state = open_state(
-            directory.state_directory,
-            FIRST_GENERATION if installed is None else installed.generation,
-            configuration=identity.founders,
-        )
         self._stop_requested, self._supervisor = stop_requested, supervisor
         self._role_changed = asyncio.Event()
         self._network = PeerNetwork(
@@ -255,10 +276,9 @@ class _Server:
             loop=asyncio.get_running_loop(),
             on_failure=self._on_disk_failure,
         )
-        self._scans = ScanSchedule(directory.path, self._disk, state, supervisor)
         self._tracing = _tracing(config)
         self._node = Node(lambda now_ms: self._make_replica(state, now_ms), tls.alarms)
-        self._scans.attach(self._node)
+        self._scans.attach(self._node, self._disk)
         self._mismatch = MismatchRecord(self._disk, self._node.replica.fence)
         self._backups: ScheduledBackups | None = None
         self._logged_alarms: Set[tuple[cluster_pb2.AlarmKind, int]] = frozenset()

@@ -5,7 +5,7 @@
     state/<generation>/DAMAGED  what was found; the node is fenced, or exits, for as long as it has that state
 
 A damaged page can crash the process inside LMDB, but not a scan. After one crash, the node therefore scans at
-once. After another, it scans before it uses its state.
+once. After another, it scans before it uses its state, and resumes that scan if it is interrupted.
 """
 
 from __future__ import annotations
@@ -13,8 +13,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import faulthandler
+import math
 import os
 import time
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -25,13 +28,14 @@ from kvraft.node.disk_threads import ThreadedDisk
 from kvraft.node.node import Node
 from kvraft.node.scans import Scan
 from kvraft.process.supervisor import Supervisor
-from kvraft.storage.chunks import chunks
-from kvraft.storage.data_directory import write_atomically
+from kvraft.storage.data_directory import DataDirectory, write_atomically
 from kvraft.storage.errors import CorruptionError, DamagedStateError, DigestMismatchError
-from kvraft.storage.interfaces import StateStore
-from kvraft.storage.state.generations import DAMAGED
+from kvraft.storage.state import LayeredState, resumable_scan
+from kvraft.storage.state.generations import DAMAGED, generation_path
 
 CHECK_S = 1.0
+REPORT_S = 5.0
+"""How often the scan at start-up reports its progress."""
 DELAY_S_MAX = 600.0
 """After a start or a failure, the members resume their overdue scans this far apart."""
 SCAN = "scanning the state"
@@ -42,14 +46,14 @@ logger = structlog.get_logger(__name__)
 class ScanSchedule:
     """The scheduled scans of one node."""
 
-    def __init__(
-        self, data_directory: Path, disk: ThreadedDisk, state: StateStore, supervisor: Supervisor
-    ) -> None:
+    def __init__(self, directory: DataDirectory, generation: int) -> None:
         """Runs before the state is used. Raises CorruptionError if the node has crashed even while fenced."""
-        self._disk, self._descriptor = disk, -1
-        self._scanned, self._crashes = data_directory / "SCANNED", data_directory / "CRASHES"
+        self._directory, self._descriptor = directory, -1
+        self._state_path: Callable[[], Path] = partial(generation_path, directory.state_directory, generation)
+        """Returns the directory of the current generation."""
+        self._scanned, self._crashes = directory.path / "SCANNED", directory.path / "CRASHES"
         self._crash_count = _read(self._crashes).count("Fatal Python error")
-        self._finding = _read(disk.state_path / DAMAGED)
+        self._finding = _read(self._state_path() / DAMAGED)
         self._mismatch: DigestMismatchError | None = None
         """The fence decides whether this finding of the scan at start-up is damage."""
         with contextlib.suppress(OSError):
@@ -62,23 +66,40 @@ class ScanSchedule:
             self._record_damage(self._finding)
         elif self._crash_count:
             logger.warning("this node has crashed, so it scans its state", tracebacks=_read(self._crashes))
-        if self._crash_count > 1:
-            try:
-                with contextlib.closing(state.view()) as view:
-                    for _ in chunks(view.consume()):
-                        supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
-            except DigestMismatchError as error:
-                self._mismatch = error
-                self._forget_crashes()
-            except DamagedStateError as error:
-                self._record_damage(str(error))
-            else:
-                self._forget_crashes()  # or every start would scan, until a paced scan has finished
 
-    def attach(self, node: Node) -> None:
+    @property
+    def must_scan_first(self) -> bool:
+        """Whether `scan_first` must finish before the state is used."""
+        return self._crash_count > 1
+
+    async def scan_first(self, state: LayeredState, supervisor: Supervisor) -> None:
+        """Scans at full speed. It reads in the event loop, so that the loop responds to the liveness probe
+        exactly as long as the scan advances. Raises StorageError, except for damage."""
+        reported_s = -math.inf
+        try:
+            with contextlib.closing(resumable_scan.verify(state, self._state_path())) as steps:
+                for rows in steps:
+                    if time.monotonic() - reported_s >= REPORT_S:
+                        reported_s = time.monotonic()
+                        logger.info("scanning the state before using it", rows=rows)
+                        supervisor.notify("WATCHDOG=1")
+                        supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
+                    await asyncio.sleep(0)
+        except DigestMismatchError as error:
+            self._mismatch = error
+            self._forget_crashes()
+        except DamagedStateError as error:
+            self._record_damage(str(error))
+        else:
+            self._forget_crashes()  # or every start would scan, until a paced scan has finished
+
+    def attach(self, node: Node, disk: ThreadedDisk) -> None:
         """Fences the node if its state is known to be damaged, so it must precede the first turn."""
-        with contextlib.suppress(FileNotFoundError):
+        self._state_path = lambda: disk.state_path
+        try:
             node.scans.verified_s = self._scanned.stat().st_mtime
+        except FileNotFoundError:
+            node.scans.verified_s = self._directory.created_s
         if self._finding:
             node.replica.fence.close_damaged(self._finding)
         node.replica.fence.on_damage = self._record_damage
@@ -89,7 +110,7 @@ class ScanSchedule:
         """Logs a finding, and stores it if the disk allows."""
         logger.critical("stored data is corrupt; this node neither leads nor serves", error=finding)
         with contextlib.suppress(OSError):
-            write_atomically(self._disk.state_path / DAMAGED, finding.encode())
+            write_atomically(self._state_path() / DAMAGED, finding.encode())
             self._forget_crashes()
         self._finding, self._crash_count = finding, 0
 
@@ -102,8 +123,6 @@ class ScanSchedule:
         # Multiples of the golden ratio spread any number of cells evenly.
         interval_s, offset = config.scan_interval_ms / 1_000, cluster_id % 1_000 / 1_000 + 1.618 * config.cell
         recorded_s, waits_from_s, has_crashed = node.scans.verified_s, time.monotonic(), self._crash_count > 0
-        if not self._scanned.exists():
-            await asyncio.to_thread(self._record_scan, recorded_s)
         results, retry_s = node.replica.scan_results, 0.0
         while True:
             is_wanted = has_crashed or (results.is_scan_wanted and time.monotonic() >= retry_s)

@@ -146,6 +146,11 @@ class DataDirectory:
         return self.path / "MIGRATION"
 
     @property
+    def created_s(self) -> float:
+        """When the directory was created or migrated, in Unix time. Raises OSError."""
+        return (self.path / _FORMAT).stat().st_mtime
+
+    @property
     def is_initialised(self) -> bool:
         """Whether the log has been created, which commits a node's first start. Raises OSError."""
         # Not `Path.glob`, which treats an unreadable directory as empty.

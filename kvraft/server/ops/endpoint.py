@@ -39,6 +39,7 @@ class OpsEndpoint:
     def __init__(self, address: str) -> None:
         """Raises AddressError."""
         self._subject: Subject | None = None
+        self._is_data_open = False
         self._node_loop = asyncio.get_running_loop()
         self._listening = listen(address)
         self.pulse = LoopLag()
@@ -60,7 +61,12 @@ class OpsEndpoint:
 
     def show(self, subject: Subject | None) -> None:
         """Lets this node be seen, which has started; None: it ends."""
-        self._subject = subject
+        self._subject, self._is_data_open = subject, subject is not None
+
+    def note_data_open(self) -> None:
+        """Passes the startup probe before `show`, for a step of the start that may outlast that probe. The
+        step must let the loop run, because the liveness probe watches it from now on."""
+        self._is_data_open = True
 
     def close(self) -> None:
         """Ends the thread."""
@@ -108,7 +114,7 @@ class OpsEndpoint:
 
     async def _livez(self, _: Request) -> Response:
         # Reading its data may keep the loop of a node that starts for longer.
-        late_s = 0.0 if self._subject is None else self.pulse.late_s
+        late_s = self.pulse.late_s if self._is_data_open else 0.0
         return _checked({"loop": late_s < HANGS_S})
 
     async def _readyz(self, _: Request) -> Response:
@@ -124,7 +130,7 @@ class OpsEndpoint:
         return _checked({**checks, "auth": authority.is_enabled} if authority.is_required else checks)
 
     async def _startupz(self, _: Request) -> Response:
-        return _checked({"started": self._subject is not None})
+        return _checked({"started": self._is_data_open})
 
     async def _stacks(self, _: Request) -> Response:
         return Response(debugging.stacks())

@@ -19,6 +19,7 @@ Modules:
     engine                    the storage engine interface
     lmdb_engine, lmdb_errors  its LMDB implementation
     lmdb_pages                reads and verifies the pages of a long scan
+    resumable_scan            verifies a state before it is used, across restarts
     map_size                  the size of LMDB's memory map
     sizes                     bytes by kind of data and by shard
     meta_records              checksummed metadata
