@@ -25,10 +25,10 @@ if TYPE_CHECKING:
 
 PERIOD_MS, PERIOD_MS_MAX = 500, 4_000
 """The period for timeouts of up to 2 s, and the longest one."""
-EXPIRY_MARGIN_MS = 100
-"""A client cancels an expired call itself, which can arrive before the deadline on the node's clock."""
 IN_FLIGHT_MIN, IN_FLIGHT_MAX = 16, 512
 """The maximum leaves half of a connection's streams to the refusals."""
+CROWD_MIN = 128
+"""With this many calls in flight, others may be waiting in the client or in the socket."""
 STATUS = to_status(errors.overloaded("this connection sends more writes than can be applied in time", 1_000))
 
 
@@ -62,9 +62,12 @@ class Intake:
         return admitted
 
     def note_failure(self, reason: Reason | None, left_ms: int) -> None:
-        """Counts a call that has failed, or has no `reason` because its caller has left. A cancellation
-        long before the deadline shows no overload."""
-        self.wasted += reason is Reason.OVERLOADED or (reason is None and left_ms <= EXPIRY_MARGIN_MS)
+        """Counts a call that has failed, or has no `reason` because its caller has left.
+
+        A cancellation long before the deadline shows an overload only in a crowd. A call can then be much
+        older than it seems, because Go's gRPC computes its timeout before it waits for a stream."""
+        may_have_expired = left_ms <= 2 * self._period_ms or self.in_flight >= CROWD_MIN
+        self.wasted += reason is Reason.OVERLOADED or (reason is None and may_have_expired)
 
 
 class Intakes:

@@ -45,3 +45,11 @@ def test_calls_that_are_refused_after_decoding_use_up_the_limit() -> None:
         intake.wasted += count
         decoded += count
     assert 0 < decoded <= 50
+
+
+def test_a_crowd_of_calls_that_expire_before_their_stated_deadlines_is_limited() -> None:
+    intake = Intake(0)
+    intake.in_flight = 1_000
+    for _ in range(100):
+        intake.note_failure(None, left_ms=1_900)
+    assert intake.admit(1_000, PERIOD_MS) == 0
