@@ -102,9 +102,9 @@ def deadline_ms_of(stream: Stream) -> int:
 def end_of_cohort(requests: list[tuple[Stream, bytes]], start: int, now_ms: int) -> int:
     """Returns the position of the first call after `start` that has another patience."""
     high_ms = (1 << patience(deadline_ms_of(requests[start][0]) - now_ms)) - 1
-    low_ms = high_ms // 2
+    low_ms = (high_ms + 1) // 2
     for end in range(start + 1, len(requests)):
         timeout_ms = deadline_ms_of(requests[end][0]) - now_ms
-        if not low_ms < timeout_ms <= high_ms:
+        if not low_ms <= max(0, timeout_ms) <= high_ms:
             return end
     return len(requests)
