@@ -58,6 +58,8 @@ export class Model {
   /** What the server has no record of, for the conversations that a reload has removed until they return. */
   readonly #remembered = new Map<string, ConversationRow>();
   #journal: (() => void)[] | undefined;
+  /** The newest entry that has been delivered or confirmed since the last read began. */
+  #liveRevision = 0;
 
   constructor(store: Store, userId: string) {
     this.store = store;
@@ -98,6 +100,7 @@ export class Model {
   async read<T>(task: (replay: () => void) => Promise<T>): Promise<T> {
     const journal: (() => void)[] = [];
     this.#journal = journal;
+    this.#liveRevision = 0;
     try {
       return await task(() => {
         for (const change of journal) change();
@@ -313,9 +316,13 @@ export class Model {
     );
   }
 
-  /** Removes all conversations for a reload. A marker beyond the server's `revision` is from another history. */
-  discardAll(revision: number): void {
+  /**
+   * Removes all conversations for a reload. A marker beyond the server's revision is from another history. An entry
+   * that has arrived during the read can be newer than the response.
+   */
+  discardAll(responseRevision: number): void {
     const { store } = this;
+    const revision = Math.max(responseRevision, this.#liveRevision);
     store.clear(GONE);
     for (const key of store.rows(PLAINTEXT_INDEX).keys()) this.plaintexts.doubt(key, 0);
     for (const [key, read] of store.rows(UNSENT_READS)) if (read > revision) store.set(UNSENT_READS, key, undefined);
@@ -372,6 +379,7 @@ export class Model {
   }
 
   #append(key: string, row: MessageRow, isDelivery = false): void {
+    this.#liveRevision = Math.max(this.#liveRevision, row.revision);
     if (this.conversation(key).from === undefined) this.update(key, { from: row.revision });
     this.#insert(key, row, isDelivery);
   }

@@ -681,6 +681,42 @@ test("a disappearing message causes a read only if the unread count or the last 
   assert.equal(await readsIn(9_000), 0);
 });
 
+/** Makes the next Synchronize wait, and then reload at a revision. Returns the function that lets it respond. */
+function holdReload(gateway, revision) {
+  const { Synchronize } = gateway.handlers;
+  gateway.handlers.Synchronize = (request) => ({ ...Synchronize(request), header: { revision } });
+  gateway.mustReload = true;
+  return gateway.hold("Synchronize");
+}
+
+const sentMarkers = (gateway) => gateway.requests("MarkRead").map(({ throughRevision }) => throughRevision);
+
+test("a reload keeps the read marker of a message that is newer than its response", async (t) => {
+  const gateway = new Gateway(t);
+  const release = holdReload(gateway, 4n);
+  const { bob } = await gateway.openBob();
+  gateway.history = [entry(5, "hello")];
+  await gateway.deliver(...gateway.history);
+  bob.markRead();
+  await release();
+  assert.deepEqual(sentMarkers(gateway), [5n]);
+  assert.equal(bob.state.get().unreadCount, 0);
+});
+
+test("a reload drops a read marker that is set meanwhile on a message of another history", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  await gateway.deliver(entry(90, "former"));
+  const release = holdReload(gateway, 4n);
+  await gateway.reconnect(chat);
+  bob.markRead();
+  gateway.history = [entry(5, "hello")];
+  await gateway.deliver(...gateway.history);
+  await release();
+  assert.deepEqual(sentMarkers(gateway), []);
+  assert.equal(bob.state.get().unreadCount, 1);
+});
+
 test("hostile IDs and contents are plain data", async (t) => {
   const gateway = new Gateway(t);
   const first = await gateway.open();
