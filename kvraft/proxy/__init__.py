@@ -7,6 +7,7 @@ Modules:
     pool         connections to the nodes, shared by all callers
     routing      chooses the node for a stream
     health       monitors the nodes of a cell
+    leader       caches the address of a cell's leader
     cells        chooses the cell for a user or group
     batch_calls  batches the calls that a Pipeline cannot carry
     cache        serves stale reads from memory

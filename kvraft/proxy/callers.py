@@ -239,7 +239,8 @@ class Caller:
     async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
         """Yields the responses of a server stream. Raises KvraftError."""
         known = method_of(method)
-        endpoint = await self.route(path=known.path).find()
+        route = self.route(path=known.path)
+        endpoint = route.pool.endpoint(await route.find_address(fails_fast=True), route.headers)
         call = endpoint.stream(known, request)
         try:
             with self.busy():

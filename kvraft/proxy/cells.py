@@ -24,7 +24,7 @@ from kvraft.client.errors import KvraftError, Unauthenticated
 from kvraft.client.shard_map import Cell, ShardMap
 from kvraft.client.wire.cell_map import fetch_map, is_same_cluster, may_contact
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import HealthMonitor
+from kvraft.proxy.health import BUSY_S, HealthMonitor
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.cell_pb2 import GetShardMapResponse
@@ -261,16 +261,16 @@ class CellDirectory:
     async def _watch_home(self) -> None:
         """Health checks need no token, so this also works while no request arrives."""
         while True:
-            candidates = self._others() if self.home.health.is_down and self.default.health.is_down else []
-            for nodes in candidates:
-                nodes.health.check()
-            since_s = asyncio.get_running_loop().time()
-            await HealthMonitor.wait(*(nodes.health for nodes in (self.home, self.default, *candidates)))
-            healthy = [each for each in candidates if each.health.has_responded(since_s, needs_leader=True)]
+            if self.home.health.is_down and self.default.health.is_down:
+                cells = {nodes.health: nodes for nodes in (self.home, *self._others())}
+                if found := await HealthMonitor.first_to_respond(
+                    *cells, needs_leader=True, patience_s=BUSY_S
+                ):
+                    self._use(cells[found])
+            else:
+                await HealthMonitor.wait(self.home.health, self.default.health)
             if not self.home.health.is_down:
                 self._use(self.home)
-            elif healthy:
-                self._use(healthy[0])
 
     def _use(self, default: Nodes) -> None:
         previous, self.default = self.default, default

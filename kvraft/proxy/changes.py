@@ -15,6 +15,7 @@ from kvraft.client.kv.watch import Event, EventKind, KeyFeed, Watch
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.following import follow
 from kvraft.proxy.backend import Caller
+from kvraft.proxy.routing import WAIT_SHARE
 from kvraft.v1 import common_pb2, kv_pb2
 
 Update = tuple[int, tuple[Event, ...]]
@@ -61,8 +62,11 @@ class Changes:
         """Yields an update as soon as the watch has begun, and then one for each response. Raises
         KvraftError; another call resumes the watch."""
         with self._caller.waiting(path="/kvraft.v1.KvService/Watch") as route:
-            await route.find_address()  # the watch starts there, but may need the history of any node
-            async with aclosing(follow(route.failover, self._feed)) as updates:
+            failover = route.failover
+            attempts = failover.attempts()
+            # The watch starts at a healthy node, but may need the history of any.
+            await route.find_address(failover.timeout_s * WAIT_SHARE)
+            async with aclosing(follow(failover, self._feed, attempts)) as updates:
                 async for update in updates:
                     yield update
 

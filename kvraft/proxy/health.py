@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 import grpc.aio
 from grpc_health.v1.health_pb2 import HealthCheckResponse
@@ -30,6 +32,8 @@ INTERVAL_S_MIN = 0.1
 """Between the checks of one node, however many calls need them."""
 _UNKNOWN, _SERVING, _TIMED_OUT = "has not responded yet", "serving", "does not respond in time"
 _NOT_SERVING = "responds, but has no leader or is not ready; see its /readyz"
+_CONNECTION_TIMEOUT = re.compile("timed out|timeout|endpoint closing", re.IGNORECASE)
+"""After gRPC has given up on a handshake or a ping, it fails calls at once, but the node may only hang."""
 
 
 def _now_s() -> float:
@@ -42,11 +46,12 @@ async def _ask(pool: Pool, address: str, timeout_s: float) -> str:
     try:
         response = await answer(call(b"", metadata=headers_for("")), timeout_s)
     except grpc.aio.AioRpcError as status:
-        if status.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
+        details = status.details() or status.code().name
+        if status.code() is grpc.StatusCode.DEADLINE_EXCEEDED or _CONNECTION_TIMEOUT.search(details):
             return _TIMED_OUT
         if status.code() is grpc.StatusCode.UNIMPLEMENTED:
             return "not the client port of a node"
-        return cause_of_connect_failure(status.details() or status.code().name, address)
+        return cause_of_connect_failure(details, address)
     is_serving = HealthCheckResponse.FromString(response).status == HealthCheckResponse.SERVING
     return _SERVING if is_serving else _NOT_SERVING
 
@@ -81,7 +86,8 @@ class HealthMonitor:
         self._current = current
         self._nodes = {address: _Node() for address in pool.addresses}
         self._checks: dict[str, asyncio.Task[None]] = {}
-        self._waiters: dict[asyncio.Future[None], None] = {}
+        self._waiters: dict[asyncio.Future[None], bool] = {}
+        """For each, whether a failed check wakes it too."""
         self._repeating: asyncio.Task[None] | None = None
         self._is_closed = False
         self.is_down = False
@@ -109,15 +115,12 @@ class HealthMonitor:
         """Makes a node pass another check before it is selected."""
         self._nodes[address].checked_s = -math.inf
 
-    def has_responded(self, since_s: float, *, needs_leader: bool) -> bool:
-        """Returns whether a node has responded since then. With `needs_leader`, only SERVING counts."""
-        accepted = (_SERVING,) if needs_leader else (_SERVING, _NOT_SERVING)
-        return any(node.result in accepted and node.checked_s >= since_s for node in self._nodes.values())
+    def _results(self, since_s: float) -> set[str]:
+        return {node.result if node.checked_s >= since_s else _UNKNOWN for node in self._nodes.values()}
 
-    @property
-    def is_refusing(self) -> bool:
-        """Whether every node has failed its check outright, so that none is merely slow."""
-        return all(node.has_failed and node.result != _TIMED_OUT for node in self._nodes.values())
+    def has_refused(self, since_s: float) -> bool:
+        """Returns whether every node has failed a check outright since then, so that none is merely slow."""
+        return self._results(since_s).isdisjoint((_UNKNOWN, _SERVING, _TIMED_OUT))
 
     def describe(self) -> dict[str, str]:
         """Returns the last result for each address."""
@@ -167,8 +170,7 @@ class HealthMonitor:
                 self.select(self._current)
         if self.is_down != was_down:
             self.on_change()
-        elif node.result in (_SERVING, _NOT_SERVING):
-            self.wake()
+        self.wake(is_failure=node.result not in (_SERVING, _NOT_SERVING))
 
     def _suspect(self, node: _Node, due_s: float, others: Sequence[str]) -> None:
         if not node.is_suspect:
@@ -178,18 +180,36 @@ class HealthMonitor:
                 self._start(other, due_s, age_s=0)
             self.wake()
 
-    def wake(self) -> None:
-        """Ends every `wait` for this cell."""
-        for waiter in self._waiters:
-            if not waiter.done():
+    def wake(self, *, is_failure: bool = False) -> None:
+        """Ends the waits for this cell."""
+        for waiter, wants_failures in self._waiters.items():
+            if (wants_failures or not is_failure) and not waiter.done():
                 waiter.set_result(None)
 
     @staticmethod
-    async def wait(*monitors: HealthMonitor) -> None:
-        """Keeps the cells checked until a node responds or becomes suspect, or a cell goes down."""
+    async def first_to_respond(
+        *monitors: HealthMonitor, needs_leader: bool, patience_s: float = 0
+    ) -> HealthMonitor | None:
+        """Checks cells, and returns the first with a node that responds or, with `needs_leader`, is healthy.
+        Returns None after `patience_s`; without it, after `BUSY_S` or once all have refused."""
+        began_s, accepted = _now_s(), {_SERVING} if needs_leader else {_SERVING, _NOT_SERVING}
+        for monitor in monitors:
+            monitor.check(age_s=0)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(patience_s or BUSY_S):
+                while True:
+                    await HealthMonitor.wait(*monitors)
+                    found = next((each for each in monitors if each._results(began_s) & accepted), None)
+                    if found or (not patience_s and all(each.has_refused(began_s) for each in monitors)):
+                        return found
+        return None
+
+    @staticmethod
+    async def wait(*monitors: HealthMonitor, wants_failures: bool = True) -> None:
+        """Keeps the cells checked until a check ends, a node becomes suspect, or a cell goes down."""
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         for monitor in monitors:
-            monitor._waiters[waiter] = None
+            monitor._waiters[waiter] = wants_failures
             if monitor._repeating is None or monitor._repeating.done():
                 monitor._repeating = asyncio.create_task(monitor._repeat())
         try:

@@ -1,8 +1,5 @@
 """Chooses a node within a cell. All callers share what is known about the leader and about healthy nodes, so
-the cost of discovery does not grow with their number.
-
-The search for the leader is the client library's (`LeaderTracker`). This module caches its result, and gives
-each caller a route that adds the caller's token.
+the cost of discovery does not grow with their number. Each caller gets a route that adds its token.
 """
 
 from __future__ import annotations
@@ -15,9 +12,6 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
-from typing import NamedTuple
-
-import structlog
 
 from kvraft.api.authorization import CLIENT_HEADER
 from kvraft.api.reasons import Reason
@@ -25,37 +19,22 @@ from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
-from kvraft.client.wire.leader import RECHECK_S, LeaderTracker, is_rejection
 from kvraft.client.wire.pacing import Pacing
 from kvraft.client.wire.stalls import monitored
 from kvraft.client.wire.token import Headers
-from kvraft.proxy.health import HealthMonitor
+from kvraft.proxy.health import INTERVAL_S_MIN, HealthMonitor
+from kvraft.proxy.leader import LeaderCache, Target
 from kvraft.proxy.pool import Pool, PooledFailover, headers_for, new_client_id
 from kvraft.tls.files import TlsFiles
 from kvraft.v1.common_pb2 import ResponseHeader
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest
 
-LEADER_S = 1.0
-"""How long the leader's address is cached."""
 FOLLOW_S = 5.0
 """The minimum time between two attempts to move end users' calls to the leader."""
-LEADER_CHECK_S = 3.0
-"""How often a stream at the leader checks for a new leader."""
 WAIT_SHARE = 0.9
 """The share of a call's remaining time that it waits for a node. The rest is for its attempt."""
 STREAMS_PER_TURN = 500
 """Consecutive streams that go to one node before the next node takes its turn."""
-RELAY_S = 30.0
-"""How long a relay is used and reported after its last lookup."""
-
-_log = structlog.get_logger(__name__)
-
-
-class Target(NamedTuple):
-    """The leader, or a follower that relays to it."""
-
-    address: str
-    is_relay: bool = False
 
 
 class Nodes:
@@ -71,7 +50,7 @@ class Nodes:
         """For the content of files, which must neither fill memory nor delay messages."""
         self.current = PooledFailover(self.calls, headers_for(""))
         """Tracks the node that end users' calls go to."""
-        self.leader = _LeaderCache(self.calls)
+        self.leader = LeaderCache(self.calls)
         count = len(self.calls.addresses)
         self.health = HealthMonitor(self.calls, self.current)
         self._turns = [PooledFailover(self.calls, headers_for("")) for _ in range(count)]
@@ -110,10 +89,7 @@ class Nodes:
         return monitored(self.streams, address, partial(self._probed, address, route), interrupt)
 
     def _probed(self, address: str, route: LeaderRoute | NodeRoute) -> tuple[Endpoint, Sequence[Endpoint]]:
-        # With the stream's client ID, a probe that is overtaken by a renewal would restore the old token.
-        headers = tuple(
-            (name, new_client_id() if name == CLIENT_HEADER else value) for name, value in route.headers
-        )
+        headers = _probe_headers(route)
         return self.calls.endpoint(address, headers), PooledFailover(self.calls, headers).endpoints
 
     def assign(self) -> Failover:
@@ -137,70 +113,9 @@ class Nodes:
         await self.calls.close()
 
 
-class _LeaderCache:
-    """The leader's address. The gateway has no permissions, so a lookup uses the token of a caller."""
-
-    def __init__(self, pool: Pool) -> None:
-        self._pool = pool
-        self._target = Target("")
-        self._found_s = -math.inf
-        self._is_forgotten = False
-        self._lookup: asyncio.Task[Target | KvraftError] | None = None
-
-    @property
-    def is_unreachable(self) -> bool:
-        """Whether a recent lookup has found a leader that only its followers reach."""
-        return self._target.is_relay and asyncio.get_running_loop().time() - self._found_s < RELAY_S
-
-    async def find(self, headers: Headers, timeout_s: float | None = None) -> Target:
-        """Raises Unavailable without a leader, or the error for the caller's token."""
-        age_s = asyncio.get_running_loop().time() - self._found_s
-        if not self._is_forgotten and (age_s < LEADER_S or self.is_unreachable):
-            # A lookup waits for an unreachable leader, so it runs in the background.
-            if age_s >= RECHECK_S and (self._lookup is None or self._lookup.done()):
-                self._lookup = asyncio.create_task(self._look_up(headers))
-            return self._target
-        earlier = self._lookup
-        if self._lookup is None or self._lookup.done():
-            self._lookup = asyncio.create_task(self._look_up(headers))
-        has_other_token = self._lookup is earlier
-        try:
-            async with asyncio.timeout(timeout_s):
-                found = await asyncio.shield(self._lookup)
-                if has_other_token and isinstance(found, KvraftError) and is_rejection(found):
-                    found = await self._look_up(headers)
-        except TimeoutError:
-            raise Unavailable("no leader was found in time", reason=Reason.NO_LEADER.name) from None
-        if isinstance(found, KvraftError):
-            raise copy.copy(found)
-        return found
-
-    async def _look_up(self, headers: Headers) -> Target | KvraftError:
-        leader = LeaderTracker(PooledFailover(self._pool, headers), verifies=True)
-        try:
-            found = await leader.find()
-        except KvraftError as error:
-            return error
-        finally:
-            await leader.close()
-        if found.is_relay and not self._target.is_relay:
-            _log.warning("the leader is unreachable; relaying through a follower", follower=found.address)
-        elif self._target.is_relay and not found.is_relay:
-            _log.info("the leader is reachable again", leader=found.address)
-        self._target, self._is_forgotten = Target(found.address, found.is_relay), False
-        self._found_s = asyncio.get_running_loop().time()
-        return self._target
-
-    def forget(self, address: str) -> None:
-        """Notes that a node has failed or is no longer the leader."""
-        if address == self._target.address:
-            self._is_forgotten = True
-
-    async def close(self) -> None:
-        """Cancels the lookup in progress."""
-        if self._lookup is not None:
-            self._lookup.cancel()
-            await asyncio.wait((self._lookup,))
+def _probe_headers(route: LeaderRoute | NodeRoute) -> Headers:
+    """With the stream's client ID, a probe that is overtaken by a renewal would restore the old token."""
+    return tuple((name, new_client_id() if name == CLIENT_HEADER else value) for name, value in route.headers)
 
 
 class LeaderRoute:
@@ -233,18 +148,21 @@ class LeaderRoute:
     async def wait_for_successor(self, endpoint: Endpoint) -> None:
         """Waits until a stream should leave its node: that has stalled, another leads, or the leader no
         longer needs a relay."""
-        has_stalled, used = asyncio.Event(), Target(endpoint.address, endpoint.is_relay)
-        with self._nodes.on_stall(endpoint.address, self, has_stalled.set):
-            while True:
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(LEADER_CHECK_S):
-                        await has_stalled.wait()
-                    self.leave(endpoint)
-                    return
-                with suppress(KvraftError):
-                    found = await self._nodes.leader.find(self.headers)
-                    if found != used and not found.is_relay and not (used.is_relay and self._has_workers):
-                        return
+        should_leave, used = asyncio.Event(), Target(endpoint.address, endpoint.is_relay)
+
+        def on_stall() -> None:
+            self.leave(endpoint)
+            should_leave.set()
+
+        def on_found(found: Target) -> None:
+            if found != used and not found.is_relay and not (used.is_relay and self._has_workers):
+                should_leave.set()
+
+        with (
+            self._nodes.on_stall(endpoint.address, self, on_stall),
+            self._nodes.leader.watched(on_found, partial(_probe_headers, self)),
+        ):
+            await should_leave.wait()
 
 
 class NodeRoute:
@@ -268,17 +186,19 @@ class NodeRoute:
             self._nodes, self._turn = nodes, nodes.assign()
         return self._nodes.health.select(self._turn)
 
-    async def find_address(self, timeout_s: float | None = None) -> str:
-        """Returns the node's address. Raises Unavailable after the timeout, by default the gateway's."""
-        if (address := self._select()) is None:
-            try:
-                async with asyncio.timeout(self.pool.timeout_s if timeout_s is None else timeout_s):
-                    while address is None:
-                        await HealthMonitor.wait(self._nodes.health)
-                        address = self._select()
-            except TimeoutError:
-                raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name) from None
-        return address
+    async def find_address(self, timeout_s: float | None = None, *, fails_fast: bool = False) -> str:
+        """Returns the node's address. Raises Unavailable after the timeout, by default the gateway's, or with
+        `fails_fast` once all nodes have refused."""
+        if (address := self._select()) is not None:
+            return address
+        since_s = asyncio.get_running_loop().time() - INTERVAL_S_MIN
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self.pool.timeout_s if timeout_s is None else timeout_s):
+                while not (fails_fast and self._nodes.health.has_refused(since_s)):
+                    await HealthMonitor.wait(self._nodes.health, wants_failures=fails_fast)
+                    if (address := self._select()) is not None:
+                        return address
+        raise Unavailable("no node is reachable", reason=Reason.CONNECT_FAILED.name)
 
     def forget(self, address: str) -> None:
         """Notes that the node at an address has failed."""

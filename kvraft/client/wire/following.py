@@ -14,6 +14,7 @@ import grpc
 from google.protobuf.message import Message
 
 from kvraft.client.errors import Compacted, KvraftError, Unavailable
+from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.stalls import on_stall
@@ -93,10 +94,11 @@ class Feed(ABC, Generic[ResponseT, ChangeT]):
 
 
 async def follow(
-    failover: Failover, feed: Feed[ResponseT, ChangeT]
+    failover: Failover, feed: Feed[ResponseT, ChangeT], attempts: Attempts | None = None
 ) -> AsyncGenerator[tuple[int, tuple[ChangeT, ...]], None]:
-    """Yields each revision once and in order, across failovers. Raises KvraftError."""
-    attempts = failover.attempts()
+    """Yields each revision once and in order, across failovers. `attempts`: those of `failover`, if their
+    timeout is already running. Raises KvraftError."""
+    attempts = attempts or failover.attempts()
     compacted: dict[str, int] = {}
     while True:
         endpoint = await attempts.next()

@@ -28,9 +28,10 @@ from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.gateway.slots import kind_of
 from kvraft.proxy.admission import Admission, Kind
+from kvraft.proxy.leader import Target
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.problems import Problem, as_node
-from kvraft.proxy.routing import Nodes, Target
+from kvraft.proxy.routing import Nodes
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 
 HEARTBEAT_S = 0.5
@@ -321,9 +322,13 @@ class CellStream:
         self._requests.append(MultiplexRequest(gateway_key=self._owner.key))
         self._request_bytes, self._silent_s = 0, 0.0
         self._has_requests.set()
-        tasks = [
-            asyncio.create_task(each) for each in (self._read(call), self._write(call), self._watch(target))
-        ]
+        parts = (
+            self._read(call),
+            self._write(call),
+            self._send_heartbeats(),
+            self._await_better_route(target),
+        )
+        tasks = [asyncio.create_task(each) for each in parts]
         try:
             done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
@@ -379,32 +384,30 @@ class CellStream:
                 return
             await asyncio.sleep(RETRY_S[0])
 
-    async def _watch(self, target: Target) -> None:
-        """Sends heartbeats. Returns if the node has hung, a better route exists, or no connection is left."""
-        lookup: asyncio.Task[Target] | None = None
-        try:
-            while self._silent_s < SILENCE_S:
-                await asyncio.sleep(HEARTBEAT_S)
-                self._silent_s += HEARTBEAT_S  # counted, so that a pause of this process is no silence
-                if not self._requests:
-                    if not self.connections:
-                        return
-                    self._requests.append(MultiplexRequest())
-                    self._request_bytes = 0
-                    self._has_requests.set()
-                if lookup is not None and lookup.done():
-                    found, lookup = lookup, None
-                    with suppress(KvraftError):
-                        if found.result() != target and self._silent_s > SUSPECT_S:
-                            return
-                        if target.is_relay and not found.result().is_relay:
-                            await self._drain()
-                            return
-                if lookup is None and (target.is_relay or self._silent_s >= SUSPECT_S):
-                    if self._silent_s >= SUSPECT_S:
-                        self.nodes.leader.forget(target.address)
-                    lookup = asyncio.create_task(self._find_leader())
-        finally:
-            if lookup is not None:
-                lookup.cancel()
-                await asyncio.gather(lookup, return_exceptions=True)
+    async def _send_heartbeats(self) -> None:
+        """Returns if the node has hung, or no connection is left."""
+        while self._silent_s < SILENCE_S:
+            await asyncio.sleep(HEARTBEAT_S)
+            self._silent_s += HEARTBEAT_S  # counted, so that a pause of this process is no silence
+            if not self._requests:
+                if not self.connections:
+                    return
+                self._requests.append(MultiplexRequest())
+                self._request_bytes = 0
+                self._has_requests.set()
+
+    async def _await_better_route(self, target: Target) -> None:
+        """Returns once a silent node has a successor, or the leader no longer needs a relay."""
+        while True:
+            await asyncio.sleep(HEARTBEAT_S)
+            if self._silent_s >= SUSPECT_S:
+                self.nodes.leader.forget(target.address)
+            elif not target.is_relay:
+                continue
+            with suppress(KvraftError):
+                found = await self._find_leader()
+                if found != target and self._silent_s >= SUSPECT_S:
+                    return
+                if target.is_relay and not found.is_relay:
+                    await self._drain()
+                    return

@@ -91,9 +91,10 @@ class _Receiver:
         with self._caller.waiting() as route, Slot(slots) as slot:
             await slot.acquire(token, PATH, Kind.SET_UP)
             self._leader = route.to_leader()
+            pacing = route.failover.pacing()
             self._endpoint = await reached(self._leader, route.failover)
             try:
-                await self._authenticate(token)
+                await self._authenticate(token, pacing.left_s)
                 slot.release()
                 await self._relay(first, end)
             except grpc.aio.AioRpcError as status:
@@ -101,12 +102,12 @@ class _Receiver:
             finally:
                 await self._presence.stop()
 
-    async def _authenticate(self, token: str) -> auth_pb2.WhoAmIResponse:
+    async def _authenticate(self, token: str, timeout_s: float) -> auth_pb2.WhoAmIResponse:
         """Has the leader verify a token, and apply it to the open stream, which has the same client ID.
         Raises AioRpcError, Unauthenticated, Problem."""
         self._leader.headers = self._backend.headers(token, self._client_id)
         self._endpoint = self._leader.endpoint_at(self._endpoint)
-        verified = await self._who_am_i()
+        verified = await self._who_am_i(timeout_s)
         subject = subject_of(token, verified) if verified.enabled else None
         if subject is not None and self._subject not in (None, subject):
             raise Problem(403, "FORBIDDEN", "the new token is for another user or device; open a new socket")
@@ -114,16 +115,16 @@ class _Receiver:
         await self._presence.authenticate(token)
         return verified
 
-    async def _who_am_i(self) -> auth_pb2.WhoAmIResponse:
+    async def _who_am_i(self, timeout_s: float) -> auth_pb2.WhoAmIResponse:
         method: Method[auth_pb2.WhoAmIResponse] = method_of(WHO_AM_I)
-        return await self._endpoint.unary(method, auth_pb2.WhoAmIRequest(), self._backend.timeout_s)
+        return await self._endpoint.unary(method, auth_pb2.WhoAmIRequest(), timeout_s)
 
     async def _cause_of(self, status: grpc.aio.AioRpcError) -> KvraftError:
         """Returns why the stream ended. An expired or revoked token is reported as such."""
         error = self._error_of(status)
         if error.reason == Reason.RIGHTS_CHANGED.name:
             try:
-                await self._who_am_i()
+                await self._who_am_i(self._backend.timeout_s)
             except grpc.aio.AioRpcError as refusal:
                 return self._error_of(refusal)
         elif is_retried(error):
@@ -170,7 +171,7 @@ class _Receiver:
             if token is not None:
                 self._caller.allowance.take(_RECEIVE.name)
                 await call.initial_metadata()  # the node must know the stream before it can refresh it
-                verified = await self._authenticate(token)
+                verified = await self._authenticate(token, self._backend.timeout_s)
                 expires = verified.HasField("expire_time")
                 expiry = {"expireTime": verified.expire_time.ToJsonString()} if expires else {}
                 await self._socket.send_json({"authorized": expiry})

@@ -66,7 +66,6 @@ async def gateway_of(nodes: list[Node], *flags: str):
 
 @pytest.fixture(autouse=True)
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(readiness, "DEFAULT_CELL_S", 0.1)
     monkeypatch.setattr(readiness, "FIRST_WARNING_S", 0.01)
     monkeypatch.setattr("kvraft.proxy.health.HEAD_START_S", 20)
     monkeypatch.setattr("kvraft.proxy.health.BUSY_S", 40)

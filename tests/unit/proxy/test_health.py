@@ -7,29 +7,34 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import grpc
 import pytest
 from grpc_health.v1.health_pb2 import HealthCheckResponse
+from starlette.websockets import WebSocket
 
 from kvraft.api.shards import SHARDS, shard_of
-from kvraft.client.errors import KvraftError
+from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.endpoint import answer, failed
 from kvraft.gateway import relay
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.metrics import METHOD
+from kvraft.gateway.readiness import Readiness
+from kvraft.gateway.streaming import sockets
 from kvraft.proxy.backend import Backend
-from kvraft.proxy.pool import NodeChannel
+from kvraft.proxy.changes import Changes
+from kvraft.proxy.pool import NodeChannel, headers_for
 from kvraft.proxy.problems import Problem
 from kvraft.proxy.routing import NodeRoute
-from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, message_pb2
+from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, kv_pb2, message_pb2
 from tests.fakes.skipping_loop import SkippingLoop
 
 HOME, OTHER = CELLS = [[f"127.0.0.1:{cell}{node}" for node in range(3)] for cell in (1, 2)]
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]
 SEND = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["SendMessage"]
 STATUS = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["Status"]
+SERVER_STREAM = next(each for each in STATUS.containing_service.methods if each.server_streaming)
 
 
 class Site:
@@ -42,16 +47,24 @@ class Site:
         self.paused: dict[str, asyncio.Event] = {}
         self.dead, self.leaderless = set[str](), set[str]()
         self.latency_s = 0.001
+        self.connect_error = "Connection refused"
+        self.leader = ""
+        self.hung_rpcs = set[str]()
         self.checks = Counter[str]()
 
     async def respond(self, address: str, path: str) -> bytes:
         self.checks[address] += path.endswith("/Check")
         await asyncio.sleep(0.001 if address in self.dead else self.latency_s)
         if address in self.dead:
-            raise failed(grpc.StatusCode.UNAVAILABLE, "Connection refused")
+            raise failed(grpc.StatusCode.UNAVAILABLE, self.connect_error)
         if address in self.paused:
             await self.paused[address].wait()
-        header = {"member_id": 1, "leader_id": 2}
+        rpc = path.rpartition("/")[2]
+        if rpc in self.hung_rpcs:
+            await asyncio.Future()
+        if rpc == "GetLease" and address in self.leaderless:
+            raise failed(grpc.StatusCode.UNAVAILABLE, "no leader")
+        header = {"member_id": 2 if address == self.leader else 1, "leader_id": 2}
         responses = {
             "Check": HealthCheckResponse(status="NOT_SERVING" if address in self.leaderless else "SERVING"),
             "GetShardMap": cell_pb2.GetShardMapResponse(
@@ -59,7 +72,7 @@ class Site:
             ),
             "Status": cluster_pb2.StatusResponse(header=header),
         }
-        response = responses.get(path.rpartition("/")[2])
+        response = responses.get(rpc)
         return b"" if response is None else response.SerializeToString()
 
     async def start(self, cells: int) -> None:
@@ -247,13 +260,22 @@ def test_after_quorum_loss_a_stream_goes_to_the_node_that_responds(run: Run) -> 
 
 
 @pytest.mark.parametrize("cells", [1, 2])
-def test_a_probe_fails_in_time_and_the_first_after_a_hang_passes(run: Run, cells: int) -> None:
+@pytest.mark.parametrize(
+    "error",
+    [
+        "connection attempt timed out before receiving SETTINGS frame",
+        "Handshake read failed (Endpoint closing)",
+    ],
+    ids=["plaintext", "TLS"],
+)
+def test_a_probe_fails_in_time_and_the_first_after_a_hang_passes(run: Run, cells: int, error: str) -> None:
     async def story(site: Site) -> None:
         site.pause(*HOME, *OTHER)
         for _ in range(5):
             with pytest.raises(Problem):
                 await asyncio.wait_for(site.shared.readiness.check(), 2.51)
         site.dead = {*HOME, *OTHER}  # gRPC refuses calls until it has reconnected
+        site.connect_error = error
         await asyncio.sleep(5)
         site.resume(*HOME, *OTHER)
         asyncio.get_running_loop().call_later(0.1, site.dead.clear)
@@ -266,6 +288,7 @@ def test_a_probe_that_another_cell_passes_still_moves_calls_off_a_hung_node(run:
     async def story(site: Site) -> None:
         site.pause(*HOME)
         await site.shared.readiness.check()
+        await asyncio.sleep(0.5)  # the head start of the current node
         site.resume(HOME[2])
         await asyncio.sleep(0.01)
         assert site.cells.default.current.endpoint.address == HOME[2]
@@ -297,3 +320,95 @@ def test_an_idle_gateway_checks_only_a_home_cell_that_has_a_substitute(
         assert site.checks.total() <= 10 * checks_per_s
 
     run(story, cells)
+
+
+@pytest.mark.parametrize("cells", [1, 2])
+def test_probes_and_streamed_responses_fail_at_once_if_all_nodes_are_dead(run: Run, cells: int) -> None:
+    async def story(site: Site) -> None:
+        site.dead = {*HOME, *OTHER}
+        for pause_s in (0, 0.05, 0.3, 5):
+            with pytest.raises(Problem):
+                await asyncio.wait_for(site.shared.readiness.check(), 0.01)
+            await asyncio.sleep(pause_s)
+            with pytest.raises(Unavailable):
+                await asyncio.wait_for(anext(site.caller.stream(SERVER_STREAM, Mock())), 0.01)
+        site.dead.remove(CELLS[cells - 1][2])
+        await site.shared.readiness.check()
+
+    run(story, cells)
+
+
+@pytest.mark.parametrize("fault", ["dead", "leaderless"])
+def test_checks_are_paced_while_every_cell_is_down(run: Run, fault: str) -> None:
+    async def story(site: Site) -> None:
+        setattr(site, fault, {*HOME, *OTHER})
+        site.checks.clear()
+        readiness = Readiness(site.backend, site.shared.streams, requires_leader=True)
+        waiting = asyncio.create_task(readiness.wait_for_leader())
+        await asyncio.sleep(10)
+        assert max(site.checks.values()) <= 100
+        getattr(site, fault).remove(OTHER[1])
+        await asyncio.sleep(0.3)
+        assert waiting.done()
+        assert list(site.cells.default.calls.addresses) == OTHER
+
+    run(story, 2)
+
+
+def test_the_steps_that_open_a_key_watch_share_a_timeout(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(NodeChannel, "_stream", Mock(return_value=Mock(read=asyncio.Future)))
+
+    async def story(site: Site) -> None:
+        site.pause(*HOME)
+        asyncio.get_running_loop().call_later(3, site.resume, *HOME)
+        with pytest.raises(KvraftError):
+            await asyncio.wait_for(anext(Changes(site.caller, kv_pb2.KeyRange(start=b"a")).follow()), 5)
+
+    run(story)
+
+
+def test_the_steps_that_open_a_socket_share_a_timeout(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.leader, site.hung_rpcs = HOME[0], {"WhoAmI"}
+        site.pause(*HOME)
+        asyncio.get_running_loop().call_later(3, site.resume, *HOME)
+        received, send = asyncio.Queue[Any](), AsyncMock()
+        received.put_nowait({"type": "websocket.connect"})
+        received.put_nowait({"type": "websocket.receive", "text": '{"authorization": "Bearer a.b.c"}'})
+        socket = WebSocket({"type": "websocket", "headers": []}, received.get, send)
+        await asyncio.wait_for(sockets.serve(site.shared, socket), 5.01)
+        assert send.call_args.args[0]["reason"] == "DEADLINE_EXCEEDED"
+
+    run(story)
+
+
+@pytest.mark.parametrize("election_s", [0.1, 0.7, 1.9, 2.2])
+def test_a_hung_node_does_not_delay_the_discovery_of_its_successor(run: Run, election_s: float) -> None:
+    async def story(site: Site) -> None:
+        site.pause(HOME[0])
+        site.leaderless = set(HOME)
+        route = site.caller.route()
+        reaching = asyncio.create_task(relay.reached(route.to_leader(), route.failover))
+        await asyncio.sleep(election_s)
+        site.leader, site.leaderless = HOME[1], set()
+        assert (await asyncio.wait_for(reaching, 0.6)).address == HOME[1]
+
+    run(story)
+
+
+def test_streams_at_the_leader_share_the_lookup_of_a_successor(run: Run) -> None:
+    async def story(site: Site) -> None:
+        site.leader, nodes = HOME[0], site.cells.home
+        route = nodes.to_leader(headers_for("token", "socket"))
+        endpoint = await route.find()
+        nodes.leader.find = find = AsyncMock(wraps=nodes.leader.find)
+        streams = [asyncio.create_task(route.wait_for_successor(endpoint)) for _ in range(100)]
+        await asyncio.sleep(10)
+        assert not any(each.done() for each in streams)
+        site.leader = HOME[1]
+        await asyncio.wait_for(asyncio.gather(*streams), 3)
+        await asyncio.sleep(60)
+        assert find.call_count == 4
+        assert "socket" not in dict(find.call_args.args[0]).values(), "it could undo the renewal of a token"
+
+    run(story)
