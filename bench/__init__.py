@@ -24,4 +24,5 @@ node            a state machine in this process
 load            the payload size, and a description of the machine
 kvraft_cluster  nodes and gateways of kvraft
 processes       child processes, and what they use
+failure_reports  saves the report and the logs of a failed run
 """

@@ -9,7 +9,11 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
+import click
+
+from bench import failure_reports
 from bench.chat.servers import Servers
 
 
@@ -38,6 +42,8 @@ class Report:
     delivered: Latency
     completed: Latency
     verdict: Mapping[str, int]
+    findings: Sequence[str] = ()
+    """Describes the first violations of `verdict`."""
 
     @property
     def messages_per_s(self) -> float:
@@ -51,18 +57,26 @@ class Generator:
         self._process = process
         self._counted: Mapping[str, int] = {}
         self.pid = process.pid
+        self.script: list[str] = []
+        """The commands so far, with their times."""
+        self.findings: Sequence[str] = ()
+        """Why the run has failed, if it has."""
 
     def do(self, command: str, **arguments: float | str) -> Report:
         """Executes a command. Raises GeneratorError."""
         assert self._process.stdin is not None
         assert self._process.stdout is not None
+        self.script.append(f"{datetime.now(UTC):%X}Z {command} {arguments}")
         with suppress(BrokenPipeError):
             self._process.stdin.write(json.dumps({"do": command, **arguments}).encode() + b"\n")
         if not (line := self._process.stdout.readline()):
-            raise GeneratorError(f"the generator exited during `{command}`")
+            self.findings = [*self.findings, f"the generator exited during `{command}`"]
+            raise GeneratorError(self.findings[-1])
         fields = json.loads(line)
         latencies = {name: Latency(**fields[name]) for name in ("delivered", "completed")}
-        return Report(**fields | latencies)
+        report = Report(**fields | latencies)
+        self.findings = report.findings
+        return report
 
     def take_verdict(self) -> dict[str, int]:
         """Returns the verification's counts since the previous call. Raises GeneratorError."""
@@ -80,7 +94,7 @@ def running(
     command: Sequence[str], servers: Servers, users: Sequence[str], *, has_tablets: bool = False
 ) -> Iterator[Generator]:
     """Runs a generator whose users are not connected yet. With `has_tablets`, each has a second device that
-    only receives."""
+    only receives. The report of a failed run is saved."""
     with tempfile.NamedTemporaryFile("w", prefix="kvraft-bench-") as file:
         for user in users:
             tablet = [servers.tablet_token(user)] if has_tablets else []
@@ -89,7 +103,11 @@ def running(
         flags = [f"--endpoints={','.join(servers.endpoints)}", f"--users={file.name}"]
         pipe = subprocess.PIPE
         with subprocess.Popen([*command, *flags], stdin=pipe, stdout=pipe, bufsize=0) as process:
+            load = Generator(process)
             try:
-                yield Generator(process)
+                yield load
             finally:
                 process.kill()
+                if load.findings:
+                    text = "\n".join([" ".join(command), *load.script, "", *load.findings])
+                    click.echo(failure_reports.save("chat load", text, servers.log_directories), err=True)

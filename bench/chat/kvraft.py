@@ -72,6 +72,7 @@ class Cluster:
             yield Servers(
                 endpoints=[address],
                 gateway_pid=pid,
+                log_directories=[self._directory],
                 cells=[list(islice(pids, len(members))) for members in self._nodes.cells],
                 token=partial(self._auth.issuer.mint, device_id=DEVICE, issued_s=self._issued_s),
                 tablet_token=partial(self._auth.issuer.mint, device_id=_TABLET, issued_s=self._issued_s),

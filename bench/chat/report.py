@@ -8,7 +8,7 @@ from statistics import median
 
 VIOLATIONS = ("lost", "duplicated", "reordered", "unexpected", "unfinished", "not back", "aborted")
 """Any of these fails the benchmark."""
-_SUMMED = (*VIOLATIONS, "redelivered")
+_SUMMED = (*VIOLATIONS, "redelivered", "recovered")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -67,7 +67,7 @@ class Round:
     def generator(
         self, servers: Servers, users: int, prefix: str = "user", *, queues_receipts: bool = False
     ) -> Iterator[Generator]:
-        """Runs a generator. It does not synchronize, so it needs `queues_receipts` if it may miss any."""
+        """Runs a generator. With `queues_receipts`, its devices need not read markers after a gap."""
         command = [str(self.options.generator), f"--system={self.contender.adapter}"]
         command.append(f"--delivery-receipts={self.options.delivery_receipts}")
         command.append(f"--queued-receipts={queues_receipts}")

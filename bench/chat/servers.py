@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from statistics import mean
 
 from bench.processes import cpu_seconds, family, resident_bytes
@@ -28,6 +29,7 @@ class Servers:
     """Returns the number of committed log entries in all cells."""
     leader_pids: Callable[[], Sequence[int]] = tuple
     """Returns the PIDs of the leaders, if they are known."""
+    log_directories: Sequence[Path] = ()
 
     @property
     def node_pids(self) -> list[int]:

@@ -31,6 +31,8 @@ func idsOf(users []*user) (ids []string) {
 func kvraftError(reason, detail string, isUnavailable bool, retryAfter time.Duration) error {
 	// A new cell can lack the token's issuer for a moment, and a session can expire under load.
 	retried := []string{"CREDENTIALS_INVALID", "NOT_LEADER", "SESSION_EXPIRED", "SESSION_CLOSED", "LEASE_NOT_FOUND"}
+	// A conversation's first message can reach a recipient before the sender's history in another cell has it.
+	retried = append(retried, "CONVERSATION_NOT_FOUND")
 	if !isUnavailable && !slices.Contains(retried, reason) {
 		return fmt.Errorf("%s: %s", reason, detail)
 	}

@@ -204,6 +204,7 @@ func (d *protocolDevice) handle(frame *kvraftv1.ConnectDeviceResponse) error {
 	if ready := frame.Ready; ready != nil {
 		d.deviceRevision, d.processedSeq = ready.DeviceRevision, ready.ProcessedThroughSeq
 		d.isRequested = true
+		d.recoverReceipts()
 		if d.hasPushToken {
 			d.connected()
 		}
@@ -244,6 +245,8 @@ func (d *protocolDevice) process(received *kvraftv1.Delivery) {
 	} else if m.ContentType == kvraftv1.ContentType_CONTENT_TYPE_TEXT {
 		each.position, each.payload = received.Revision, m.Payload
 		d.deliver(each)
+	} else if request := m.Event.GetSynchronize(); request != nil && !request.Deferrable {
+		d.recoverReceipts()
 	}
 	if received.Ephemeral {
 		return

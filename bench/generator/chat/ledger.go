@@ -4,9 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"fmt"
 	"sync"
 	"time"
 )
+
+const findingsMax = 1_000
 
 // Message is one direct or group message. It is complete when its send and each recipient's markRead have returned
 // and the sender has every read receipt. Under the realistic load, their second devices must also have it.
@@ -31,6 +34,20 @@ type message struct {
 	complete                 chan struct{}
 }
 
+func (m *message) String() string {
+	return fmt.Sprintf("message %d from %s (group %q, due at %s)", m.number, m.sender.id, m.group, timeOf(m.due))
+}
+
+func (d delivery) String() string {
+	kind := fmt.Sprint("message ", numberOf(d.payload))
+	if d.isReceipt {
+		kind = "read receipt"
+	}
+	return fmt.Sprintf("%s from %s (group %q, seq %d, position %d)", kind, d.sender, d.group, d.seq, d.position)
+}
+
+func timeOf(t time.Time) string { return t.UTC().Format("15:04:05.000Z") }
+
 func numberOf(payload []byte) uint64 {
 	if len(payload) < 8 {
 		return 0
@@ -50,6 +67,8 @@ type verdict struct {
 	Unexpected int `json:"unexpected"`
 	// Delivered again with an old sequence number, by which clients discard it. This is no violation.
 	Redelivered int `json:"redelivered"`
+	// Read receipts that were read as markers, after the system had reported a gap. This is no violation.
+	Recovered int `json:"recovered"`
 	// Messages that were incomplete when the generator stopped waiting.
 	Unfinished int `json:"unfinished"`
 }
@@ -57,14 +76,17 @@ type verdict struct {
 // Ledger verifies that each message and each read receipt arrives exactly once and in queue order. At most one
 // message may be in flight from one user to another.
 type ledger struct {
-	mutex   sync.Mutex
-	verdict verdict
+	mutex    sync.Mutex
+	verdict  verdict
+	findings []string
 	// The highest sequence number by user and queue.
 	cursors map[[2]string]uint64
 	// By sender and recipient, until the read receipt arrives.
 	inFlight map[[2]string]*progress
 	// The messages that second devices have yet to receive.
 	copies map[tabletCopy]*message
+	// The position of the last recovered receipt, by sender, reader and group. Its event may still arrive.
+	recovered map[[3]string]uint64
 }
 
 type tabletCopy struct {
@@ -90,7 +112,7 @@ type progress struct {
 func newLedger() *ledger {
 	return &ledger{
 		cursors: map[[2]string]uint64{}, inFlight: map[[2]string]*progress{},
-		copies: map[tabletCopy]*message{},
+		copies: map[tabletCopy]*message{}, recovered: map[[3]string]uint64{},
 	}
 }
 
@@ -122,7 +144,7 @@ func (l *ledger) copied(userID string, d delivery) {
 	case d.seq <= l.cursors[queue]:
 		l.verdict.Redelivered++
 	default:
-		l.verdict.Duplicated++
+		l.violation(&l.verdict.Duplicated, "duplicated: %v at the second device of %s", d, userID)
 	}
 	l.cursors[queue] = max(l.cursors[queue], d.seq)
 }
@@ -164,15 +186,16 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 	l.cursors[queue] = max(l.cursors[queue], d.seq)
 	p := l.inFlight[pair]
 	if p == nil || !p.awaits(d) {
-		if isOld {
+		through, hasRecovered := l.recovered[[3]string{userID, d.sender, d.group}]
+		if isOld || d.isReceipt && hasRecovered && d.position <= through {
 			l.verdict.Redelivered++
 		} else {
-			l.verdict.Duplicated++
+			l.violation(&l.verdict.Duplicated, "duplicated: %v at %s", d, userID)
 		}
 		return nil
 	}
 	if isOld {
-		l.verdict.Reordered++
+		l.violation(&l.verdict.Reordered, "reordered: %v at %s", d, userID)
 	}
 	if d.isReceipt {
 		delete(l.inFlight, pair)
@@ -180,7 +203,7 @@ func (l *ledger) arrived(userID string, d delivery) *message {
 		return nil
 	}
 	if !bytes.Equal(d.payload, p.message.payload) {
-		l.verdict.Unexpected++
+		l.violation(&l.verdict.Unexpected, "unexpected payload: %v at %s", d, userID)
 	}
 	p.isDelivered, p.position = true, d.position
 	p.message.step()
@@ -194,37 +217,64 @@ func (p *progress) awaits(d delivery) bool {
 	return !p.isDelivered && numberOf(d.payload) == p.message.number
 }
 
+// AwaitingReceipts returns a user's delivered messages that lack a read receipt.
+func (l *ledger) awaitingReceipts(userID string) map[*message]bool {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	messages := map[*message]bool{}
+	for pair, p := range l.inFlight {
+		if pair[0] == userID && p.isDelivered {
+			messages[p.message] = true
+		}
+	}
+	return messages
+}
+
+// FoundMarker records a read marker of a message's conversation, which stands for a receipt.
+func (l *ledger) foundMarker(m *message, reader string, position uint64) {
+	l.mutex.Lock()
+	defer l.mutex.Unlock()
+	pair := [2]string{m.sender.id, reader}
+	if p := l.inFlight[pair]; p != nil && p.message == m && p.awaits(delivery{isReceipt: true, position: position}) {
+		l.verdict.Recovered++
+		l.recovered[[3]string{m.sender.id, reader, m.group}] = position
+		delete(l.inFlight, pair)
+		m.step()
+	}
+}
+
 // Abandon records that the generator no longer waits for a message.
 func (l *ledger) abandon(m *message) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	l.verdict.Unfinished++
-	for _, p := range l.remove(m) {
-		if m.isAccepted && !p.isDelivered || p.isMarkedRead {
-			l.verdict.Lost++
-		}
-	}
-}
-
-func (l *ledger) remove(m *message) (removed []*progress) {
+	l.violation(&l.verdict.Unfinished, "unfinished: %v, accepted: %t", m, m.isAccepted)
 	for _, each := range m.copies() {
-		if l.copies[each] != nil {
-			removed = append(removed, &progress{message: m})
-			delete(l.copies, each)
+		if l.copies[each] != nil && m.isAccepted {
+			l.violation(&l.verdict.Lost, "lost: %v to the second device of %s", m, each.userID)
 		}
+		delete(l.copies, each)
 	}
 	for _, recipient := range m.recipients {
 		pair := [2]string{m.sender.id, recipient.id}
-		if p := l.inFlight[pair]; p != nil {
-			removed = append(removed, p)
-			delete(l.inFlight, pair)
+		if p := l.inFlight[pair]; p != nil && p.isMarkedRead {
+			l.violation(&l.verdict.Lost, "lost: read receipt of %s for %v at position %d", recipient.id, m, p.position)
+		} else if p != nil && m.isAccepted && !p.isDelivered {
+			l.violation(&l.verdict.Lost, "lost: %v to %s", m, recipient.id)
 		}
+		delete(l.inFlight, pair)
 	}
-	return removed
 }
 
-func (l *ledger) counts() verdict {
+// Violation raises a count of the verdict, and describes the case. The caller holds the mutex.
+func (l *ledger) violation(count *int, format string, values ...any) {
+	*count++
+	if len(l.findings) < findingsMax {
+		l.findings = append(l.findings, timeOf(time.Now())+" "+fmt.Sprintf(format, values...))
+	}
+}
+
+func (l *ledger) results() (verdict, []string) {
 	l.mutex.Lock()
 	defer l.mutex.Unlock()
-	return l.verdict
+	return l.verdict, l.findings
 }

@@ -34,6 +34,8 @@ type report struct {
 	Delivered latency `json:"delivered"`
 	Completed latency `json:"completed"`
 	Verdict   verdict `json:"verdict"`
+	// Describes the first violations of the verdict.
+	Findings []string `json:"findings,omitempty"`
 }
 
 // Meter collects the figures of the current measurement interval.

@@ -71,7 +71,7 @@ func (w *workload) addUser(id, token string, newDevice func(*user) device) *user
 
 func (w *workload) report() report {
 	r := w.meter.report()
-	r.Verdict = w.ledger.counts()
+	r.Verdict, r.Findings = w.ledger.results()
 	return r
 }
 
