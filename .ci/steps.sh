@@ -7,8 +7,18 @@ export KVRAFT_TEST_STRICT=${KVRAFT_TEST_STRICT:-1}
 export GOFLAGS="${GOFLAGS:-} -trimpath '-gcflags=all=-N -l -dwarf=false' -ldflags=-s" GOGC=400
 
 scratch=$(mktemp -d) || exit
-touch "$scratch/results"
-trap 'printf "\n%8s  %s\n" time step; cat "$scratch/results"; printf "%6s s  total\n" $SECONDS; rm -rf "$scratch"' EXIT
+touch "$scratch/results" "$scratch/started"
+
+summarize() {
+    local report
+    for report in "$PWD"/failures/*; do
+        [[ $report -nt $scratch/started ]] && echo "report saved in $report"
+    done
+    printf '\n%8s  %s\n' time step
+    cat "$scratch/results"
+    printf '%6s s  total\n' $SECONDS
+}
+trap 'summarize; rm -rf "$scratch"' EXIT
 trap 'exit 130' INT
 status=0
 

@@ -24,7 +24,7 @@ from hypothesis import HealthCheck, settings
 
 import tests.tar_filter  # noqa: F401
 from kvraft import compiled
-from tests import environment, launcher, requirements, runtimes, slowest, suites
+from tests import environment, launcher, requirements, runtimes, saved_reports, slowest, suites
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()
@@ -103,6 +103,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     pluginmanager.register(suites)
     pluginmanager.register(slowest)
+    pluginmanager.register(saved_reports)
     parser.addoption(
         "--rewrite-scripts",
         action="store_true",

@@ -5,7 +5,8 @@ take half of it, the property tests a quarter, gateway abuse a sixth, and each f
 steps run once, however long they take. Below the default, the simulators and the long tests get fewer seeds,
 and only the main suite is repeated without a compiler.
 The simulators run beside the other steps, which mostly wait, and print their output when they end.
-A failure does not stop the run; the final table has the command that reproduces it.
+A failure does not stop the run; the final table has the command that reproduces it. That command is also
+saved in `failures/`, with the output of a simulator.
 A step that cannot run on this machine exits with code 77, and is reported as skipped.
 """
 
@@ -26,6 +27,7 @@ from multiprocessing.pool import ThreadPool
 from rich.console import Console
 from rich.table import Table
 
+from bench import failure_reports
 from tools.packaging.cores import cores
 
 MINUTES = 60
@@ -103,12 +105,16 @@ def steps(minutes: int) -> list[Step]:
     ]
 
 
-def _run_beside(command: list[str]) -> int:
+def _run_in_front(command: list[str]) -> tuple[int, str]:
+    return subprocess.call(command), ""
+
+
+def _run_beside(command: list[str]) -> tuple[int, str]:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT) as process:
         os.setpriority(os.PRIO_PROCESS, process.pid, 19)  # the lowest
-        output, _ = process.communicate()
-    print(f"\n{shlex.join(command)}\n{output.decode(errors='replace')}", flush=True)
-    return process.returncode
+        output = process.communicate()[0].decode(errors="replace")
+    print(f"\n{shlex.join(command)}\n{output}", flush=True)
+    return process.returncode, output
 
 
 def run(step: Step, seeds: int = SEEDS_MAX) -> Outcome:
@@ -120,12 +126,13 @@ def run(step: Step, seeds: int = SEEDS_MAX) -> Outcome:
         print(f"\n{step.name}: {command}", flush=True)
         program, *arguments = shlex.split(command)
         program = sys.executable if program == "python" else program
-        code = (_run_beside if step.is_simulated else subprocess.call)([program, *arguments])
+        code, output = (_run_beside if step.is_simulated else _run_in_front)([program, *arguments])
         if code == SKIPPED:
             outcome.is_skipped = True
             break
         if code:
             outcome.failed_commands.append(command)
+            print(failure_reports.save(step.name, f"{command}\nexit code {code}\n{output}"), flush=True)
         outcome.rounds += 1
     outcome.elapsed_s = time.monotonic() - started
     print(f"{step.name}: {outcome.result} in {outcome.elapsed_s:.0f} s", flush=True)

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from bench import failure_reports
 from tests import nightly
 from tests.nightly import Step
 
@@ -19,8 +20,12 @@ def test_a_failed_step_fails_the_run_and_the_others_still_run(
         Step("simulated", f"touch {tmp_path / 'simulated'}", is_simulated=True),
     ]
     monkeypatch.setattr(nightly, "steps", lambda _: steps)
+    monkeypatch.setattr(failure_reports, "DIRECTORY", tmp_path / "failures")
     assert nightly.main(["1"]) == 1
     output = capfd.readouterr().out
     assert "the cause" in output
     assert output.endswith("2 passed, 1 failed, 1 skipped\n")
-    assert sorted(each.name for each in tmp_path.iterdir()) == ["real", "simulated"]
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["failures", "real", "simulated"]
+    (report,) = tmp_path.glob("failures/*/report.txt")
+    assert report.parent.name in output
+    assert steps[0].command in report.read_text()

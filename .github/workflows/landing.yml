@@ -27,3 +27,9 @@ jobs:
           init-shell: none
       - run: git config --system --add safe.directory '*'
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: always() # a stall is also reported by a run that passes
+        with:
+          name: failures-${{ github.run_attempt }}
+          path: failures/
+          if-no-files-found: ignore

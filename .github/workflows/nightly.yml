@@ -28,3 +28,9 @@ jobs:
       - run: git config --system --add safe.directory '*'
       - run: .ci/tools --release
       - run: make nightly MINUTES=10
+      - uses: actions/upload-artifact@v4
+        if: always() # a stall is also reported by a run that passes
+        with:
+          name: failures-${{ github.run_attempt }}
+          path: failures/
+          if-no-files-found: ignore

@@ -31,3 +31,9 @@ jobs:
       - name: Load the kernel module that the test cluster's Services need
         run: apt-get update -qq && apt-get install -qq kmod && modprobe br_netfilter
       - run: .ci/release
+      - uses: actions/upload-artifact@v4
+        if: always() # a stall is also reported by a run that passes
+        with:
+          name: failures-${{ github.run_attempt }}
+          path: failures/
+          if-no-files-found: ignore

@@ -13,7 +13,7 @@ import json
 import re
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 from difflib import unified_diff
 from itertools import count
 from pathlib import Path
@@ -24,6 +24,7 @@ from kvraft.rpc.users.history import sync_cursor
 from tests.clients.chat.deployment import CELLS, Deployment
 from tests.clients.chat.device import Device, Target
 from tests.clients.chat.network import Network
+from tests.clients.chat.progress import Progress
 from tests.cluster.support.fronts import bearer
 from tests.cluster.support.harness import PATIENCE_S, eventually
 
@@ -160,6 +161,13 @@ class Twins:
         self._numbers = count(1)
         self._away: set[int] = set()
         self._has_advanced = [False, False]
+        self._unrest = ""
+        """What the running comparison has last found."""
+        self.progress = Progress(self._describe)
+
+    def _describe(self) -> str:
+        statuses = (f"{each}: {each.statuses[-6:]}" for world in self._worlds for each in world.devices)
+        return "\n".join([self._unrest, *statuses])
 
     async def both(self, step: Callable[[World], Awaitable[object]]) -> None:
         await asyncio.gather(*map(step, self._worlds))
@@ -174,7 +182,7 @@ class Twins:
         await self.compare()
         for fault in self._random.sample(faults, len(faults)):
             at = self._random.randrange(4)  # its user has another device
-            print(f"{time.strftime('%X')} {fault} with {DEVICES[at]}")
+            self.progress.begin(f"{fault} with {DEVICES[at]}")
             async with getattr(self, fault)(at):
                 await self.chat()
             await self.chat()
@@ -199,7 +207,7 @@ class Twins:
     async def act(self, at: int, to: str, action: str) -> None:
         await self.compare()
         text = f"t{next(self._numbers)}"
-        print(f"{time.strftime('%X')}     {DEVICES[at]} {action} {to} {text}")
+        self.progress.begin(f"    {DEVICES[at]} {action} {to} {text}")
         await self.both(lambda world: world.act(at, to, action, text))
 
     async def compare(self) -> None:
@@ -214,9 +222,12 @@ class Twins:
             if is_idle and old == new == last:
                 break
             difference = "\n".join(unified_diff(old, new, "without the modes", "with them", lineterm=""))
-            assert time.monotonic() < deadline, difference or "the devices do not come to rest"
+            waiting = {f"{each.user_id}/{each.device_id}": each.live for each in queues if each.live}
+            self._unrest = f"{difference or 'the devices do not come to rest'}\nunacknowledged: {waiting}"
+            assert time.monotonic() < deadline, self._describe()
             last = new if is_idle else None
             await asyncio.sleep(0.1)
+        self._unrest = ""
         self._has_advanced = [
             had or world.has_advanced() for had, world in zip(self._has_advanced, self._worlds, strict=True)
         ]
@@ -334,6 +345,7 @@ async def run(
     seed: int, directory: Path, *, steps: int, faults: Sequence[str] = FAULTS, mutant: str = ""
 ) -> None:
     """Injects each fault once, with `steps` random actions during it and after it."""
+    print(f"seed {seed}, {steps} steps, faults: {', '.join(faults)}")
     random = Random(seed)
     cell_ids = {"ann": 0, "bob": 1, "cyd": random.randrange(CELLS), TEAM: random.randrange(CELLS)}
     async with Deployment(directory) as deployment, AsyncExitStack() as stack:
@@ -353,5 +365,7 @@ async def run(
                 stack.push_async_callback(device.kill)
         for device in (each for world in worlds for each in world.devices):
             await device.has_status("online")
-        await Twins(random, deployment, worlds, steps).run(faults)
+        twins = Twins(random, deployment, worlds, steps)
+        with closing(twins.progress):
+            await twins.run(faults)
     assert "Traceback" not in deployment.gateway_log.read_text()
