@@ -69,6 +69,10 @@ class Carrier(Protocol):
         """Has `Device.drain` called when the output has room."""
         ...
 
+    def depose(self) -> None:
+        """Refuses further handles, and ends the stream soon."""
+        ...
+
     def forget(self, device: Device, *, closes_session: bool) -> None:
         """Drops a device whose connection has ended."""
         ...
@@ -469,6 +473,8 @@ class Device:
         """Reports the handle as closed once its writes have results and its attachment has ended."""
         if self._ending is not None and not self.unfinished and self._deliveries is None:
             self.unfinished = 1  # closed only once
+            if self._ending.reason is Reason.NOT_LEADER:
+                self.carrier.depose()  # the gateway awaits the stream's end, even if this node leads again
             self.carrier.output.event(Event(handle=self.handle, closed_status=encode_status(self._ending)))
             self._forget(closes_session=self._closes_session)
 
