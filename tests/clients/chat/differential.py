@@ -312,8 +312,21 @@ class Twins:
         await asyncio.gather(*(each.start() for each in apps))
         self._away -= others
         yield
+        await self._unblock(at)
+
+    async def _unblock(self, at: int) -> None:
+        """No receipt reports what the two users have read during the block. A device shows that only if it
+        happens to read the group's markers again, so both send a new receipt before the next comparison."""
+        for each in (4, at):
+            await self.act(each, TEAM, "send")
         await self.compare()
-        await self.both(lambda world: world.devices[at].do("setBlocked", None, world.ids["cyd"], False))
+
+        async def unblock_and_read(world: World) -> None:
+            await world.devices[at].do("setBlocked", None, world.ids["cyd"], False)
+            for each in (4, at):
+                await world.act(each, TEAM, "read", "")
+
+        await self.both(unblock_and_read)
 
     @asynccontextmanager
     async def absence(self, at: int) -> AsyncIterator[None]:
