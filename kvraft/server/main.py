@@ -169,7 +169,8 @@ async def _serve(
         if data.scans.must_scan_first:
             if ops is not None:
                 ops.note_data_open()
-            await _unless(stop_requested, data.scans.scan_first(data.state, supervisor))
+            scan = data.scans.scan_first(data.state, supervisor, confirm_damage=config.confirm_damage)
+            await _unless(stop_requested, scan)
             if stop_requested.is_set():
                 data.state.close()
                 data.log.close()

@@ -17,6 +17,7 @@ import math
 import os
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -32,6 +33,7 @@ from kvraft.storage.data_directory import DataDirectory, write_atomically
 from kvraft.storage.errors import CorruptionError, DamagedStateError, DigestMismatchError
 from kvraft.storage.state import LayeredState, resumable_scan
 from kvraft.storage.state.generations import DAMAGED, generation_path
+from kvraft.storage.state.mismatch_file import Mismatch, read_mismatch, write_mismatch
 
 CHECK_S = 1.0
 REPORT_S = 5.0
@@ -55,7 +57,7 @@ class ScanSchedule:
         self._crash_count = _read(self._crashes).count("Fatal Python error")
         self._finding = _read(self._state_path() / DAMAGED)
         self._mismatch: DigestMismatchError | None = None
-        """The fence decides whether this finding of the scan at start-up is damage."""
+        """A finding of the scan at start-up that the disk has refused to store."""
         with contextlib.suppress(OSError):
             self._descriptor = os.open(self._crashes, os.O_WRONLY | os.O_CREAT, 0o600)
             os.lseek(self._descriptor, 0, os.SEEK_END)
@@ -72,7 +74,7 @@ class ScanSchedule:
         """Whether `scan_first` must finish before the state is used."""
         return self._crash_count > 1
 
-    async def scan_first(self, state: LayeredState, supervisor: Supervisor) -> None:
+    async def scan_first(self, state: LayeredState, supervisor: Supervisor, *, confirm_damage: bool) -> None:
         """Scans at full speed. It reads in the event loop, so that the loop responds to the liveness probe
         exactly as long as the scan advances. Raises StorageError, except for damage."""
         reported_s = -math.inf
@@ -86,8 +88,10 @@ class ScanSchedule:
                         supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
                     await asyncio.sleep(0)
         except DigestMismatchError as error:
-            self._mismatch = error
-            self._forget_crashes()
+            if confirm_damage:
+                self._record_mismatch(error)
+            else:
+                self._record_damage(str(error))
         except DamagedStateError as error:
             self._record_damage(str(error))
         else:
@@ -113,6 +117,17 @@ class ScanSchedule:
             write_atomically(self._state_path() / DAMAGED, finding.encode())
             self._forget_crashes()
         self._finding, self._crash_count = finding, 0
+
+    def _record_mismatch(self, error: DigestMismatchError) -> None:
+        """Stores a mismatch for `MismatchRecord`. A known one keeps its first index and its suspension."""
+        path = self._state_path()
+        try:
+            known = read_mismatch(path) or Mismatch(error.index, error.offset, is_suspended=False)
+            write_mismatch(path, replace(known, offset=error.offset))
+        except OSError:
+            self._mismatch = error
+        else:
+            self._forget_crashes()
 
     def _forget_crashes(self) -> None:
         with contextlib.suppress(OSError):
