@@ -169,12 +169,12 @@ class Health:
 
     def _is_disk_stalled(self, waited_ms: int) -> bool:
         """Returns whether a write is overdue, unless the other voters would take as long."""
-        latency = self.latency
+        replica, latency = self._replica, self.latency
         if not self.is_write_overdue:
             return False
-        if len(self._replica.raft.configuration.voters) == 1 and self._replica.leads:
+        if replica.leads and all(voter == replica.node_id for voter in replica.raft.configuration.voters):
             return True
-        if latency.others_ms and self._replica.raft.leader_id is not None:
+        if latency.others_ms and replica.raft.leader_id is not None:
             return is_slower(self._unfinished_ms, latency.others_ms)
         # Without reports, a late probe shows that the others commit.
         return waited_ms >= self._election_ms and is_slower(self._unfinished_ms, latency.finished_ms)
