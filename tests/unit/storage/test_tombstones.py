@@ -3,13 +3,23 @@
 from __future__ import annotations
 
 import random
+from contextlib import ExitStack, closing
 from itertools import islice
+from pathlib import Path
 
 import pytest
 
 from kvraft.raft.configuration import Configuration
+from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state import LayeredState, tables
 from tests.fakes.memory_engine import MemoryEngine
+from tests.unit.storage.test_damage import Rows, opened
+
+KEYS = sorted(
+    space + suffix
+    for space in (b"\x01", b"\x02", b"\xff")
+    for suffix in (b"", b"\0", b"\0\0", b"a", b"a\0", b"ab", b"b", b"c", b"\xff")
+)
 
 
 def new_state() -> LayeredState:
@@ -48,3 +58,55 @@ def test_remembered_runs_never_change_a_result(monkeypatch: pytest.MonkeyPatch) 
         start, end, reverse = chance.choice([b"", *keys]), chance.choice([None, *keys]), chance.random() < 0.2
         expected = sorted((each for each in rows if start <= each < (end or b"\xff")), reverse=reverse)
         assert [each for each, _ in state.scan(start, end, reverse=reverse)] == expected
+
+
+def change_rows(state: LayeredState, rows: Rows, chance: random.Random) -> None:
+    """Deletes a run of rows, or writes a few, of which some are large."""
+    if chance.random() < 0.5:
+        for key in KEYS[chance.randrange(len(KEYS)) :][:6]:
+            if key in rows:
+                state.delete(key, rows.pop(key))
+        return
+    for key in chance.sample(KEYS, 3):
+        value = chance.randbytes(chance.choice([0, 4, 4, 9_000]))
+        state.put(key, value, rows.get(key))
+        rows[key] = value
+
+
+def check_scans(reader: StateReader, rows: Rows, chance: random.Random) -> None:
+    """Compares scans with the model. They overlap in time, and some are abandoned."""
+    scans = []
+    for _ in range(4):
+        start, end, reverse = chance.choice([b"", *KEYS]), chance.choice([None, *KEYS]), chance.random() < 0.3
+        expected = [row for row in rows.items() if start <= row[0] and (end is None or row[0] < end)]
+        scans.append((reader.scan(start, end, reverse=reverse), iter(sorted(expected, reverse=reverse))))
+    for count in (1, chance.choice([0, 2, None])):
+        for found, expected in scans:
+            assert list(islice(found, count)) == list(islice(expected, count))
+
+
+def check_against_a_dict(directory: Path, seed: int) -> None:
+    rows, chance, views = Rows(), random.Random(seed), []
+    with opened(directory) as state, ExitStack() as stack:
+        flush_steps = [state.freeze, state.flush, state.flush_done]
+        for index in range(1, 1_000):
+            change_rows(state, rows, chance)
+            check_scans(state, rows, chance)
+            state.mark_applied(index, 1)
+            if chance.random() < 0.05:
+                flush_steps.append(step := flush_steps.pop(0))
+                step()
+            if chance.random() < 0.08:
+                views.append((stack.enter_context(closing(state.view())), dict(rows)))
+            if views and chance.random() < 0.12:
+                view, earlier_rows = views.pop(chance.randrange(len(views)))
+                check_scans(view, earlier_rows, chance)
+                view.close()
+        assert state.verify() == len(rows)
+
+
+def test_runs_stay_valid_across_views_and_unfinished_flushes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tables, "RUN_TOMBSTONES_MIN", 1)
+    check_against_a_dict(tmp_path, seed=1)
