@@ -41,9 +41,16 @@ def test_a_fenced_member_hides_no_difference_of_the_logs(cell, member: int, inde
     assert (result.exit_code, f"entry {index} differs" in result.stderr) == (1, True)
 
 
-def test_a_comparison_of_only_the_other_members_warns(cell) -> None:
+def test_a_fenced_member_that_is_not_listed_fails_the_verification(cell) -> None:
     result = run_at(f"{cell[0].endpoint},{cell[1].endpoint}", "log", "verify")
-    assert (result.exit_code, result.stdout.startswith("members 1, 2:")) == (0, True)
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert "member 3: it is damaged" in result.stderr
+
+
+def test_a_fenced_member_that_is_stopped_counts_as_unreachable(cell) -> None:
+    cell[2].stop()
+    result = run_at(cell[1].endpoint, "log", "verify")
+    assert (result.exit_code, result.stdout.startswith("members 1, 2:")) == (3, True)
     assert "member 3 was not compared: it is damaged" in result.stderr
 
 

@@ -44,9 +44,9 @@ def verify(settings: Settings) -> None:
 
     Compares hashes of the committed entries that all nodes hold, and the state digests after the last such
     entry. On a mismatch, reports the first differing entry and the members that disagree with the majority,
-    and exits with code 1. A node that reports its own state as damaged or diverged is a mismatch too. If a
-    node is unreachable, compares the others and exits with code 3. A single endpoint stands for all members
-    of each cell.
+    and exits with code 1. A member that one of the nodes reports as damaged or diverged is a mismatch too,
+    even if it is not among the endpoints. If a node is unreachable, compares the others and exits with code
+    3. A single endpoint stands for all members of each cell.
 
     \b
     kvctl log verify
@@ -97,7 +97,7 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
             compared = await _compare(client, sound)
     if compared.difference is not None:
         raise _failure(compared.difference, in_cell)
-    _check_alarms(found, in_cell)
+    _check_alarms(found, in_cell, is_complete=not silent)
     members = sorted(each.header.member_id for each in found.values())
     same = {
         "members": members,
@@ -126,17 +126,27 @@ async def _compare(client: Client, nodes: dict[str, Status]) -> Comparison:
         )
 
 
-def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any]) -> None:
-    """Raises Failure if a compared node is fenced, and warns of any other. Equal digests do not rule that
-    out: a digest covers the rows that were written, and not those that the disk still has."""
-    own_alarms = {each.header.member_id: fencing_alarm(each) for each in found.values()}
-    for status in found.values():
-        for alarm in status.alarms:
-            if alarm.kind == "diverged" and alarm.member_id not in own_alarms:
-                warn(f"member {alarm.member_id} was not compared: {alarm.message}")
-    if fenced := sorted(member for member, message in own_alarms.items() if message):
+def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any], *, is_complete: bool) -> None:
+    """Raises Failure if a member is fenced. Equal digests do not rule that out: a digest covers the rows that
+    were written, and not those that the disk still has.
+
+    A node's own report takes precedence over the leader's, which may predate a reseed. Unless all endpoints
+    have responded, the leader's is only a warning, because an unreachable node has its own exit code."""
+    messages = {each.header.member_id: fencing_alarm(each) for each in found.values()}
+    of_others = {
+        alarm.member_id: alarm.message
+        for status in found.values()
+        for alarm in status.alarms
+        if alarm.kind == "diverged" and alarm.member_id not in messages
+    }
+    if is_complete:
+        messages |= of_others
+    else:
+        for member, message in of_others.items():
+            warn(f"member {member} was not compared: {message}")
+    if fenced := sorted(member for member, message in messages.items() if message):
         raise Failure(
-            "\n".join(f"member {member}: {own_alarms[member]}" for member in fenced),
+            "\n".join(f"member {member}: {messages[member]}" for member in fenced),
             exit_code=ExitCode.NOT_FOUND,
             reason="DIVERGED",
             members=fenced,
