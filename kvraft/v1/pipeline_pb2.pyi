@@ -28,16 +28,18 @@ class PipelineRequest(_message.Message):
     def __init__(self, tag: _Optional[int] = ..., writes: _Optional[_Union[WriteBatch, _Mapping]] = ..., reads: _Optional[_Union[ReadBatch, _Mapping]] = ..., trace_parents: _Optional[_Iterable[str]] = ..., timeout_ms: _Optional[int] = ..., dropped_writes: _Optional[int] = ...) -> None: ...
 
 class WriteBatch(_message.Message):
-    __slots__ = ("request_id", "commands", "allow_partial", "allow_interim")
+    __slots__ = ("request_id", "commands", "allow_partial", "allow_interim", "tracks_attempts")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     COMMANDS_FIELD_NUMBER: _ClassVar[int]
     ALLOW_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     ALLOW_INTERIM_FIELD_NUMBER: _ClassVar[int]
+    TRACKS_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
     request_id: _common_pb2.RequestId
     commands: _containers.RepeatedCompositeFieldContainer[WriteCommand]
     allow_partial: bool
     allow_interim: bool
-    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ..., allow_interim: _Optional[bool] = ...) -> None: ...
+    tracks_attempts: bool
+    def __init__(self, request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., commands: _Optional[_Iterable[_Union[WriteCommand, _Mapping]]] = ..., allow_partial: _Optional[bool] = ..., allow_interim: _Optional[bool] = ..., tracks_attempts: _Optional[bool] = ...) -> None: ...
 
 class WriteCommand(_message.Message):
     __slots__ = ("put", "delete", "delete_range", "compare_and_set", "batch_write", "txn", "grant_lease", "revoke_lease", "user_data")
@@ -124,7 +126,7 @@ class ReadResult(_message.Message):
     def __init__(self, kv: _Optional[_Union[_kv_pb2.KeyValue, _Mapping]] = ..., omitted: _Optional[bool] = ...) -> None: ...
 
 class PipelineError(_message.Message):
-    __slots__ = ("code", "reason", "message", "maybe_applied", "retry_after_ms", "field", "refused_positions", "metadata")
+    __slots__ = ("code", "reason", "message", "maybe_applied", "retry_after_ms", "field", "refused_positions", "metadata", "stored")
     class MetadataEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -140,6 +142,7 @@ class PipelineError(_message.Message):
     FIELD_FIELD_NUMBER: _ClassVar[int]
     REFUSED_POSITIONS_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
     code: int
     reason: str
     message: str
@@ -148,7 +151,8 @@ class PipelineError(_message.Message):
     field: str
     refused_positions: _containers.RepeatedScalarFieldContainer[int]
     metadata: _containers.ScalarMap[str, str]
-    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., refused_positions: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    stored: bool
+    def __init__(self, code: _Optional[int] = ..., reason: _Optional[str] = ..., message: _Optional[str] = ..., maybe_applied: _Optional[bool] = ..., retry_after_ms: _Optional[int] = ..., field: _Optional[str] = ..., refused_positions: _Optional[_Iterable[int]] = ..., metadata: _Optional[_Mapping[str, str]] = ..., stored: _Optional[bool] = ...) -> None: ...
 
 class BatchCallRequest(_message.Message):
     __slots__ = ("calls",)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from time import monotonic_ns
 
 from kvraft.internal.v1 import command_pb2
@@ -14,7 +14,7 @@ from kvraft.metrics.histogram import Histogram
 from kvraft.node.admission.submissions import Stages
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import ListOptions, Outcome
-from kvraft.node.cells.router import is_numbered_and_moved
+from kvraft.node.cells.router import after_rerouting, is_numbered_and_moved
 from kvraft.node.replica.replica import Replica
 from kvraft.node.writes.stages import of_write
 from kvraft.node.writes.waiter import Requester
@@ -109,6 +109,7 @@ class _Command:
             and replica.machine.shards is not None
             and is_numbered_and_moved(self.command, answer)
         ):  # the cluster has become sharded since it was proposed
+            self.on_outcome = partial(_report_rerouted, self.on_outcome, answer)
             self.route()
             self.dispatcher.gather()
         else:
@@ -117,3 +118,9 @@ class _Command:
             given_ms, committed_ms = replica.proposals.given_ms, replica.applying.committed_ms
             stages = of_write(self.accepted_ns // 1_000_000, given_ms, committed_ms, now_ns // 1_000_000)
             self.on_outcome(answer, stages)
+
+
+def _report_rerouted(
+    on_outcome: Callable[[Outcome, Stages], None], first: Answer, outcome: Outcome, stages: Stages
+) -> None:
+    on_outcome(after_rerouting(first, outcome), stages)

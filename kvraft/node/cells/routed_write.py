@@ -38,6 +38,7 @@ _UNSTORED = (
     Reason.UNKNOWN_CLIENT,
     Reason.STALE_SEQUENCE,
     Reason.TOO_MANY_UNACKNOWLEDGED,
+    Reason.REQUEST_ID_REUSED,
     Reason.CALLER_CHANGED,
 )
 """These refuse one attempt of a request with an ID. Another one may have been applied."""

@@ -63,6 +63,21 @@ def is_numbered_and_moved(data: bytes, answer: Answer) -> bool:
     return request_ids.has_id(Command.FromString(data)) and has_moved(answer)
 
 
+def after_rerouting(first: Answer, routed: Outcome) -> Outcome:
+    """Returns the outcome of such a request. Its `first` attempt has applied the commands for cell 0."""
+    if all(map(has_moved, answers_of(first))):
+        return routed
+    if isinstance(routed, RequestError):
+        return in_doubt(routed)
+    if isinstance(routed.result, Failed):
+        return in_doubt(request_error(routed.result))
+    answers = [
+        earlier if reason_of(earlier) is None else later
+        for earlier, later in zip(answers_of(first), answers_of(routed), strict=True)
+    ]
+    return Answer(routed.revision, ListResult(tuple(answers)))
+
+
 class Router:
     """What the writes of one node share."""
 

@@ -50,7 +50,10 @@ class InterimResponses:
         self._reported.update(answers)
         header = self._headers.at(max((each.revision for each in answers.values()), default=0))
         response = pipeline_pb2.PipelineResponse(tag=self._request.tag, header=header, positions=answers)
-        pipeline_requests.write_results(response, [commands[at] for at in answers], list(answers.values()))
+        ended = [commands[at] for at in answers]
+        for index in pipeline_requests.write_results(response, ended, list(answers.values())):
+            if self._request.writes.tracks_attempts:  # `_is_settled` admits no other failure
+                response.results[index].error.stored = self._request.writes.HasField("request_id")
         encoded = _INTERIM + response.SerializeToString()
         if self._call.hold(len(encoded)):
             self._outbox.put(encoded, is_final=False)

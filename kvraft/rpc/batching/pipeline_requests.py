@@ -236,9 +236,10 @@ def write_results(
     response: pipeline_pb2.PipelineResponse,
     commands: Sequence[pipeline_pb2.WriteCommand],
     answers: Sequence[Answer],
-) -> None:
+) -> list[int]:
     """Fills in the results of an applied batch. Those of consecutive sends are encoded directly and merged in
-    one call, before the next other result, which keeps the order."""
+    one call, before the next other result, which keeps the order. Returns the positions of the failures."""
+    failed = []
     add, writer = response.results.add, Writer()
     has_pending = False
     for position, answer in enumerate(answers):
@@ -254,8 +255,11 @@ def write_results(
             add().revision = answer.revision
         else:
             _fill_result(add(), commands[position], answer)
+            if isinstance(result, Failed):
+                failed.append(position)
     if has_pending:
         response.MergeFromString(writer.take())
+    return failed
 
 
 def _write_sent(writer: Writer, result: SendResult) -> None:

@@ -26,6 +26,7 @@ from kvraft.rpc.admission.sending import send_held
 from kvraft.rpc.auth import write_quota
 from kvraft.rpc.auth.logout import wait_for_reissue
 from kvraft.rpc.batching import batch_call, pipeline_requests
+from kvraft.rpc.batching.earlier_attempts import EarlierAttempts
 from kvraft.rpc.batching.interim import InterimResponses
 from kvraft.rpc.batching.outbox import Outbox
 from kvraft.rpc.core.context import Context
@@ -40,6 +41,18 @@ from kvraft.v1 import pipeline_pb2
 
 REFUSAL_DELAY_S = 0.1
 """A library sends its next batch as soon as one has ended, and refusing one costs its validation."""
+
+
+class _Writes:
+    """What the write batches of one stream share."""
+
+    __slots__ = ("earlier", "order", "validating", "writer")
+
+    def __init__(self, node: Serving) -> None:
+        self.order = Order()
+        self.validating = asyncio.Lock()
+        self.writer = BatchWriter(node)
+        self.earlier = EarlierAttempts(node)
 
 
 class PipelineServicer:
@@ -82,7 +95,7 @@ class PipelineServicer:
         """Starts a task for each batch, until the client closes its side and all have finished. An invalid
         request raises RequestError, but only after the earlier batches have their responses."""
         failure: RequestError | None = None
-        call, order, validating, writer = CALL.get(), Order(), asyncio.Lock(), BatchWriter(self._node)
+        call, writes = CALL.get(), _Writes(self._node)
         batches = asyncio.TaskGroup()
         try:
             async with batches:
@@ -91,7 +104,7 @@ class PipelineServicer:
                         await outbox.window.acquire()
                         call.in_flight += 1
                         call.last_tag = request.tag
-                        batches.create_task(self._serve_batch(request, outbox, order, validating, writer))
+                        batches.create_task(self._serve_batch(request, outbox, writes))
                 # Raised inside the task group, it would cancel the batches in flight.
                 except RequestError as error:
                     failure = error
@@ -103,12 +116,7 @@ class PipelineServicer:
             raise failure
 
     async def _serve_batch(
-        self,
-        request: pipeline_pb2.PipelineRequest,
-        outbox: Outbox,
-        order: Order,
-        validating: asyncio.Lock,
-        writer: BatchWriter,
+        self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, writes: _Writes
     ) -> None:
         """Executes one batch and queues its response. A failure becomes that response's error."""
         interim = None
@@ -127,7 +135,7 @@ class PipelineServicer:
                     if request.writes.allow_interim and self._node.cells.is_sharded:
                         interim = InterimResponses(request, call, self._headers, outbox)
                     revision = await self._write(
-                        request.writes, response, ListOptions(order, on_progress=interim), validating, writer
+                        request.writes, response, ListOptions(writes.order, on_progress=interim), writes
                     )
                 case "reads":
                     revision = await self._read(request.reads, response, outbox)
@@ -154,11 +162,11 @@ class PipelineServicer:
         batch: pipeline_pb2.WriteBatch,
         response: pipeline_pb2.PipelineResponse,
         options: ListOptions,
-        validating: asyncio.Lock,
-        writer: BatchWriter,
+        writes: _Writes,
     ) -> int:
         """Validates and proposes a write batch, and fills in its results. Returns the revision."""
-        async with validating:  # later batches of the stream stay behind one that takes several steps
+        may_be_retry = writes.earlier.may_exist(batch)
+        async with writes.validating:  # later batches of the stream stay behind one that takes several steps
             _verify_batch()
             builder = pipeline_requests.ListBuilder(batch)
             with write_quota.batch():
@@ -168,7 +176,7 @@ class PipelineServicer:
             write, freeing = builder.result()
         may_be_split = not batch.allow_partial and builder.may_be_split(self._node.cells.is_sharded)
         try:
-            answer = await writer.write(
+            answer = await writes.writer.write(
                 write, allow_partial=batch.allow_partial, options=options, may_be_split=may_be_split
             )
         except RequestError as error:
@@ -183,7 +191,10 @@ class PipelineServicer:
             raise
         result = answer.result
         assert isinstance(result, ListResult), result
-        pipeline_requests.write_results(response, batch.commands, result.answers)
+        for at in pipeline_requests.write_results(response, batch.commands, result.answers):
+            refusal = response.results[at].error
+            writes.earlier.qualify(batch, at, result.answers[at], refusal, may_be_retry=may_be_retry)
+        writes.earlier.has_responded = True
         if freeing:  # revocations and push leases never grow the state, so other batches skip this
             await wait_for_reissue(self._node, result.answers)
             if self._node.cells.is_sharded and (leases := _push_leases(result, freeing)):

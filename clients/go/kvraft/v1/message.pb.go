@@ -2411,7 +2411,8 @@ type SendError struct {
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Human-readable error message.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// Details of the error, as in google.rpc.ErrorInfo.
+	// Details of the error, as in google.rpc.ErrorInfo. `applied` is "unknown" if the message may have
+	// been accepted nevertheless, and otherwise absent.
 	Metadata      map[string]string `protobuf:"bytes,4,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -167,9 +167,12 @@ type WriteBatch struct {
 	AllowPartial bool `protobuf:"varint,3,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// With `allow_partial`, whether the node may send interim responses while some commands wait for
 	// another cell. If only other cells are unavailable, the batch then does not fail as a whole.
-	AllowInterim  bool `protobuf:"varint,4,opt,name=allow_interim,json=allowInterim,proto3" json:"allow_interim,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllowInterim bool `protobuf:"varint,4,opt,name=allow_interim,json=allowInterim,proto3" json:"allow_interim,omitempty"`
+	// Whether the client keeps an unknown outcome until a command succeeds or its error is `stored`.
+	// If false, the node sets `maybe_applied` where it suspects an earlier attempt.
+	TracksAttempts *bool `protobuf:"varint,5,opt,name=tracks_attempts,json=tracksAttempts,proto3,oneof" json:"tracks_attempts,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WriteBatch) Reset() {
@@ -226,6 +229,13 @@ func (x *WriteBatch) GetAllowPartial() bool {
 func (x *WriteBatch) GetAllowInterim() bool {
 	if x != nil {
 		return x.AllowInterim
+	}
+	return false
+}
+
+func (x *WriteBatch) GetTracksAttempts() bool {
+	if x != nil && x.TracksAttempts != nil {
+		return *x.TracksAttempts
 	}
 	return false
 }
@@ -810,7 +820,7 @@ type WriteResult_UserData struct {
 }
 
 type WriteResult_Error struct {
-	// Set if the command failed. It changed nothing.
+	// Set if the command failed.
 	Error *PipelineError `protobuf:"bytes,8,opt,name=error,proto3,oneof"`
 }
 
@@ -899,7 +909,7 @@ type PipelineError struct {
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Human-readable error message.
 	Message string `protobuf:"bytes,3,opt,name=message,proto3" json:"message,omitempty"`
-	// Whether the batch may have been applied. If false, it definitely was not.
+	// Whether the batch or command may have been applied. If false, this attempt definitely was not.
 	MaybeApplied bool `protobuf:"varint,4,opt,name=maybe_applied,json=maybeApplied,proto3" json:"maybe_applied,omitempty"`
 	// Suggested retry delay in milliseconds (0: unknown).
 	RetryAfterMs uint64 `protobuf:"varint,5,opt,name=retry_after_ms,json=retryAfterMs,proto3" json:"retry_after_ms,omitempty"`
@@ -910,7 +920,10 @@ type PipelineError struct {
 	RefusedPositions []uint32 `protobuf:"varint,7,rep,packed,name=refused_positions,json=refusedPositions,proto3" json:"refused_positions,omitempty"`
 	// Details, as in google.rpc.ErrorInfo: those of DEVICE_LIST_STALE, or the `cell_id` of a cell that
 	// is unavailable.
-	Metadata      map[string]string `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Metadata map[string]string `protobuf:"bytes,8,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// With `tracks_attempts`, whether this error of one command is stored under the request ID, so
+	// that it is the result of every attempt.
+	Stored        *bool `protobuf:"varint,9,opt,name=stored,proto3,oneof" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -999,6 +1012,13 @@ func (x *PipelineError) GetMetadata() map[string]string {
 		return x.Metadata
 	}
 	return nil
+}
+
+func (x *PipelineError) GetStored() bool {
+	if x != nil && x.Stored != nil {
+		return *x.Stored
+	}
+	return false
 }
 
 // Request for BatchCall.
@@ -1267,14 +1287,16 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\n" +
 	"timeout_ms\x18\x05 \x01(\rR\ttimeoutMs\x12%\n" +
 	"\x0edropped_writes\x18\x06 \x01(\rR\rdroppedWritesB\a\n" +
-	"\x05batch\"\xc0\x01\n" +
+	"\x05batch\"\x82\x02\n" +
 	"\n" +
 	"WriteBatch\x123\n" +
 	"\n" +
 	"request_id\x18\x01 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
 	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandR\bcommands\x12#\n" +
 	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\x12#\n" +
-	"\rallow_interim\x18\x04 \x01(\bR\fallowInterim\"\xb3\x04\n" +
+	"\rallow_interim\x18\x04 \x01(\bR\fallowInterim\x12,\n" +
+	"\x0ftracks_attempts\x18\x05 \x01(\bH\x00R\x0etracksAttempts\x88\x01\x01B\x12\n" +
+	"\x10_tracks_attempts\"\xb3\x04\n" +
 	"\fWriteCommand\x12)\n" +
 	"\x03put\x18\x01 \x01(\v2\x15.kvraft.v1.PutRequestH\x00R\x03put\x122\n" +
 	"\x06delete\x18\x02 \x01(\v2\x18.kvraft.v1.DeleteRequestH\x00R\x06delete\x12B\n" +
@@ -1319,7 +1341,7 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\n" +
 	"ReadResult\x12#\n" +
 	"\x02kv\x18\x01 \x01(\v2\x13.kvraft.v1.KeyValueR\x02kv\x12\x18\n" +
-	"\aomitted\x18\x02 \x01(\bR\aomitted\"\xe4\x02\n" +
+	"\aomitted\x18\x02 \x01(\bR\aomitted\"\x8c\x03\n" +
 	"\rPipelineError\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
@@ -1328,10 +1350,12 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\x0eretry_after_ms\x18\x05 \x01(\x04R\fretryAfterMs\x12\x14\n" +
 	"\x05field\x18\x06 \x01(\tR\x05field\x12+\n" +
 	"\x11refused_positions\x18\a \x03(\rR\x10refusedPositions\x12B\n" +
-	"\bmetadata\x18\b \x03(\v2&.kvraft.v1.PipelineError.MetadataEntryR\bmetadata\x1a;\n" +
+	"\bmetadata\x18\b \x03(\v2&.kvraft.v1.PipelineError.MetadataEntryR\bmetadata\x12\x1b\n" +
+	"\x06stored\x18\t \x01(\bH\x00R\x06stored\x88\x01\x01\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa7\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
+	"\a_stored\"\xa7\x01\n" +
 	"\x10BatchCallRequest\x126\n" +
 	"\x05calls\x18\x01 \x03(\v2 .kvraft.v1.BatchCallRequest.CallR\x05calls\x1a[\n" +
 	"\x04Call\x12\x16\n" +
@@ -1458,6 +1482,7 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*PipelineRequest_Writes)(nil),
 		(*PipelineRequest_Reads)(nil),
 	}
+	file_kvraft_v1_pipeline_proto_msgTypes[1].OneofWrappers = []any{}
 	file_kvraft_v1_pipeline_proto_msgTypes[2].OneofWrappers = []any{
 		(*WriteCommand_Put)(nil),
 		(*WriteCommand_Delete)(nil),
@@ -1481,6 +1506,7 @@ func file_kvraft_v1_pipeline_proto_init() {
 		(*WriteResult_UserData)(nil),
 		(*WriteResult_Error)(nil),
 	}
+	file_kvraft_v1_pipeline_proto_msgTypes[7].OneofWrappers = []any{}
 	file_kvraft_v1_pipeline_proto_msgTypes[12].OneofWrappers = []any{
 		(*BatchCallResponse_Answer_Response)(nil),
 		(*BatchCallResponse_Answer_Status)(nil),

@@ -189,3 +189,5 @@ def _fill(
     result.error.reason = outcome.reason.name
     result.error.message = str(outcome)
     result.error.metadata.update(outcome.metadata)
+    if outcome.applied == "unknown":
+        result.error.metadata["applied"] = "unknown"
