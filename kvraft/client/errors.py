@@ -1,10 +1,9 @@
 """How a call can fail. The class says what kind of failure it was, `applied` whether a write
 may have happened, `reason` which one of the documented reasons it was.
 
-Only two classes can follow a write that was applied: `OutcomeUnknown` and `InternalError`. After any other it
-is safe to send the write again. (Two are refused and say `applied` "unknown": a call that may be repeated,
-such as the removal of a member, after an attempt that was not answered; and an acknowledgement that was in
-flight when its session ended, where there is nothing to send again.)
+`OutcomeUnknown` and `InternalError` can follow a write that was applied. So can a refusal whose `applied` is
+"unknown": that of a retry after an unanswered attempt, or of an acknowledgement that was in flight when its
+session ended. `Unavailable`, `DeadlineExceeded` and `ResourceExhausted` never do.
 
 Task queues such as Celery transfer only an exception's class and `args`. So every class accepts its message
 alone, and recovers `reason` and `applied` from it.
@@ -37,7 +36,7 @@ class KvraftError(Copyable):
     def __init__(self, message: str, *, reason: str = "", applied: Applied = "unknown") -> None:
         super().__init__(message)
         self.reason = reason or _reason_in(str(message))
-        self.applied = applied
+        self.applied = "unknown" if str(message).endswith(EARLIER_ATTEMPT) else applied
 
 
 def _reason_in(message: str) -> str:
@@ -114,14 +113,14 @@ class OutcomeUnknown(KvraftError):
 
 
 class LeaseNotFound(KvraftError):
-    """The lease does not exist; it may have expired or been revoked. Nothing was applied."""
+    """The lease does not exist; it may have expired or been revoked."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, reason="LEASE_NOT_FOUND", applied="no")
 
 
 class LeaseExists(KvraftError):
-    """The requested lease ID is in use. Nothing was applied."""
+    """The requested lease ID is in use."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, reason="LEASE_EXISTS", applied="no")
@@ -136,11 +135,11 @@ class LeaseLost(KvraftError):
 
 
 class RefusedError(KvraftError):
-    """The current state does not allow the call; see `reason` (docs/reference/errors.md). Nothing was
-    applied, and retries fail until the state changes."""
+    """The current state does not allow the call; see `reason` (docs/reference/errors.md). Retries fail
+    until the state changes. Nothing was applied, unless `applied` is "unknown"."""
 
     def __init__(self, message: str, *, reason: str = "", applied: Applied = "no") -> None:
-        if str(message).endswith(EARLIER_ATTEMPT) or (not reason and UNCONFIRMED_ACK in str(message)):
+        if not reason and UNCONFIRMED_ACK in str(message):
             applied = "unknown"
         super().__init__(message, reason=reason, applied=applied)
 

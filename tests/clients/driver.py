@@ -26,6 +26,7 @@ What goes on for a while has an `event` each time before, until it fails or is s
 | `register` | `user_id`, `device_id` | | |
 | `revoke` | `user_id` | | |
 | `send` | `sender_id`, `user_id`, `message_id`, `text` | `revision`, `duplicate` | |
+| `send_batch` | the same, as a BatchSendMessages | fails with the message's error | |
 | `receive` | `user_id`, `device_id`; perhaps `is_worker` | | each: `seq`, `message_id`, `text`, `edited` |
 | `ack` | `of` (the `id` of a `receive`), `seq` | when it is confirmed | |
 | `watch` | `prefix`, `start_revision` | | each revision: `revision`, `keys`, in order |

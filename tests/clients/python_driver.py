@@ -118,6 +118,14 @@ class PythonDriver:
         sent = await self._client.messages.send(sender_id, to=user_id, text=text, message_id=message_id)
         return {"revision": sent.header.revision, "duplicate": sent.duplicate}
 
+    async def send_batch(self, sender_id: str, user_id: str, message_id: str, text: str) -> None:
+        message = OutgoingMessage(
+            sender_id=sender_id, to=user_id, payload=text.encode(), message_id=message_id
+        )
+        (result,) = await self._client.messages.send_in_order([message])
+        if isinstance(result, KvraftError):
+            raise result
+
     async def receive(
         self, user_id: str, device_id: str, number: int, tell: Tell, is_worker: bool = False
     ) -> None:

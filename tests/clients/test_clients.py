@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvraft.testing import LocalCluster
-from tests.clients import conversation, receivers, scripts, stream_ends
+from tests.clients import conversation, earlier_attempts, receivers, scripts, stream_ends
 from tests.clients.driver import Driver
 from tests.clients.languages import LANGUAGES, Language
 from tests.clients.secured import secured_cluster
@@ -91,3 +91,7 @@ def test_a_client_receives_after_a_restore(language: Language, tmp_path: Path) -
 
 def test_writes_in_flight_at_the_end_of_a_stream_are_unknown(language: Language) -> None:
     play(language, stream_ends.writes_in_flight_are_unknown)
+
+
+def test_a_refusal_does_not_settle_an_earlier_attempt(language: Language) -> None:
+    play(language, earlier_attempts.unknown_outcomes_stay_unknown)

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
 
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
@@ -171,6 +172,7 @@ func (q *batches) newBatch(calls []*call) *batch {
 		b.client, b.sequence = q.client, q.sequence
 		writes := &kvraftv1.WriteBatch{RequestId: &kvraftv1.RequestId{ClientId: b.client, Sequence: b.sequence}}
 		writes.AllowPartial, writes.AllowInterim = true, true
+		writes.TracksAttempts = proto.Bool(true)
 		// The commands are encoded already: they stand where this message has its field 2.
 		var commands []byte
 		for _, each := range calls {
@@ -274,11 +276,10 @@ func (b *batch) answer(c *call, header *kvraftv1.ResponseHeader, result *kvraftv
 	}
 	var failure *Error
 	if said := result.GetError(); said != nil {
+		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !said.GetStored())
 		if failure = ofBatch(said); failure.Reason == TooMuchWork {
 			return false
 		}
-		// An unavailable cell could not tell whether it had applied an earlier attempt.
-		failure.MaybeApplied = failure.MaybeApplied || (b.maybeApplied && failure.repeats())
 	}
 	c.header, c.result = header, result
 	c.end(failure)

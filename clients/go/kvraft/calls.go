@@ -23,6 +23,8 @@ type call struct {
 	batch  *batch // in which it is under way; nil: in none
 	isGone bool   // nobody waits any more
 
+	isInDoubt bool // its batch has ended without settling an attempt that may have been applied
+
 	done   chan struct{} // closed when these are there
 	err    *Error
 	header *kvraftv1.ResponseHeader
@@ -34,6 +36,11 @@ func (c *call) isWrite() bool { return c.command != nil }
 
 func (c *call) end(err *Error) {
 	if !c.isGone {
+		if err != nil && c.isInDoubt {
+			doubted := *err // other calls may share it
+			doubted.MaybeApplied = true
+			err = &doubted
+		}
 		c.batch, c.err = nil, err
 		close(c.done)
 	}

@@ -59,11 +59,16 @@ func newError(reason Reason, code codes.Code, message string) *Error {
 
 // Error returns the message, reason and outcome.
 func (e *Error) Error() string {
-	outcome := "nothing was applied"
+	message, outcome := e.Message, "nothing was applied"
 	if e.MaybeApplied {
-		outcome = "it may have been applied, or may still be"
+		message, outcome = withoutOutcome(message), "it may have been applied, or may still be"
 	}
-	return fmt.Sprintf("kvraft: %s; %s [%s]", e.Message, outcome, e.Reason)
+	return fmt.Sprintf("kvraft: %s; %s [%s]", message, outcome, e.Reason)
+}
+
+// withoutOutcome removes a node's claim that nothing was applied, which covers only one attempt.
+func withoutOutcome(message string) string {
+	return strings.ReplaceAll(message, "; nothing was applied", "")
 }
 
 // Unwrap returns the context's error, if that ended the call.

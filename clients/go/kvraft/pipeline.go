@@ -79,7 +79,7 @@ func (p *pipeline) giveUp(ctx context.Context, c *call) *Error {
 	default:
 	}
 	c.isGone = true
-	maybeApplied := c.batch != nil && c.batch.isUnknown()
+	maybeApplied := c.isInDoubt || (c.batch != nil && c.batch.isUnknown())
 	if c.batch != nil && !c.batch.isWanted() {
 		if c.isWrite() && ctx.Err() == context.DeadlineExceeded {
 			p.batches.limits.noteTimeout(len(c.batch.calls))

@@ -29,6 +29,9 @@ func (n *nodes) invoke(
 			err = n.attempt(ctx, at, repeatable, method, request, reply, options)
 		}
 		if err == nil {
+			if maybeApplied {
+				doubtResults(reply)
+			}
 			return nil
 		}
 		maybeApplied = maybeApplied || (changes && err.MaybeApplied)
@@ -50,6 +53,20 @@ func (n *nodes) invoke(
 			return late(ctx, err, maybeApplied)
 		}
 		request = withWaitUntil(request, waitEnd)
+	}
+}
+
+// doubtResults marks the errors within the response to a retry: an earlier attempt may have been applied.
+func doubtResults(reply any) {
+	batch, _ := reply.(*kvraftv1.BatchSendMessagesResponse)
+	for _, result := range batch.GetResults() {
+		if failure := result.GetError(); failure != nil {
+			if failure.Metadata == nil {
+				failure.Metadata = map[string]string{}
+			}
+			failure.Metadata["applied"] = "unknown"
+			failure.Message = withoutOutcome(failure.Message)
+		}
 	}
 }
 

@@ -28,6 +28,8 @@ export interface Call {
   batch: Batch | undefined;
   /** Nobody waits any more. */
   isGone: boolean;
+  /** Whether its batch has ended without settling an attempt that may have been applied. */
+  isInDoubt: boolean;
   answer(header: ResponseHeader, result: WriteResult | ReadResult): void;
   fail(error: KvraftError): void;
 }
@@ -72,7 +74,7 @@ export class Batch {
 
 /** The commands are encoded already: they stand where this message has its own. */
 function writesOf(calls: readonly Call[], requestId: RequestId): WriteBatch {
-  const batch = create(WriteBatchSchema, { requestId, allowPartial: true, allowInterim: true });
+  const batch = create(WriteBatchSchema, { requestId, allowPartial: true, allowInterim: true, tracksAttempts: true });
   batch.$unknown = calls.map(({ part }) => ({
     no: WriteBatchSchema.field.commands.number,
     wireType: WireType.LengthDelimited,

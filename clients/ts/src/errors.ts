@@ -41,8 +41,9 @@ export class KvraftError extends Error {
     { code = Code.Aborted, maybeApplied = false, retryAfterMs = 0, metadata = {}, cause = undefined as unknown } = {},
   ) {
     const outcome = maybeApplied ? "the write may have been applied or may still be" : "nothing was applied";
+    const text = maybeApplied ? withoutOutcome(rawMessage) : rawMessage;
     // Nodes say so by themselves.
-    super(`${rawMessage}${rawMessage.includes(outcome) ? "" : `; ${outcome}`} [${reason}]`, { cause });
+    super(`${text}${text.includes(outcome) ? "" : `; ${outcome}`} [${reason}]`, { cause });
     this.reason = reason;
     this.rawMessage = rawMessage;
     this.code = code;
@@ -63,6 +64,11 @@ export class KvraftError extends Error {
     const action: string | undefined = ACTIONS[this.reason as keyof typeof ACTIONS];
     return action?.startsWith("repeat") ?? this.code === Code.Unavailable;
   }
+}
+
+/** Removes a node's claim that nothing was applied, which covers only one attempt. */
+export function withoutOutcome(message: string): string {
+  return message.replaceAll("; nothing was applied", "");
 }
 
 /** No connection to a node could be made, so nothing was sent. */

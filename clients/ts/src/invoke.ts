@@ -8,9 +8,9 @@ import {
   MethodOptions_IdempotencyLevel as Level,
 } from "@bufbuild/protobuf/wkt";
 
-import { failed, KvraftError, late } from "./errors.js";
+import { failed, KvraftError, late, withoutOutcome } from "./errors.js";
 import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
-import { SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
+import { BatchSendMessagesResponseSchema, SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
 import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
@@ -57,7 +57,9 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
         release = nodes.stalls.watch(at, () => stalled.abort());
         end = anyOf(signal, stalled.signal);
       }
-      return (await at.transport.unary(method, end, Math.max(attemptMs, 1), sent, request)).message;
+      const { message } = await at.transport.unary(method, end, Math.max(attemptMs, 1), sent, request);
+      if (maybeApplied) doubtResults(message);
+      return message;
     } catch (error) {
       last = error instanceof KvraftError ? error : failed(error, at!.address);
     } finally {
@@ -96,4 +98,14 @@ export function isNumbered(request: object): boolean {
 /** Whether the request is for the leader alone: a message that is stored nowhere. */
 export function isEphemeral(request: object): boolean {
   return isMessage(request, SendMessageRequestSchema) && request.ephemeral;
+}
+
+/** Marks the errors within the response to a retry: an earlier attempt may have been applied. */
+function doubtResults(response: unknown): void {
+  if (!isMessage(response, BatchSendMessagesResponseSchema)) return;
+  for (const { result } of response.results) {
+    if (result.case !== "error") continue;
+    result.value.metadata.applied = "unknown";
+    result.value.message = withoutOutcome(result.value.message);
+  }
 }

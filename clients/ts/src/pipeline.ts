@@ -35,12 +35,6 @@ const NEVER_ARRIVED: Reason[] = ["CONNECT_FAILED", "UNIMPLEMENTED"];
 /** What a number is answered that was done with before: asked again, it is the same. */
 const ANSWER_GONE: Reason[] = ["ANSWER_ERASED", "ANSWER_TOO_LARGE"];
 
-/** The error of one command. An unavailable cell could not tell whether it had applied an earlier attempt. */
-function failureOf(said: PipelineError, maybeAppliedBefore: boolean): KvraftError {
-  const failure = ofBatch(said);
-  return maybeAppliedBefore && failure.repeats ? failure.having(true) : failure;
-}
-
 /**
  * Carries the calls of a client: all that wait together, over one stream, to the leader if that is among the nodes. What
  * may have been applied when a stream ends goes out again over the next one, under its number.
@@ -112,13 +106,14 @@ export class Pipeline {
         deadline: performance.now() + timeoutMs,
         batch: undefined,
         isGone: false,
+        isInDoubt: false,
         answer: (header, result) => {
           if (!call.isGone) resolve(responseOf(method, header, result));
           end();
         },
         fail: (error) => {
           end();
-          reject(error);
+          reject(call.isInDoubt ? error.having(true) : error);
         },
       };
       this.#waiting[kind].push(call);
@@ -335,8 +330,9 @@ export class Pipeline {
     calls.forEach((call, place) => {
       const result = kind === "writes" ? response.results[place]! : response.values[place]!;
       const error = "result" in result && result.result.case === "error" ? result.result.value : undefined;
+      if (error && maybeAppliedBefore && !error.stored) call.isInDoubt = true;
       if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") left.push(call);
-      else if (error) call.fail(failureOf(error, maybeAppliedBefore));
+      else if (error) call.fail(ofBatch(error));
       else call.answer(response.header!, result);
     });
     if (kind === "writes" && !wasStalled) {

@@ -17,6 +17,17 @@ import { converse } from "./converse.js";
 /** What `load` puts. */
 const VALUE = new Uint8Array(256);
 
+/** @param {Fields} fields */
+const sendRequest = ({ sender_id, user_id, message_id, text }) => ({
+  message: {
+    messageId: message_id,
+    senderId: sender_id,
+    destination: /** @type {const} */ ({ case: "userId", value: user_id }),
+    contentType: ContentType.TEXT,
+    payload: Buffer.from(text),
+  },
+});
+
 let endpoint = "127.0.0.1:1";
 let client = new Client({ endpoints: [endpoint] });
 /** @type {Map<number, { stop: AbortController, ended: Promise<void>, received: Map<number, ReceivedMessage> }>} */
@@ -50,17 +61,17 @@ const commands = {
   async revoke({ user_id }) {
     await client.sessions.revokeSessions({ userId: user_id });
   },
-  async send({ sender_id, user_id, message_id, text }) {
-    const { header, duplicate } = await client.messages.sendMessage({
-      message: {
-        messageId: message_id,
-        senderId: sender_id,
-        destination: { case: "userId", value: user_id },
-        contentType: ContentType.TEXT,
-        payload: Buffer.from(text),
-      },
-    });
+  async send(fields) {
+    const { header, duplicate } = await client.messages.sendMessage(sendRequest(fields));
     return { revision: header?.revision, duplicate };
+  },
+  async send_batch(fields) {
+    const { results } = await client.messages.batchSendMessages({ requests: [sendRequest(fields)] });
+    const result = results[0]?.result;
+    if (result?.case !== "error") return {};
+    const { reason, message, metadata } = result.value;
+    // @ts-expect-error The constructor is internal.
+    throw new KvraftError(reason, message, { maybeApplied: metadata.applied === "unknown" });
   },
   async receive({ user_id, device_id, is_worker }, { signal, tell, received }) {
     const device = { userId: user_id, deviceId: device_id, failOnDisconnect: is_worker };

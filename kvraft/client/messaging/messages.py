@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
+from kvraft.api.reasons import Reason
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
@@ -56,7 +57,7 @@ from kvraft.client.wire.batch_stream import SHARED_CALLS_MIN
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.client.wire.status import error_of_batch, in_doubt
+from kvraft.client.wire.status import doubt_results, error_of_batch, in_doubt
 from kvraft.v1 import common_pb2, message_pb2, pipeline_pb2
 
 _SERVICE = "/kvraft.v1.MessageService/"
@@ -156,6 +157,7 @@ class Messages:
         """
         requests = [message.to_request() for message in messages]
         found: list[SendResult | KvraftError] = []
+        is_in_doubt = False  # an unanswered attempt may have got further than its retry
         while True:
             rest = requests[len(found) :]
             batch = message_pb2.BatchSendMessagesRequest(requests=rest, allow_partial=True)
@@ -163,8 +165,11 @@ class Messages:
                 response = await self._failover.call(_BATCH, batch)
             except KvraftError as error:
                 raise in_doubt(error, maybe_applied=bool(found)) from None
+            if is_in_doubt:
+                doubt_results(response)
             for request, each in zip(rest, response.results, strict=True):
                 if each.error.reason == "TOO_MUCH_WORK" and found:
+                    is_in_doubt = each.error.metadata.get("applied") == "unknown"
                     break  # as are those after it: they are the next batch
                 found.append(self._sent_in_order(response.header, request, each))
             else:
@@ -177,14 +182,17 @@ class Messages:
         each: message_pb2.BatchSendMessagesResponse.Result,
     ) -> SendResult | KvraftError:
         if each.HasField("error"):
+            reason = Reason.__members__.get(each.error.reason)
             error = pipeline_pb2.PipelineError(
+                maybe_applied=reason is not None and reason.applied == "unknown",
                 code=each.error.code,
                 reason=each.error.reason,
                 message=each.error.message,
                 metadata=each.error.metadata,
             )
             endpoint = self._failover.endpoint.address
-            return error_of_batch(error, call="SendMessage", writes=True, endpoint=endpoint)
+            failure = error_of_batch(error, call="SendMessage", writes=True, endpoint=endpoint)
+            return in_doubt(failure, maybe_applied=error.metadata.get("applied") == "unknown")
         at = Header.of(header).at(each.response.header.revision)
         return SendResult.of(at, request.message.message_id, each.response)
 

@@ -19,7 +19,7 @@ from kvraft.client.errors import DeadlineExceeded, KvraftError, OutcomeUnknown, 
 from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
 from kvraft.client.wire.method import Method, ResponseT
 from kvraft.client.wire.pacing import Pacing
-from kvraft.client.wire.status import ANSWER_GONE, error_of_attempt, in_doubt
+from kvraft.client.wire.status import ANSWER_GONE, doubt_results, error_of_attempt, in_doubt
 
 _RETRIED = (Unavailable, DeadlineExceeded, OutcomeUnknown)
 
@@ -129,9 +129,13 @@ class Attempts:
         while True:
             endpoint = await self.next()
             try:
-                return await sender_to(endpoint).unary(method, request, self.time_s)
+                response = await sender_to(endpoint).unary(method, request, self.time_s)
             except grpc.aio.AioRpcError as status:
                 self.failed(error_of_attempt(status, method, endpoint.address))
+            else:
+                if self._maybe_applied:
+                    doubt_results(response)
+                return response
 
     async def _prepare_retry(self, error: KvraftError) -> None:
         """Leaves the failed endpoint, and backs off if all were tried. Raises the final error."""

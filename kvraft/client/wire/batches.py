@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
-from kvraft.client.errors import Unavailable
+from kvraft.client.errors import KvraftError
 from kvraft.client.results import Header
 from kvraft.client.wire import tracing
 from kvraft.client.wire.status import error_of_batch, in_doubt
@@ -38,7 +38,7 @@ class BatchedCall(Generic[ResultT]):
         if not self.done.done():
             self.done.set_result((header, result))
 
-    def fail(self, error: BaseException) -> None:
+    def fail(self, error: KvraftError) -> None:
         self.batch = None
         if not self.done.done():
             self.done.set_exception(error)
@@ -47,7 +47,7 @@ class BatchedCall(Generic[ResultT]):
 class WriteCall(BatchedCall[pipeline_pb2.WriteResult]):
     """A command whose caller is waiting."""
 
-    __slots__ = ("command", "size_bytes")
+    __slots__ = ("command", "is_in_doubt", "size_bytes")
 
     def __init__(
         self,
@@ -60,6 +60,11 @@ class WriteCall(BatchedCall[pipeline_pb2.WriteResult]):
         super().__init__(name, loop, now_s, timeout_s)
         self.command = command
         self.size_bytes = command.ByteSize()
+        self.is_in_doubt = False
+        """Whether its batch has ended without settling an attempt that may have been applied."""
+
+    def fail(self, error: KvraftError) -> None:
+        super().fail(in_doubt(error, maybe_applied=self.is_in_doubt))
 
 
 class ReadCall(BatchedCall[pipeline_pb2.ReadResult]):
@@ -145,6 +150,7 @@ class WriteBatch(Batch):
             self._request.writes.request_id.idempotency_key = os.urandom(16)
         self._has_request_id = number is not None or keyed
         self._request.writes.allow_partial = self._request.writes.allow_interim = True
+        self._request.writes.tracks_attempts = True
         self._request.writes.commands.extend([call.command for call in calls])
         self._request.trace_parents.extend(_parents_of(calls))
 
@@ -173,16 +179,11 @@ class WriteBatch(Batch):
         calls = [self.calls[at] for at in response.positions] if response.interim else self.calls
         for call, result in zip(calls, response.results, strict=True):
             if result.HasField("error"):
+                call.is_in_doubt |= self._earlier_maybe_applied and not result.error.stored
                 if result.error.reason == "TOO_MUCH_WORK":
                     left.append(call)
-                    continue
-                error = error_of_batch(result.error, call=call.name, writes=True, endpoint=endpoint)
-                # An unavailable cell could not report whether it had applied an earlier attempt.
-                call.fail(
-                    in_doubt(
-                        error, maybe_applied=self._earlier_maybe_applied and isinstance(error, Unavailable)
-                    )
-                )
+                else:
+                    call.fail(error_of_batch(result.error, call=call.name, writes=True, endpoint=endpoint))
             else:
                 call.answer(header.at(result.revision), result)
         return left

@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
+from copy import copy
 from dataclasses import dataclass
 
 import grpc
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from kvraft.api.errors import without_operator_advice
 from kvraft.api.reasons import DOMAIN, LAST_TAG, UNREAD, Applied, Reason
@@ -42,7 +43,7 @@ from kvraft.client.errors import (
     Unavailable,
 )
 from kvraft.client.wire.method import Method, ResponseT
-from kvraft.v1 import pipeline_pb2
+from kvraft.v1 import message_pb2, pipeline_pb2
 
 UNIMPLEMENTED = Reason.UNIMPLEMENTED.name
 NOT_SENT = frozenset({Reason.CONNECT_FAILED.name, UNIMPLEMENTED})
@@ -158,15 +159,26 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     the failure of the last one does not make it certain that it was not."""
     if not maybe_applied or error.applied == "unknown":
         return error
-    text = f"{error} {EARLIER_ATTEMPT}"
-    if isinstance(error, DeviceListStaleError):
-        return DeviceListStaleError(text, applied="unknown", missing=error.missing, extra=error.extra)
-    # The earlier attempt may be the cause: a removal that succeeded makes its retry fail.
-    if isinstance(error, RefusedError | InternalError):
-        return type(error)(text, reason=error.reason, applied="unknown")
+    text = f"{_without_outcome(str(error))} {EARLIER_ATTEMPT}"
     if isinstance(error, Unavailable | DeadlineExceeded | ResourceExhausted):
         return OutcomeUnknown(text, reason=error.reason)
-    return error
+    # The class stays, because the earlier attempt may be the cause: a removal makes its own retry fail.
+    doubted = copy(error)
+    doubted.args, doubted.applied = (text,), "unknown"
+    return doubted
+
+
+def doubt_results(response: Message) -> None:
+    """Like `in_doubt`, for the errors within the response to a retry. Only BatchSendMessages has any."""
+    if isinstance(response, message_pb2.BatchSendMessagesResponse):
+        for result in response.results:
+            if result.HasField("error"):
+                result.error.message = _without_outcome(result.error.message)
+                result.error.metadata["applied"] = "unknown"
+
+
+def _without_outcome(message: str) -> str:
+    return message.replace(f"; {_SAID}", "").replace(" It was not applied.", "")
 
 
 def error_of_batch(

@@ -74,6 +74,13 @@ func say(id int, kind string, said any) {
 	fmt.Println(string(line))
 }
 
+func (r *request) sendRequest() *kvraftv1.SendMessageRequest {
+	return &kvraftv1.SendMessageRequest{Message: &kvraftv1.Message{
+		MessageId: r.MessageID, SenderId: r.SenderID, Destination: &kvraftv1.Message_UserId{UserId: r.UserID},
+		ContentType: kvraftv1.ContentType_CONTENT_TYPE_TEXT, Payload: []byte(r.Text),
+	}}
+}
+
 func main() {
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(nil, 1<<20)
@@ -135,11 +142,19 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 		_, err := client.Sessions.RevokeSessions(ctx, &kvraftv1.RevokeSessionsRequest{UserId: r.UserID})
 		return object{}, err
 	case "send":
-		sent, err := client.Messages.SendMessage(ctx, &kvraftv1.SendMessageRequest{Message: &kvraftv1.Message{
-			MessageId: r.MessageID, SenderId: r.SenderID, Destination: &kvraftv1.Message_UserId{UserId: r.UserID},
-			ContentType: kvraftv1.ContentType_CONTENT_TYPE_TEXT, Payload: []byte(r.Text),
-		}})
+		sent, err := client.Messages.SendMessage(ctx, r.sendRequest())
 		return object{"revision": sent.GetHeader().GetRevision(), "duplicate": sent.GetDuplicate()}, err
+	case "send_batch":
+		batch, err := client.Messages.BatchSendMessages(ctx, &kvraftv1.BatchSendMessagesRequest{
+			Requests: []*kvraftv1.SendMessageRequest{r.sendRequest()},
+		})
+		if err != nil {
+			return object{}, err
+		}
+		if said := batch.Results[0].GetError(); said != nil {
+			err = &kvraft.Error{Reason: kvraft.Reason(said.Reason), MaybeApplied: said.Metadata["applied"] == "unknown"}
+		}
+		return object{}, err
 	case "receive":
 		device := kvraft.Device{UserID: r.UserID, DeviceID: r.DeviceID, FailOnDisconnect: r.IsWorker}
 		for message, err := range client.Receive(ctx, device) {

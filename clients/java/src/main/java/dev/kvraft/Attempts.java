@@ -3,6 +3,7 @@ package dev.kvraft;
 import com.google.protobuf.ByteString;
 import com.google.protobuf.Descriptors.FieldDescriptor;
 import com.google.protobuf.Message;
+import dev.kvraft.v1.BatchSendMessagesResponse;
 import dev.kvraft.v1.RequestId;
 import dev.kvraft.v1.RevokeSessionsRequest;
 import dev.kvraft.v1.SendMessageRequest;
@@ -97,7 +98,8 @@ final class Attempts<Q extends Message, A> {
         CompletableFuture<A> attempt = nodes.attempt(at, method, request, patience);
         attempt.whenComplete((answer, error) -> {
             if (error == null) {
-                executor.execute(() -> result.complete(answer));
+                A response = maybeApplied ? doubtResults(answer) : answer;
+                executor.execute(() -> result.complete(response));
             } else if (!attempt.isCancelled()) {
                 KvraftException failure = (KvraftException) error;
                 if (failure.repeats()) {
@@ -107,6 +109,23 @@ final class Attempts<Q extends Message, A> {
             }
         });
         result.whenComplete((answer, error) -> attempt.cancel(false)); // its caller has lost patience, perhaps
+    }
+
+    /** Marks the errors within the response to a retry: an earlier attempt may have been applied. */
+    @SuppressWarnings("unchecked")
+    private static <A> A doubtResults(A response) {
+        if (!(response instanceof BatchSendMessagesResponse batch)) {
+            return response;
+        }
+        var doubted = batch.toBuilder();
+        for (var each : doubted.getResultsBuilderList()) {
+            if (each.hasError()) {
+                var error = each.getErrorBuilder();
+                error.putMetadata("applied", "unknown");
+                error.setMessage(KvraftException.withoutOutcome(error.getMessage()));
+            }
+        }
+        return (A) doubted.build();
     }
 
     private void failed(KvraftException error) {

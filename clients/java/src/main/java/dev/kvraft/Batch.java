@@ -34,6 +34,7 @@ final class Batch {
         if (isWrite()) {
             WriteBatch.Builder writes =
                     builder.getWritesBuilder().setAllowPartial(true).setAllowInterim(true);
+            writes.setTracksAttempts(true);
             calls.forEach(call -> writes.addCommands(call.command));
         } else {
             ReadBatch.Builder reads = builder.getReadsBuilder().setConsistency(calls.get(0).consistency);

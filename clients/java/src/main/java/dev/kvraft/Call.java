@@ -43,6 +43,8 @@ final class Call {
     private final Executor callbacks;
     /** In which it is under way; null: in none. */
     Batch batch;
+    /** Whether its batch has ended without settling an attempt that may have been applied. */
+    boolean isInDoubt;
     /** Whether its end is on the way to who waits. */
     private boolean isOver;
 
@@ -123,7 +125,8 @@ final class Call {
     }
 
     void fail(KvraftException error) {
-        end(() -> result.completeExceptionally(error));
+        KvraftException failure = isInDoubt ? error.withMaybeApplied(true) : error;
+        end(() -> result.completeExceptionally(failure));
     }
 
     /** Returns the message that is set in the only oneof of another; null: none is. */

@@ -79,7 +79,12 @@ public final class KvraftException extends RuntimeException {
     @Override
     public String getMessage() {
         String outcome = maybeApplied ? "it may have been applied, or may still be" : "nothing was applied";
-        return "%s; %s [%s]".formatted(super.getMessage(), outcome, reason);
+        return "%s; %s [%s]".formatted(maybeApplied ? withoutOutcome(said()) : said(), outcome, reason);
+    }
+
+    /** Removes a node's claim that nothing was applied, which covers only one attempt. */
+    static String withoutOutcome(String message) {
+        return message.replace("; nothing was applied", "");
     }
 
     /** Tells whether another attempt may succeed. Of a reason that is newer than this library its code decides. */

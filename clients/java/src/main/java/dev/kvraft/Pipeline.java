@@ -269,12 +269,13 @@ final class Pipeline {
             WriteResult result = response.getResults(i);
             if (!result.hasError()) {
                 call.answer(response.getHeader(), result);
-            } else if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
+                continue;
+            }
+            call.isInDoubt |= batch.wasMaybeApplied && !result.getError().getStored();
+            if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
                 left.add(call);
             } else {
-                KvraftException error = KvraftException.of(result.getError());
-                // An unavailable cell could not tell whether it had applied an earlier attempt.
-                call.fail(batch.wasMaybeApplied && error.repeats() ? error.withMaybeApplied(true) : error);
+                call.fail(KvraftException.of(result.getError()));
             }
         }
         if (batch.isWrite() && !wasStalled) {

@@ -8,6 +8,7 @@ import com.google.gson.GsonBuilder;
 import com.google.gson.annotations.SerializedName;
 import dev.kvraft.v1.ContentType;
 import dev.kvraft.v1.KeyValue;
+import dev.kvraft.v1.Message;
 import dev.kvraft.v1.WatchCreate;
 import java.io.BufferedReader;
 import java.io.IOException;
@@ -115,6 +116,7 @@ public final class Driver {
                         .revokeSessions(user -> user.setUserId(request.userId))
                         .thenApply(revoked -> null);
             case "send" -> send(request);
+            case "send_batch" -> sendBatch(request);
             case "receive" -> receive(request);
             case "ack" -> received.get(request.of).remove(request.seq).ack();
             case "watch" -> watch(request);
@@ -188,14 +190,31 @@ public final class Driver {
 
     private CompletableFuture<?> send(Request request) {
         return client.messages()
-                .sendMessage(send -> send.getMessageBuilder()
-                        .setSenderId(request.senderId)
-                        .setUserId(request.userId)
-                        .setMessageId(request.messageId)
-                        .setContentType(ContentType.CONTENT_TYPE_TEXT)
-                        .setPayload(copyFromUtf8(request.text)))
+                .sendMessage(send -> send.setMessage(messageOf(request)))
                 .thenApply(
                         sent -> Map.of("revision", sent.getHeader().getRevision(), "duplicate", sent.getDuplicate()));
+    }
+
+    private CompletableFuture<?> sendBatch(Request request) {
+        return client.messages()
+                .batchSendMessages(batch -> batch.addRequestsBuilder().setMessage(messageOf(request)))
+                .thenApply(batch -> {
+                    if (!batch.getResults(0).hasError()) {
+                        return Map.of();
+                    }
+                    var error = batch.getResults(0).getError();
+                    boolean maybeApplied = error.containsMetadata("applied");
+                    throw KvraftException.told(error.getCode(), error.getReason(), error.getMessage(), maybeApplied);
+                });
+    }
+
+    private static Message.Builder messageOf(Request request) {
+        return Message.newBuilder()
+                .setSenderId(request.senderId)
+                .setUserId(request.userId)
+                .setMessageId(request.messageId)
+                .setContentType(ContentType.CONTENT_TYPE_TEXT)
+                .setPayload(copyFromUtf8(request.text));
     }
 
     private CompletableFuture<?> receive(Request request) {
