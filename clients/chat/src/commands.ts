@@ -6,7 +6,7 @@ import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
-import { asChatError, errorOfRow } from "./failures.js";
+import { asChatError, errorOfRow, inDoubt, mayBeApplied } from "./failures.js";
 import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut } from "./logout.js";
@@ -76,7 +76,7 @@ export class Commands {
     const { model } = this.#engine;
     const row = model.store.get(OUTBOX, id);
     model.dequeue(id);
-    if (!row?.attemptTime) return;
+    if (!row?.attemptTime && !row?.isInDoubt) return;
     model.store.set(OUTBOX, id, {
       ...row,
       body: { contentType: 0, payload: "" },
@@ -391,14 +391,19 @@ export class Commands {
   /** Runs an action on a ready connection, and repeats it after transient errors until the timeout. */
   async #online<T>(action: (link: Link) => Promise<T>): Promise<T> {
     const deadline = Date.now() + TIMEOUT_MS;
+    let isInDoubt = false;
+    const fail = (error: unknown): never => {
+      throw isInDoubt ? inDoubt(error) : error;
+    };
     for (let failures = 1; ; failures++) {
-      const link = await this.#engine.connected(deadline);
+      const link = await this.#engine.connected(deadline).catch(fail);
       try {
         return await action(link);
       } catch (error) {
         const { retryAfterMs, reason } = asChatError(error);
         const delay = backoff(failures, retryAfterMs);
-        if (!(retryAfterMs || reason === "OFFLINE") || Date.now() + delay > deadline) throw error;
+        if (!(retryAfterMs || reason === "OFFLINE") || Date.now() + delay > deadline) fail(error);
+        isInDoubt ||= mayBeApplied(error);
         await link.socket.sleep(delay);
       }
     }

@@ -24,7 +24,10 @@ export class ChatError extends Error {
   readonly reason: string;
   /** If above 0, the operation may succeed when it is retried after this many milliseconds. */
   readonly retryAfterMs: number;
-  /** The server's details of a refused call, such as `missing_devices` with `DEVICE_LIST_STALE`. */
+  /**
+   * The server's details of a refused call, such as `missing_devices` with `DEVICE_LIST_STALE`. `applied` is `"unknown"`
+   * if the write may have been applied nevertheless, as when a response was lost and the retry was refused.
+   */
   readonly metadata: Readonly<Record<string, string>>;
 
   constructor(

@@ -26,3 +26,12 @@ export function ignoring(...reasons: string[]): (error: unknown) => undefined {
     if (!reasons.includes(asChatError(error).reason)) throw error;
   };
 }
+
+export const mayBeApplied = (error: unknown) => asChatError(error).metadata.applied === "unknown";
+
+/** Returns the error of a write of which an attempt may have been applied. No later refusal changes that. */
+export function inDoubt(error: unknown): ChatError {
+  const { reason, message, retryAfterMs, metadata, cause } = asChatError(error);
+  const text = message.replace(/; nothing was applied| It was not applied\./g, "");
+  return new ChatError(reason, text, { retryAfterMs, metadata: { ...metadata, applied: "unknown" }, cause });
+}

@@ -4,7 +4,7 @@ import { base64Encode } from "@bufbuild/protobuf/wire";
 import { Alarm, backoff } from "./async.js";
 import { serverNow } from "./clock.js";
 import { ChatError } from "./errors.js";
-import { asChatError, errorRow, ignoring, THROTTLED } from "./failures.js";
+import { asChatError, errorRow, ignoring, inDoubt, mayBeApplied, THROTTLED } from "./failures.js";
 import {
   FAULTS,
   isUploading,
@@ -38,6 +38,8 @@ export class Outbox {
   readonly #lanes = new Set<string>();
   /** Lets an edit overtake an upload. */
   readonly #requested = new Alarm();
+  /** By the ID of an unconfirmed message or request: whether an attempt may have been applied. */
+  readonly #doubts = new Map<string, boolean>();
   #lastTurn: Promise<void> = Promise.resolve();
 
   constructor(session: Session, uploads: Uploads, synchronizer: Synchronizer) {
@@ -124,13 +126,28 @@ export class Outbox {
     if (!row.discarded && this.#store.entries(key).find(row.id, this.#session.userId))
       return Promise.resolve(this.#session.model.dequeue(row.id));
     const upload = isUploading(row) ? this.#uploads.advance(row, this.#session) : undefined;
-    const step = upload ?? (row.discarded ? this.#retract(row) : this.#send(row));
+    const wasAttempted = Boolean(row.attemptTime || row.isInDoubt);
+    const step = upload ?? (row.discarded ? this.#retract(row) : this.#track(row.id, wasAttempted, this.#send(row)));
     const settled = step.catch((error) => {
       const final = this.#final(error);
-      if (row.discarded) this.#session.model.dequeue(row.id);
-      else this.#update(row.id, { error: errorRow(final), sealed: undefined });
+      if (row.discarded) return this.#session.model.dequeue(row.id);
+      const isInDoubt = mayBeApplied(final);
+      this.#update(row.id, { error: errorRow(final), sealed: undefined, ...(isInDoubt && { isInDoubt }) });
+      if (isInDoubt) this.#synchronizer.schedule(); // if the server has the message, it becomes sent
     });
     return upload && this.#session.cipher ? Promise.race([settled, this.#requested.wait()]) : settled;
+  }
+
+  /** Awaits a step, whose error then covers all attempts. Those of earlier connections have unknown outcomes. */
+  async #track(id: string, wasAttempted: boolean, step: Promise<void>): Promise<void> {
+    if (!this.#doubts.has(id)) this.#doubts.set(id, wasAttempted);
+    try {
+      await step;
+    } catch (error) {
+      if (mayBeApplied(error)) this.#doubts.set(id, true);
+      throw this.#doubts.get(id) ? inDoubt(error) : error;
+    }
+    if (!this.#store.get(OUTBOX, id) && !this.#store.get(UNSENT_REQUESTS, id)) this.#doubts.delete(id);
   }
 
   get #cipher(): Cipher {
@@ -140,7 +157,8 @@ export class Outbox {
 
   async #sendRequest(id: string): Promise<void> {
     try {
-      await this.#cipher.sendRequest(id);
+      const wasAttempted = Boolean(this.#store.get(UNSENT_REQUESTS, id)?.sealed);
+      await this.#track(id, wasAttempted, this.#cipher.sendRequest(id));
     } catch (cause) {
       const [row, error] = [this.#store.get(UNSENT_REQUESTS, id), errorRow(this.#final(cause))];
       this.#store.set(UNSENT_REQUESTS, id, row && { ...row, error }); // for the caller, if it still waits

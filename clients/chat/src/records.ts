@@ -188,6 +188,8 @@ export interface OutboxRow {
   sealed?: Sealed;
   /** When the message was first given to the server, which may have accepted it. */
   attemptTime?: number;
+  /** Whether it has failed with an unknown outcome. Unlike `attemptTime`, this outlasts a manual retry. */
+  isInDoubt?: true;
   /** Whether a receipt has overtaken the response. */
   delivered?: boolean;
   /** Whether the user has discarded the message after an attempt, so that it must be deleted on the server. */

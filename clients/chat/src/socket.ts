@@ -2,6 +2,7 @@
 import { create, fromBinary, type MessageInitShape, toBinary } from "@bufbuild/protobuf";
 import { Alarm, backoff, startTimer, type Timer } from "./async.js";
 import { ChatError } from "./errors.js";
+import { inDoubt } from "./failures.js";
 import {
   ConnectDeviceRequestSchema,
   type ConnectDeviceResponse,
@@ -35,7 +36,8 @@ const TRANSIENT =
 export function errorOf({ reason, message, retryAfterMs, applied, metadata }: DeviceError): ChatError {
   // An unknown outcome is not a refusal: only a retry can settle it.
   const isTransient = applied === "unknown" || TRANSIENT.test(reason);
-  return new ChatError(reason, message, { retryAfterMs: Number(retryAfterMs) || Number(isTransient), metadata });
+  const error = new ChatError(reason, message, { retryAfterMs: Number(retryAfterMs) || Number(isTransient), metadata });
+  return applied === "unknown" ? inDoubt(error) : error;
 }
 
 export interface SocketHost {
@@ -184,7 +186,7 @@ export class Socket {
       socket.onclose = () => clearTimeout(timer);
     }
     socket.close();
-    for (const { reject } of this.#calls.values()) reject(this.#lost());
+    for (const { isWrite, reject } of this.#calls.values()) reject(isWrite ? inDoubt(this.#lost()) : this.#lost());
     this.#calls.clear();
     this.#callEnded.ring();
     this.#closing.ring();
