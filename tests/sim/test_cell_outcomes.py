@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 
 import pytest
 
@@ -11,10 +11,17 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine.results import Answer, Failed, ListResult
+from kvraft.machine.results import Answer, DoneResult, Failed, ListResult
 from kvraft.node.cells.parts import Outcome
+from kvraft.node.cells.router import after_rerouting
 from kvraft.node.writes.refusals import request_error
-from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send, succeeded
+from kvraft.v1.pipeline_pb2 import PipelineError, PipelineRequest
+from tests.sim.catching_seeds import search
+from tests.sim.cells import library, outcomes
+from tests.sim.cells.mutants import OUTCOME_MUTANTS, Mutant
+from tests.sim.cells.simulation import run
+from tests.sim.cells.site import STORY_S_MAX, ThreeCells, batch, on_three_cells, send, succeeded
+from tests.sim.history import Violation
 
 
 def applied(outcome: Outcome) -> str:
@@ -99,3 +106,90 @@ def test_an_acknowledgement_that_only_one_cell_refuses_is_unknown() -> None:
         assert applied(outcome) == "unknown"
 
     on_three_cells(story)
+
+
+def test_a_list_that_sharding_has_overtaken_keeps_its_applied_commands() -> None:
+    done, moved, full = (
+        Answer(1, each) for each in (DoneResult(), Failed(Reason.SHARD_MOVED), Failed(Reason.NO_SPACE))
+    )
+    first = Answer(1, ListResult((done, moved)))
+    assert applied(after_rerouting(first, errors.no_space())) == "unknown"
+    assert after_rerouting(first, Answer(1, ListResult((full, full)))).result.answers == (done, full)
+    assert applied(after_rerouting(moved, errors.no_space())) == "no"
+
+
+class RawPipeline:
+    """A stream to cell 0, without a library."""
+
+    def __init__(self, site: ThreeCells) -> None:
+        self._requests = asyncio.Queue()
+        self._stream = library.Stream(site.node(0), self._unsent())
+        site.world.loop.call_later(STORY_S_MAX, self._stream.cancel)  # keeps its tasks alive until then
+
+    async def _unsent(self) -> AsyncIterator[PipelineRequest]:
+        while True:
+            yield await self._requests.get()
+
+    async def errors_of(self, *commands: Command, **fields: object) -> list[PipelineError]:
+        writes = {"commands": [{"user_data": each.user_data} for each in commands], "allow_partial": True}
+        self._requests.put_nowait(PipelineRequest(writes=writes | fields))
+        return [each.error for each in (await self._stream.read()).results]
+
+
+@pytest.mark.parametrize("fault", ["full_until_s", "overloaded_until_s"])
+def test_a_node_doubts_for_an_older_library_only_if_the_batch_may_be_a_retry(fault: str) -> None:
+    async def story(site: ThreeCells) -> None:
+        async def error_in_cell_1(stream: RawPipeline, sequence: int, **fields: object) -> PipelineError:
+            sends = [send(site.user(cell_id), str(sequence)) for cell_id in (0, 1)]
+            request_id = {"client_id": client_id, "sequence": sequence}
+            return (await stream.errors_of(*sends, request_id=request_id, **fields))[1]
+
+        older_than_client = RawPipeline(site)
+        client_id = (await site.write(0, Command(register_client={}))).result.client_id
+        assert not (await error_in_cell_1(RawPipeline(site), 1)).reason
+        setattr(site.world.cells[1], fault, site.now_s() + 60)
+        reopened = RawPipeline(site)
+        assert (await error_in_cell_1(reopened, 1)).maybe_applied
+        for error in (
+            await error_in_cell_1(reopened, 2),
+            await error_in_cell_1(older_than_client, 3),
+            await error_in_cell_1(RawPipeline(site), 4, tracks_attempts=True),
+        ):
+            assert error.reason
+            assert (error.maybe_applied, error.stored) == (False, False)
+        assert site.queue(site.user(1)) == ["1"]
+
+    on_three_cells(story)
+
+
+def test_a_cell_stores_the_refusals_of_a_request_with_an_id_except_those_of_sends() -> None:
+    async def story(site: ThreeCells) -> None:
+        commands = (
+            Command(user_data={"block_user": {"user_id": "nobody", "blocked_id": "ann"}}),
+            send("nobody", "1"),
+        )
+        for request_id, expected in (({"idempotency_key": bytes(16)}, [True, False]), (None, [False, False])):
+            found = await RawPipeline(site).errors_of(*commands, request_id=request_id, tracks_attempts=True)
+            assert [each.reason for each in found] == ["USER_NOT_FOUND"] * 2
+            assert [each.stored for each in found] == expected
+
+    on_three_cells(story)
+
+
+@pytest.mark.parametrize(("seed", "fault"), list(enumerate(outcomes.LASTING_FAULTS)))
+def test_the_library_reports_true_outcomes_under_a_lasting_fault(seed: int, fault: str) -> None:
+    result = run(seed, story=outcomes.story)
+    if result.failure is not None:
+        raise result.failure
+    assert result.events[fault]
+    assert all(result.events[f"library: applied {each}"] for each in ("yes", "no", "unknown"))
+
+
+@pytest.mark.acceptance
+@pytest.mark.parametrize("mutant", OUTCOME_MUTANTS, ids=lambda each: each.name)
+def test_a_false_outcome_is_caught(mutant: Mutant, monkeypatch: pytest.MonkeyPatch) -> None:
+    def is_caught(seed: int) -> bool:
+        return isinstance(run(seed, story=outcomes.story).failure, Violation)
+
+    mutant.inject(monkeypatch)
+    assert search(f"outcomes: {mutant.name}", range(1, 41), is_caught)

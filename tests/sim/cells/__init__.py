@@ -13,6 +13,8 @@ at_rest       invariants once the faults have stopped
 rollbacks     destroys one cell and restores an older state of it
 restoring     a run with such faults, and its invariants
 clocks        a clock that jumps by hours or a year, and the checks that its cell heals
+library       the Python library's pipeline, connected to the production servicer of each node
+outcomes      a run of that library under a fault that lasts, and the check of what it reports
 simulation    one run
 mutants       known bugs that a run must detect
 

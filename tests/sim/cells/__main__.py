@@ -1,5 +1,5 @@
-"""python -m tests.sim.cells SEED         one run, with its trace
-python -m tests.sim.cells FIRST..LAST  many runs, on all cores, with what happened in them"""
+"""python -m tests.sim.cells SEED         one seed, with its trace
+python -m tests.sim.cells FIRST..LAST  many seeds, on all cores, with what happened in them"""
 
 from __future__ import annotations
 
@@ -8,9 +8,15 @@ import sys
 import time
 import traceback
 from collections import Counter
+from functools import partial
+from itertools import chain
 
 from kvraft.process.heap import collect_rarely
+from tests.sim.cells import outcomes
 from tests.sim.cells.simulation import run, summary
+
+STORIES = (None, outcomes.story)
+"""Each seed runs the main story, and that of the library."""
 
 
 def main(arguments: list[str]) -> int:
@@ -20,21 +26,23 @@ def main(arguments: list[str]) -> int:
         return 2
     first, _, last = arguments[0].partition("..")
     if not last:
-        if failure := run(int(first), print).failure:
+        if failure := run(int(first), print).failure or run(int(first), print, outcomes.story).failure:
             traceback.print_exception(failure)
         return 1 if failure else 0
     seeds, events, failed, started = range(int(first), int(last) + 1), Counter(), 0, time.monotonic()
+    runs = len(seeds) * len(STORIES)
     with multiprocessing.Pool(initializer=collect_rarely) as pool:
-        for done, (counted, failure) in enumerate(pool.imap(summary, seeds), 1):
+        summaries = [pool.imap(partial(summary, story=each), seeds) for each in STORIES]
+        for done, (counted, failure) in enumerate(chain(*summaries), 1):
             events += counted
             if done % 10 == 0:
-                print(f"{done} of {len(seeds)} runs", flush=True)
+                print(f"{done} of {runs} runs", flush=True)
             if failure:
                 failed += 1
                 print(failure, flush=True)
     for event, count in events.most_common():
         print(f"{count:>10,}  {event}")
-    print(f"{len(seeds)} runs in {time.monotonic() - started:.0f} s, {failed} failed")
+    print(f"{runs} runs in {time.monotonic() - started:.0f} s, {failed} failed")
     return 1 if failed else 0
 
 

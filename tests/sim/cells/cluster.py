@@ -101,6 +101,8 @@ class World:
         self.events = Counter[str]()
         self.fault_rate = 0.0
         """The probability of each fault of a call or proposal."""
+        self.duplicates_calls = True
+        """Whether a call that is safe to repeat may arrive twice, as if some caller had retried it."""
         self.epoch_ms = _MIDNIGHT_MS - chance.randrange(20_000)
         """Replicated time at the start. Most runs cross midnight, where deduplication begins a generation."""
         self.cut_until_s = Counter()
@@ -162,7 +164,7 @@ class Cell:
         self.skew_ms = 0
         self.clock = None
         """A `clocks.Clock`, which then replaces `skew_ms`."""
-        self.down_until_s = self.full_until_s = 0.0
+        self.down_until_s = self.full_until_s = self.overloaded_until_s = 0.0
         self.elected_s = self.disturbed_until_s = 0.0
         """When the current leader began to serve, and until when a fault excuses late work."""
         self.fsync_s = 0.0
@@ -414,6 +416,8 @@ class Node:
             later(0.1, on_answer, errors.no_leader(100))
         elif grows_state and world.loop.time() < cell.full_until_s:
             later(world.latency_s(), on_answer, errors.no_space())
+        elif world.loop.time() < cell.overloaded_until_s:
+            later(world.latency_s(), on_answer, errors.overloaded("too many commands are pending"))
         elif world.strikes("proposal with unknown outcome"):
             cell.disturb(0.3)
             later(world.chance.uniform(0, 0.3), on_answer, errors.outcome_unknown("the leader changed"))

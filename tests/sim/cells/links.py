@@ -159,7 +159,7 @@ class Links:
     ):
         world = self._world
         reply = world.loop.create_future()
-        is_duplicated = may_repeat and world.strikes("duplicated call")
+        is_duplicated = may_repeat and world.duplicates_calls and world.strikes("duplicated call")
         is_cut = world.loop.time() < world.cut_until_s[self._cell_id, cell_id]
         if not is_cut and not world.strikes("lost call"):
             world.spawn(self._serve(cell_id, method, reply, hides_refusal=is_duplicated))

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from kvraft import compiled
+from kvraft.client.wire.batches import WriteBatch
 from kvraft.machine import shards
 from kvraft.machine.cells import (
     commands,
@@ -39,12 +40,14 @@ from kvraft.node.cells.batch_limit import BatchLimit
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.frames import Frames, Stream
 from kvraft.node.cells.replicator import LeaseWatch
+from kvraft.node.cells.router import RoutedParts
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.peers.cell_deadlines import Deadline
 from kvraft.peers.cell_probes import Probes
 from kvraft.peers.cell_relay import Relay
 from kvraft.peers.cell_route import Route
 from kvraft.rpc.auth.jwt_cache import JwtCache
+from kvraft.rpc.batching.earlier_attempts import EarlierAttempts
 
 
 def _edit(owner: object, name: str, old: str, new: str) -> Callable[[pytest.MonkeyPatch], None]:
@@ -556,3 +559,24 @@ LINK_MUTANTS = {
     ),
 }
 """By the story of `test_cell_network` that shows each."""
+
+OUTCOME_MUTANTS = (
+    _mutant(
+        "the library doubts only unavailable cells",
+        _edit(WriteBatch, "answered", "not result.error.stored", 'result.error.reason == "NO_LEADER"'),
+    ),
+    _mutant(
+        "a refusal of the router counts as stored",
+        _edit(EarlierAttempts, "qualify", "isinstance(failure, RoutingFailure)", "False"),
+    ),
+    _mutant(
+        "the router forgets its doubt when it gives up on a cell",
+        _edit(
+            RoutedParts,
+            "_fail",
+            "if part.is_in_doubt",
+            "if part.is_in_doubt and error.reason not in TRANSIENT",
+        ),
+    ),
+)
+"""These show in `outcomes`."""

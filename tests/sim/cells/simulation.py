@@ -142,8 +142,8 @@ async def _check_references(world: World) -> None:
             world.note("references compared")
 
 
-def summary(seed: int) -> tuple[Counter[str], str]:
+def summary(seed: int, story: Story | None = None) -> tuple[Counter[str], str]:
     """Returns a run's events and its failure. A worker process cannot import this from `__main__`."""
-    result = run(seed)
+    result = run(seed, story=story)
     failure = " ".join(repr(result.failure).split())
     return result.events, f"seed {seed} failed: {failure[:500]}" if result.failure else ""
