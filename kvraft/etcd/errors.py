@@ -8,7 +8,7 @@ import grpc
 
 from kvraft.api.copyable import Copyable
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import DeadlineExceeded, InvalidArgument, KvraftError, OutcomeUnknown
+from kvraft.client.errors import DeadlineExceeded, InternalError, InvalidArgument, KvraftError
 from kvraft.proxy.problems import problem_of
 
 _Code = grpc.StatusCode
@@ -86,7 +86,7 @@ def etcd_error_of(error: KvraftError) -> EtcdError:
     """Converts an error to etcd's equivalent, or keeps kvraft's text if there is none."""
     reason = Reason.__members__.get(error.reason)
     # Checked first: the other errors would suggest that the write was not applied.
-    if isinstance(error, OutcomeUnknown):
+    if error.applied == "unknown" and not isinstance(error, InternalError):
         return EtcdError.of(ErrorKind.CONNECTION_LOST)
     if reason in _BY_REASON:
         return EtcdError.of(_BY_REASON[reason])

@@ -14,6 +14,7 @@ from google.protobuf.message import Message
 from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
+from kvraft.client.wire.status import in_doubt
 from kvraft.proxy.backend import Caller
 from kvraft.v1 import message_pb2, session_pb2
 
@@ -29,18 +30,22 @@ async def acknowledge(
 ) -> Message:
     """Acknowledges with epoch 0 or, if the device has a reader's session, with its epoch. Raises
     KvraftError."""
-    method, attempt = _ACKNOWLEDGE, request
-    for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
-        try:
-            return await caller.call(method, attempt, timeout_s)
-        except KvraftError as error:
-            if error.reason != Reason.SESSION_SUPERSEDED.name:
-                raise
-            epoch = await _reader_epoch(caller, request, timeout_s)
-            if epoch is None:
-                raise
-            attempt = _with_epoch(request, epoch)
-    return await caller.call(method, attempt, timeout_s)
+    attempt, maybe_applied = request, False
+    try:
+        for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
+            try:
+                return await caller.call(_ACKNOWLEDGE, attempt, timeout_s)
+            except KvraftError as error:
+                if error.reason != Reason.SESSION_SUPERSEDED.name:
+                    raise
+                maybe_applied |= error.applied == "unknown"
+                epoch = await _reader_epoch(caller, request, timeout_s)
+                if epoch is None:
+                    raise
+                attempt = _with_epoch(request, epoch)
+        return await caller.call(_ACKNOWLEDGE, attempt, timeout_s)
+    except KvraftError as final:
+        raise in_doubt(final, maybe_applied=maybe_applied) from None
 
 
 async def _reader_epoch(

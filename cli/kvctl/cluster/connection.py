@@ -154,6 +154,10 @@ def _exit_code(error: KvraftError) -> ExitCode:
     from kvraft.client import errors
 
     match error:
+        case errors.InternalError():
+            return ExitCode.INTERNAL
+        case _ if str(error).endswith(errors.EARLIER_ATTEMPT):  # the code of a refusal means "not applied"
+            return ExitCode.OUTCOME_UNKNOWN
         case errors.InvalidArgument():
             return ExitCode.USAGE
         case errors.Unavailable() | errors.DeadlineExceeded():

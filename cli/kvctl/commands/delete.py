@@ -95,6 +95,7 @@ def _delete_key(settings: Settings, key: bytes) -> None:
 
 def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
     from kvraft.client import KvraftError
+    from kvraft.client.wire.status import in_doubt
 
     deleted = 0
     with connect(settings, register=True) as client:
@@ -105,8 +106,9 @@ def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
                 try:
                     result = client.kv.delete_range(keys)
                 except KvraftError as error:
-                    error.add_note(f"{deleted:,} keys in the range were deleted before the error.")
-                    raise
+                    failure = in_doubt(error, maybe_applied=deleted > 0)
+                    failure.add_note(f"{deleted:,} keys in the range were deleted before the error.")
+                    raise failure from None
                 deleted += result.deleted
                 tell(deleted, f"{deleted:,} keys")
                 if not result.more:

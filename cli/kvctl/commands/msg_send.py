@@ -159,7 +159,7 @@ def send(
     options |= _destination(destination, group=group) | _payloads(settings, text, device_payloads)
     message_id = message_id or secrets.token_hex(16)
     with connect(settings) as client:
-        from kvraft.client import ContentType, Media, OutcomeUnknown
+        from kvraft.client import ContentType, KvraftError, Media
 
         attached = None if media is None else Media(uri=media)
         if file is not None:
@@ -176,10 +176,11 @@ def send(
                 for_service=True,
                 **options,
             )
-        except OutcomeUnknown as error:
-            error.add_note(
-                f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
-            )
+        except KvraftError as error:
+            if error.applied == "unknown":
+                error.add_note(
+                    f"Retry with --id {message_id}; the message is deduplicated if it was already accepted."
+                )
             raise
     _show_sent(settings, sent)
 

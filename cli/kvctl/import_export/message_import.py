@@ -292,7 +292,9 @@ class Importer:
     async def _patiently(self, messages: list[OutgoingMessage]) -> list[SendResult | KvraftError]:
         """Sends the first messages, and returns their results. Retries while the cluster is unavailable."""
         from kvraft.client import DeadlineExceeded, OutcomeUnknown, ResourceExhausted, Unavailable
+        from kvraft.client.wire.status import in_doubt
 
+        maybe_applied = False
         gives_up_s = time.monotonic() + self._plan.patience_s
         backoff_s = RETRY_S
         while True:
@@ -304,10 +306,12 @@ class Importer:
                     users = {user for each in messages for user in (each.sender_id, each.to) if user}
                     await asyncio.gather(*map(self._known, users))
                 results = await self._client.messages.send_in_order(messages)
+                _check_settled(results, maybe_applied=maybe_applied)
             except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
                 # Sent again, those that were accepted are found to be duplicates.
                 if self._is_over or time.monotonic() >= gives_up_s:
-                    raise
+                    raise in_doubt(error, maybe_applied=maybe_applied) from None
+                maybe_applied |= error.applied == "unknown"
                 if isinstance(error, DeadlineExceeded | OutcomeUnknown):
                     self._call_bytes = min(self._call_bytes, max(size_bytes // 4, CALL_BYTES_MIN))
             else:
@@ -386,6 +390,17 @@ async def _numbered(lines: Iterator[str]) -> AsyncIterator[tuple[int, str]]:
 
 def _read_chunk(lines: Iterator[str]) -> list[str]:
     return list(itertools.islice(lines, LINES_AT_ONCE))
+
+
+def _check_settled(results: list[SendResult | KvraftError], *, maybe_applied: bool) -> None:
+    """Raises OutcomeUnknown if a failed message may have been stored, so that it is not taken for a bad line.
+    `maybe_applied`: an earlier call had an unknown outcome, which only the message's own cell can settle."""
+    from kvraft.client import KvraftError, OutcomeUnknown, Unavailable
+
+    for error in (each for each in results if isinstance(each, KvraftError)):
+        is_unchecked = isinstance(error, Unavailable) or error.reason in ("OVERLOADED", "NO_SPACE")
+        if error.applied == "unknown" or (maybe_applied and is_unchecked):
+            raise OutcomeUnknown(f"A message may have been stored [{error.reason}].", reason=error.reason)
 
 
 def _warn_if_dropped(number: int, result: SendResult) -> None:

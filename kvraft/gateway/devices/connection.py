@@ -21,11 +21,12 @@ from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_BYTES_MA
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.errors import KvraftError, PermissionDenied
+from kvraft.client.wire.status import doubt_results
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.devices.outbox import Outbox, Sink, Total
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import CHECKED
-from kvraft.gateway.hook.device_writes import DeviceWrites, with_refusals
+from kvraft.gateway.hook.device_writes import DeviceWrites
 from kvraft.gateway.metrics import Meters
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
@@ -446,7 +447,8 @@ class Connection(Handle):
                     self._request_synchronization()  # first, or the device would keep an advanced cursor
                 self._transport.expect(call.call_id, call.method)
                 self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
-                self._relay(with_refusals(call, event.frame) if call.refusals else event.frame)
+                needs_amending = call.refusals or call.is_in_doubt
+                self._relay(_amended(call, event.frame) if needs_amending else event.frame)
                 self._forget(call)
         elif kind == "delivered_through_seq":
             self._delivered_seq = event.delivered_through_seq
@@ -546,3 +548,16 @@ class Connection(Handle):
             pass
         finally:
             outbox.close()
+
+
+def _amended(call: PendingCall, encoded_frame: bytes) -> bytes:
+    """Returns the frame of a call's response, with what only the gateway knows about the errors of a batch:
+    an earlier attempt, and the hook's refusals."""
+    frame = ConnectDeviceResponse.FromString(encoded_frame)
+    (result,) = frame.results
+    response = call.method.response.FromString(result.response)
+    if call.is_in_doubt:
+        doubt_results(response)
+    refused_sends.report_in_batch(call.refusals or {}, response)
+    result.response = response.SerializeToString()
+    return frame.SerializeToString()

@@ -15,12 +15,10 @@ from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
 from kvraft.client.errors import KvraftError
-from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import action_of, parts_of
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.multiplexing.handle import PendingCall
 from kvraft.proxy.backend import Backend
-from kvraft.v1.device_pb2 import ConnectDeviceResponse
 
 
 class DeviceWrites:
@@ -89,13 +87,3 @@ class DeviceWrites:
             for key in conversations:
                 self._failed.setdefault(key, (self._last_call_id(), result))
         return result
-
-
-def with_refusals(call: PendingCall, encoded_frame: bytes) -> bytes:
-    """Returns the frame of a call's response, with the refusals among the results of a batch."""
-    frame = ConnectDeviceResponse.FromString(encoded_frame)
-    (result,) = frame.results
-    response = call.method.response.FromString(result.response)
-    refused_sends.report_in_batch(call.refusals or {}, response)
-    result.response = response.SerializeToString()
-    return frame.SerializeToString()

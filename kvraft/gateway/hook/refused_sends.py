@@ -115,3 +115,4 @@ def report(refusal: RequestError, error: Any) -> None:
     if error.reason in _NO_DUPLICATE:
         error.code, error.reason = code_number(refusal.reason), refusal.reason.name
         error.message = str(refusal)
+        error.metadata.pop("applied", None)  # every attempt of this call was undeliverable
