@@ -35,19 +35,30 @@ class ScanResults:
         return (
             self.ruling is not None
             and not self.own.offset
-            and self.own.index < self.ruling.scan_index <= self._replica.store.applied.index
+            and self.own.index < min(self.ruling.scan_index, self._replica.store.applied.index)
         )
 
     @property
     def is_accepted(self) -> bool:
-        """Whether this state has a mismatch, and is used nevertheless. Snapshots and rewrites then do not
-        verify its digest, or no follower could catch up and no erasure complete."""
+        """Whether this state has a mismatch, and is used nevertheless. Its copies then do not verify the
+        digest, or no erasure could complete and no follower catch up."""
         return bool(self.own.offset) and self.ruling is not None and self.ruling.verdict is Verdict.SERVE
 
     @property
     def may_copy(self) -> bool:
-        """Whether a snapshot or a rewrite of the state can succeed, as far as is known."""
+        """Whether a copy of the state can succeed, as far as is known."""
         return not self.own.offset or self.is_accepted
+
+    @property
+    def may_send_snapshot(self) -> bool:
+        """Whether this leader's state may replace another, which could be the last sound one. With a
+        mismatch, it may only if a majority has reported one, and not this node alone."""
+        if not self.own.offset:
+            return True
+        affected = {self._replica.node_id, *(peer for peer, each in self.reported.items() if each.offset)}
+        return (
+            self.is_accepted and len(affected) > 1 and self._replica.raft.configuration.has_quorum(affected)
+        )
 
     def is_undecided(self, peer: NodeId) -> bool:
         """Returns whether a follower has a mismatch that this leader has not judged to be damage."""

@@ -376,6 +376,7 @@ class PeerNetwork:
                     return
                 stub: Any = raft_pb2_grpc.RaftServiceStub(link.snapshot_channel)
                 state_bytes = self.node.replica.store.usage.rows_bytes
+                results = self.node.replica.scan_results
                 succeeded = await snapshots.send(
                     stub,
                     order,
@@ -383,7 +384,7 @@ class PeerNetwork:
                     self.envelope(order.target),
                     self._snapshot_reader,
                     state_bytes=state_bytes,
-                    accepts_mismatch=self.node.replica.scan_results.is_accepted,
+                    accepts_mismatch=results.is_accepted and results.may_send_snapshot,
                 )
             # Each retry sends the whole state, so it waits for as long as the earlier failures took. A
             # restart of the peer or an election ends the wait.

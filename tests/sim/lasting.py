@@ -145,7 +145,7 @@ def one_state_has_a_mismatch(ending: Ending) -> None:
     _add_mismatch(ending, [host])
     _scan(host)
     ending.wait_until(lambda: host.replica.fence.refusal or _is_sound(host), "the suspension")
-    _scan_on_request(ending)
+    scan_on_request(ending)
     ending.wait_until(lambda: host.damage or _is_sound(host), "the confirmation of the damage")
     ending.check(without=[host])
 
@@ -156,7 +156,7 @@ def all_states_have_a_mismatch(ending: Ending) -> None:
     _add_mismatch(ending, hosts)
     for host in chance.sample(hosts, chance.randint(1, len(hosts))):
         _scan(host)
-    _scan_on_request(ending)
+    scan_on_request(ending)
 
     ending.wait_until(lambda: all(host.replica.scan_results.is_accepted for host in hosts), "the verdicts")
     ending.check()
@@ -202,11 +202,11 @@ def _scan(host: Host) -> None:
     host.turn()
 
 
-def _scan_on_request(ending: Ending) -> None:
+def scan_on_request(ending: Ending) -> None:
     host = ending.chance.choice(ending.hosts)
-    if host.replica.scan_results.is_scan_wanted:
+    if host.is_up and host.replica.scan_results.is_scan_wanted:
         _scan(host)
-    ending.world.timeline.after(STEP_US, _scan_on_request, ending)
+    ending.world.timeline.after(STEP_US, scan_on_request, ending)
 
 
 FAULTS = {

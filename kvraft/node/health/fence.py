@@ -104,10 +104,9 @@ class Fence:
             self.is_suspended = True
 
     def _obey(self, ruling: Ruling | None) -> None:
-        """Applies the leader's verdict. Under a leader that gives none, a node with a mismatch is suspended
-        until a later one does."""
+        """Applies the leader's verdict. Without one, a node cannot know whether a majority would remain."""
         self.scans.ruling, own = ruling, self.scans.own
-        verdict = Verdict.SUSPEND if ruling is None else ruling.verdict
+        verdict = Verdict.WAIT if ruling is None else ruling.verdict
         if not own.offset or verdict is Verdict.SERVE:
             if self.is_suspended:
                 self._replica.enqueue(SuspensionEnded())
@@ -146,6 +145,10 @@ class Fence:
                 self._owed_digest = (peer, index)
                 if peer == replica.raft.leader_id and replica.settings.confirm_damage:
                     self._obey(message.ruling)
+                applied = replica.state.applied
+                if self.scans.own.offset and applied.index < index:
+                    # Reaching that index may take a snapshot, which depends on this report.
+                    self._peers.send_digest(peer, DigestAnswer(applied.index, applied.digest, self.scans.own))
             case DigestAnswer() if replica.leads:
                 self.scans.reported[peer] = message.scan
                 found = self.digests.compare(peer, message, replica.node_id, replica.raft.configuration)

@@ -40,7 +40,7 @@ class Verdict(IntEnum):
     SUSPEND = 1
     """Neither lead nor serve, until more voters have scanned. A majority can serve without this node."""
     SERVE = 2
-    """Serve and copy the state, with an alarm, because the cell has no better state."""
+    """Serve with an alarm, because the cell has no better state."""
     FENCE = 3
     """The state is damaged: another voter has applied the same entries without a mismatch."""
 

@@ -533,7 +533,7 @@ class Replica:
             return
         self.applying.add(ready.committed, now_ms)
         for order in ready.send_snapshots:
-            if not self.scan_results.may_copy:
+            if not self.scan_results.may_send_snapshot:
                 self.snapshot_sent(order.target, succeeded=False)
                 continue
             # A snapshot must be the state at a log index, so it waits for the committed entries.

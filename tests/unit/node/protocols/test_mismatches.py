@@ -20,7 +20,7 @@ from kvraft.node.protocols.mismatches import (
 from kvraft.peers import convert
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.storage.errors import DigestMismatchError
-from tests.sim.lasting import Ending
+from tests.sim.lasting import Ending, scan_on_request
 from tests.sim.progress import ProgressRun
 
 FOUND, SAME, DIFFERENT = ScanResult(50, 7), ScanResult(60, 7), ScanResult(60, 8)
@@ -76,27 +76,41 @@ def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismat
     assert run.leader.replica.raft.keeps_up(host.node_id)
 
 
-def test_a_mismatch_only_suspends_under_a_leader_without_the_setting() -> None:
+def test_a_mismatch_fences_nobody_under_a_leader_without_the_setting() -> None:
     run = ProgressRun(1, is_idle=True, confirm_damage=True)
     host = run.followers[0]
     host.find_damage(DigestMismatchError(1, 7))
     host.take(run.leader.node_id, DigestQuestion(1))
-    assert (host.replica.fence.is_suspended, host.damage) == (True, "")
+    assert host.replica.fence.refusal is None
 
 
-def test_a_restarted_leader_with_a_mismatch_sends_its_snapshot_to_the_only_other_voter() -> None:
-    run = ProgressRun(2, is_idle=True, confirm_damage=True, log_retained_bytes=0, flush_interval_ms=100)
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_leader_with_a_mismatch_replaces_a_lagging_state_only_if_a_majority_has_one(
+    *, is_shared: bool
+) -> None:
+    run = ProgressRun(1, is_idle=True, confirm_damage=True, log_retained_bytes=0, flush_interval_ms=100)
     ending = Ending(run.world, random.Random(1))
+    assert set(ending.voters) == set(run.hosts), "a learner would hold another copy"
     *lost, survivor = ending.voters[: ending.configuration.quorum]
     lagging = ending.voters[ending.configuration.quorum :]
+    for host in run.hosts:
+        host.replica.settings = run.world.settings  # node 2 would postpone its flushes
+    ending.serve(run.hosts)
+    run.wait(1)  # an empty state is not scanned
     for host in lagging:
         host.crash("of one")
     for _ in range(40):
         ending.serve([survivor])
     for host in (*lost, survivor):
         host.crash("with others")
-    survivor.disk.generations[survivor.disk.generation].append([(b"\xff a row outside the digest", b"")])
     for host in (survivor, *lagging):
+        if is_shared or host is survivor:
+            host.disk.generations[host.disk.generation].append([(b"\xff a row outside the digest", b"")])
         host.boot()
-    ending.check(without=lost)
-    assert run.report.events["snapshot received"]
+    scan_on_request(ending)
+    if is_shared:
+        ending.check(without=lost)
+    else:
+        run.wait(10)
+        assert survivor.replica.scan_results.own.offset
+    assert bool(run.report.events["snapshot received"]) is is_shared
