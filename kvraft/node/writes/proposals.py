@@ -17,7 +17,8 @@ empty one is sent as a probe.
 
 A command that would overtake a lost or failed one of its `Waiter.stream` fails as not applied,
 so that its caller can retry both in order. A follower forwards one group of a stream at a time, because that
-group may be lost or refused while the next arrives.
+group may be lost or refused while the next arrives. A command that is refused for its deadline has no time
+for a retry, so its stream continues without it.
 
 The work of the waiting and pending commands is limited (`window`). Further commands wait in the `backlog`,
 where they can still be refused.
@@ -218,19 +219,11 @@ class Proposals:
         return has_released
 
     def _refuse(self, late: list[Waiter], now_ms: int) -> None:
-        """Fails commands that have left their queue, and the later ones of their streams. One of those that
-        has much more time fails only to keep the order, with an error that clients retry."""
-        timeouts_ms = {each.stream: each.timeout_ms for each in late}
+        """Fails commands that have left their queue, and those that would overtake a retry of them."""
         # Those are removed first, because a callback may submit the next.
-        followers = self._take_later(late)
-        for waiter in late:
+        followers = self._take_later([each for each in late if _may_be_retried(each)])
+        for waiter in late + followers:
             self._answer(waiter, self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms))
-        for waiter in followers:
-            if waiter.timeout_ms // 2 >= timeouts_ms[waiter.stream]:
-                error = RequestError.of(Reason.NOT_APPLIED, "an earlier write of the stream was refused")
-            else:
-                error = self.backlog.refuse(waiter, now_ms, now_ms - waiter.accepted_ms)
-            self._answer(waiter, error)
 
     def must_forward(self, term: Term, now_ms: int) -> bool:
         """Returns whether a follower has a group to send. Holds back the streams that have a pending one."""
@@ -434,6 +427,12 @@ class Proposals:
 
 def _commands_of(groups: Iterable[PendingGroup]) -> list[Waiter]:
     return [waiter for group in groups for waiter in group.waiters]
+
+
+def _may_be_retried(waiter: Waiter) -> bool:
+    """Returns whether a late command has left its queue for another cause than its deadline."""
+    requester = waiter.requester
+    return requester is None or requester.deadline_ms >= NO_DEADLINE_MS or requester.is_cancelled()
 
 
 def _follows(numbers: dict[object, int], waiter: Waiter) -> bool:

@@ -106,16 +106,29 @@ def test_a_small_command_does_not_overtake_its_stream() -> None:
     assert node.drain() == ["put", "send", "logout"]
 
 
-def test_later_commands_of_a_stream_fail_with_a_refused_one_but_not_earlier_ones() -> None:
+@pytest.mark.parametrize("later_ms", [800, 9_000, NO_DEADLINE_MS])
+def test_a_stream_continues_in_order_behind_a_command_that_misses_its_deadline(later_ms: int) -> None:
     node = Node()
-    for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 100), ("d", 190), ("e", 9_000)):
+    for name, timeout_ms in (("a", 9_000), ("b", 9_000), ("c", 450), ("d", later_ms)):
         node.submit(name, stream="phone", timeout_ms=timeout_ms)
-    node.submit("other", by="other")
+    node.submit("logout", 1, stream="phone", timeout_ms=later_ms)
+    assert node.drain() == ["a", "b", "d", "logout"]
+    assert {name: each.reason.name for name, each in node.errors.items()} == {"c": "OVERLOADED"}
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_later_commands_of_a_stream_fail_with_one_that_may_be_sent_again(is_cancelled: bool) -> None:
+    node = Node(queue_timeout_ms=100)
+    for name in "ab":
+        node.submit(name, stream="phone", timeout_ms=9_000)
+    caller = node.submit("c", stream="phone", timeout_ms=2_000 if is_cancelled else NO_DEADLINE_MS)
+    caller.has_left = is_cancelled
+    node.submit("d", stream="phone", timeout_ms=9_000)
+    node.submit("other", by="other", timeout_ms=9_000)
     assert sorted(node.drain()) == ["a", "b", "other"]
     assert {name: (each.reason.name, each.applied) for name, each in node.errors.items()} == {
         "c": ("OVERLOADED", "no"),
         "d": ("OVERLOADED", "no"),
-        "e": ("NOT_APPLIED", "no"),
     }
 
 
