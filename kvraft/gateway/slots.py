@@ -89,16 +89,16 @@ class Slots:
     def is_full(self, token: str, kind: Kind, timeout_s: float | None = None) -> bool:
         """Returns whether a request would be refused at once."""
         kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
-        return self.admission.is_full(kind, self._wait_s(timeout_s))
+        return self.admission.is_full(kind, self.wait_s(timeout_s))
 
-    def _wait_s(self, timeout_s: float | None) -> float:
+    def wait_s(self, timeout_s: float | None) -> float:
         """Returns how long a request may wait, or 0 for the default of `admission`."""
         return timeout_s / 2 if self._queues_by_timeout and timeout_s else 0.0
 
     def refuse(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> Awaitable[int]:
         """Refuses a request whose queue is full, and returns its retry delay in milliseconds."""
         kind = self._kind_for(token, kind, self._outstanding.get(token, 0))
-        retry_after_s = self.admission.refuse_now(kind, self._wait_s(timeout_s))
+        retry_after_s = self.admission.refuse_now(kind, self.wait_s(timeout_s))
         return self._refuse(token, hash(request), retry_after_s, timeout_s or math.inf)
 
     def _kind_for(self, token: str, kind: Kind, others: int) -> Kind:
@@ -130,7 +130,7 @@ class Slots:
             partial(self._start, outcome),
             partial(_refuse, outcome),
             kind=kind,
-            wait_s=self._wait_s(timeout_s),
+            wait_s=self.wait_s(timeout_s),
         )
         if self._sweeping is None:
             self._sweep()

@@ -66,6 +66,9 @@ class Owner(Protocol):
     @property
     def timeout_s(self) -> float: ...
 
+    @property
+    def wait_s(self) -> float: ...
+
     def relocate(self, connection: Handle) -> None: ...
 
     def refuse(self, token: str, retry_after_s: float, fail: Callable[[Exception], None]) -> None: ...
@@ -173,7 +176,7 @@ class CellStream:
         else:
             call.slot = ticket = object()
             start, reject = partial(self._start, call, ticket), partial(self._reject, call, ticket)
-            self.admission.submit(start, reject, kind=kind_of(call.method.name))
+            self.admission.submit(start, reject, kind=kind_of(call.method.name), wait_s=self._owner.wait_s)
 
     def _start(self, call: PendingCall, ticket: object) -> None:
         is_open = call.connection.is_open and not call.connection.has_ended

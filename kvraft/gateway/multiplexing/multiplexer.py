@@ -61,6 +61,11 @@ class Multiplexer:
         return self._backend.timeout_s
 
     @property
+    def wait_s(self) -> float:
+        """How long a call may wait for admission. It is the same for all, so that they stay in order."""
+        return self._slots.wait_s(self.timeout_s)
+
+    @property
     def detached_devices(self) -> int:
         """The number of devices that have waited `DETACHED_S` for a leader."""
         now_s = time.monotonic()

@@ -14,6 +14,7 @@ import pytest
 from kvraft.api.limits import DEVICE_CALLS_MAX, FRAME_CALLS_MAX
 from kvraft.gateway.app import Gateway
 from kvraft.gateway.multiplexing.cell_stream import CellStream
+from kvraft.proxy import admission
 from kvraft.proxy.policy import Policy
 from tests.unit.gateway.test_overload import Exchange, body, serving
 from tests.unit.proxy.test_batch_calls import until
@@ -63,8 +64,8 @@ class Phones:
 
 
 @asynccontextmanager
-async def phones() -> AsyncIterator[Phones]:
-    async with serving() as gateway:
+async def phones(*options: str) -> AsyncIterator[Phones]:
+    async with serving(*options) as gateway:
         connected = Phones(gateway)
         try:
             yield connected
@@ -126,6 +127,31 @@ def test_pings_are_answered_while_calls_wait_which_then_run_in_order(monkeypatch
             await until(lambda: len(phone.results) == 2 * FRAME_CALLS_MAX)
             by_revision = sorted(phone.results, key=lambda each: int(each["response"]["header"]["revision"]))
             assert [int(each["id"]) for each in by_revision] == list(range(1, 2 * FRAME_CALLS_MAX + 1))
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("option", "reason"), [("--queue-by-timeout", None), ("--no-queue-by-timeout", "OVERLOADED")]
+)
+def test_a_call_can_wait_for_admission_for_half_of_its_timeout(
+    monkeypatch: pytest.MonkeyPatch, option: str, reason: str | None
+) -> None:
+    async def story() -> None:
+        async with phones(option, "--timeout=60s") as site:
+            phone = await site.connect()
+            monkeypatch.setattr(admission, "GATEWAY_QUEUE_S_MAX", 0.01)
+            (cell,) = site.gateway._shared.cells._cells.values()
+            while cell.admission.try_acquire():
+                pass
+            phone.frame(calls=[{"id": 1, "method": "Put", "request": {"key": "aw=="}}])
+            await until(lambda: cell.admission.queued or phone.results)
+            await asyncio.sleep(2 * admission.GATEWAY_QUEUE_S_MAX)
+            while cell.admission.queued:
+                cell.admission.release(is_completed=False)
+            await until(lambda: phone.results)
+            assert phone.results[0].get("error", {}).get("reason") == reason
+            assert site.gateway._shared.slots.refused == (reason is not None)
 
     asyncio.run(story())
 

@@ -27,11 +27,12 @@ DEVICE = "/v1/users/ann/devices/phone"
 
 
 @asynccontextmanager
-async def serving() -> AsyncIterator[Gateway]:
+async def serving(*options: str) -> AsyncIterator[Gateway]:
     async with one_node() as node, asyncio.timeout(60):
         node.node.lead()
         node.node.told.feature_level = features.LATEST
-        flags = command.make_context("", [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}"]).params
+        arguments = [f"--endpoints={node.endpoints}", f"--allow-origin={ORIGIN}", *options]
+        flags = command.make_context("", arguments).params
         del flags["stop_at_eof"], flags["workers"], flags["check"]
         gateway = application(GatewaySettings(**flags))
         try:
