@@ -15,7 +15,7 @@ from kvraft.node.cells.parts import ListOptions, Order
 from kvraft.node.cells.router import answers_of, reason_of
 from kvraft.node.settings import NodeSettings
 from kvraft.node.writes.proposals import Proposals
-from kvraft.node.writes.waiter import Requester, Waiter
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester, Waiter
 from tests.sim.cells.cluster import Node
 from tests.sim.cells.site import ThreeCells, batch, on_three_cells, send
 
@@ -68,7 +68,7 @@ class Callers:
 
     def write(self, timeout_ms: int, sends: int = 1, order: Order | None = None) -> None:
         """A batch has the deadline of its last call. Its first call began up to 250 ms earlier."""
-        deadline_ms = self._node.now_ms() + timeout_ms
+        deadline_ms = min(self._node.now_ms() + timeout_ms, NO_DEADLINE_MS)
         commands = [send(HOT, str(next(self._ids))) for _ in range(sends)]
 
         def on_answer(outcome) -> None:
@@ -139,6 +139,41 @@ def test_a_forwarded_write_waits_as_long_as_its_caller(is_ordered: bool) -> None
         assert callers.outcomes == {"served": 150}
         assert not stream.is_retired
         assert counted(site) == 0
+
+    play(story)
+
+
+@pytest.mark.parametrize(
+    ("queue_timeout_ms", "timeout_ms", "is_refused"),
+    [(1_000, NO_DEADLINE_MS, True), (0, NO_DEADLINE_MS, False), (1_000, 15_000, False)],
+)
+def test_the_queue_timeout_limits_only_writes_without_a_deadline(
+    queue_timeout_ms: int, timeout_ms: int, is_refused: bool
+) -> None:
+    async def story(site: ThreeCells, callers: Callers) -> None:
+        site.node(0).settings, order = NodeSettings(queue_timeout_ms=queue_timeout_ms), Order()
+        for _ in range(60):
+            callers.write(timeout_ms, order=order)
+        await asyncio.sleep(1.5 if is_refused else 15)
+        served = len(site.queue(HOT))
+        assert callers.outcomes == Counter(served=served, OVERLOADED=60 - served)
+        assert 0.5 / COST_S < served < 60 if is_refused else served == 60
+        assert counted(site) == callers.refusals
+
+    play(story)
+
+
+def test_a_long_wait_does_not_hide_that_the_other_cell_hangs() -> None:
+    async def story(site: ThreeCells, callers: Callers) -> None:
+        stream = site.node(0).cells.frames.streams[1]
+        for _ in range(300):
+            callers.write(60_000)
+        await asyncio.sleep(8)
+        assert not stream.ended.is_set()
+        for node in site.world.cells[1].nodes:
+            site.world.network.separate(site.node(0), node)
+        await asyncio.sleep(frames.LATE_S + 1)
+        assert stream.ended.is_set()
 
     play(story)
 

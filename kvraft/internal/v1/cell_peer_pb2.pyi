@@ -165,7 +165,7 @@ class ReadRowsResponse(_message.Message):
     def __init__(self, reply: _Optional[_Union[CellReply, _Mapping]] = ..., rows: _Optional[_Iterable[_Union[_cell_pb2.StateRow, _Mapping]]] = ..., pages: _Optional[_Iterable[_Union[ReadRowsResponse.Page, _Mapping]]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Frame(_message.Message):
-    __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired", "slack_ms")
+    __slots__ = ("envelope", "reply", "entries", "entry_numbers", "applied", "failed", "writes", "results", "is_retired", "slack_ms", "queued_ms")
     class Write(_message.Message):
         __slots__ = ("number", "command", "grows_state", "work", "trace_parents", "source", "destination", "after_seq", "timeout_ms")
         NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -204,6 +204,7 @@ class Frame(_message.Message):
     RESULTS_FIELD_NUMBER: _ClassVar[int]
     IS_RETIRED_FIELD_NUMBER: _ClassVar[int]
     SLACK_MS_FIELD_NUMBER: _ClassVar[int]
+    QUEUED_MS_FIELD_NUMBER: _ClassVar[int]
     envelope: CellEnvelope
     reply: CellReply
     entries: bytes
@@ -214,7 +215,8 @@ class Frame(_message.Message):
     results: _containers.RepeatedCompositeFieldContainer[Frame.Result]
     is_retired: bool
     slack_ms: int
-    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., reply: _Optional[_Union[CellReply, _Mapping]] = ..., entries: _Optional[bytes] = ..., entry_numbers: _Optional[_Iterable[int]] = ..., applied: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[int]] = ..., writes: _Optional[_Iterable[_Union[Frame.Write, _Mapping]]] = ..., results: _Optional[_Iterable[_Union[Frame.Result, _Mapping]]] = ..., is_retired: _Optional[bool] = ..., slack_ms: _Optional[int] = ...) -> None: ...
+    queued_ms: int
+    def __init__(self, envelope: _Optional[_Union[CellEnvelope, _Mapping]] = ..., reply: _Optional[_Union[CellReply, _Mapping]] = ..., entries: _Optional[bytes] = ..., entry_numbers: _Optional[_Iterable[int]] = ..., applied: _Optional[_Iterable[int]] = ..., failed: _Optional[_Iterable[int]] = ..., writes: _Optional[_Iterable[_Union[Frame.Write, _Mapping]]] = ..., results: _Optional[_Iterable[_Union[Frame.Result, _Mapping]]] = ..., is_retired: _Optional[bool] = ..., slack_ms: _Optional[int] = ..., queued_ms: _Optional[int] = ...) -> None: ...
 
 class ExchangeRequest(_message.Message):
     __slots__ = ("calls",)

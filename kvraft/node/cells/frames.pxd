@@ -13,7 +13,7 @@ cdef class Stream:
     cdef dict _entries, _serving, _writes
     cdef list _listed
     cdef bint _is_due, _is_peer_retired
-    cdef Py_ssize_t _queued_ms, _result_bytes, _size_bytes, _slack_ms
+    cdef Py_ssize_t _peer_queued_ms, _queued_ms, _result_bytes, _size_bytes, _slack_ms
 
     cpdef bint has_room(self, Py_ssize_t size_bytes) except -1
     cdef _next_frame(self, bint may_linger=*)

@@ -96,8 +96,9 @@ class Stream:
         """How long the oldest of them has waited for this node's backlog."""
         self.is_retired = self._is_peer_retired = False
         self.opened_s = self._heard_s = self._cells.now_s()
-        self._slack_ms = 0
-        """The extension of `LATE_S` that the other end has asked for."""
+        self._slack_ms = self._peer_queued_ms = 0
+        """The extension of `LATE_S` that the other end has asked for, and the part of it that is due to its
+        backlog. That part does not excuse silence."""
         self.channels: dict[_Channel, int] = {}
         """The channels whose unconfirmed entries have all been sent on this stream, each with the last
         one."""
@@ -153,7 +154,7 @@ class Stream:
         if self._listed:
             frame.entries, self._listed = b"".join(self._listed), []
         if slack_ms := self._frames.slack_ms + self._queued_ms:
-            frame.slack_ms = slack_ms
+            frame.slack_ms, frame.queued_ms = slack_ms, self._queued_ms
         if not self._write(frame):
             self.close()
 
@@ -166,6 +167,7 @@ class Stream:
             return
         self._heard_s, self._is_peer_retired = self._cells.now_s(), self._is_peer_retired or frame.is_retired
         self._slack_ms = frame.slack_ms
+        self._peer_queued_ms = frame.queued_ms if self._slack_ms else 0
         if self._frames.slack_ms and (frame.writes or frame.entry_numbers):
             self._next_frame()  # announces the slack before the results
         if frame.is_retired or not self._frames.may_act:
@@ -228,6 +230,8 @@ class Stream:
         self.flush()
         is_queued = self._announce_wait()
         late_s = self._cells.now_s() - LATE_S - self._slack_ms / 1000
+        if self._heard_s < (silent_s := late_s + self._peer_queued_ms / 1000):
+            late_s = silent_s
         writes = [number for number, each in self._writes.items() if each[1] < late_s]
         entries = [number for number, each in self._entries.items() if each[2] < late_s]
         if writes or entries:

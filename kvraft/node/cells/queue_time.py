@@ -12,7 +12,7 @@ from kvraft.api.reasons import Reason
 from kvraft.node.cells.local_node import LocalNode
 from kvraft.node.cells.parts import Outcome
 from kvraft.node.writes.overload import Cause, patience
-from kvraft.node.writes.waiter import Requester
+from kvraft.node.writes.waiter import NO_DEADLINE_MS, Requester
 
 _WHAT = "more writes are queued for another cell than it can apply in time"
 
@@ -23,18 +23,20 @@ class QueueTime:
     def __init__(self, node: LocalNode, requester: Requester, age_s: float) -> None:
         self._now_ms, self._overload = node.now_ms, node.replica.proposals.overload
         self._deadline_ms = requester.deadline_ms
-        self._timeout_ms = requester.deadline_ms - node.now_ms() + int(1000 * age_s)
-        self._cohort = requester.connection, patience(self._timeout_ms)
+        self._started_ms = node.now_ms() - int(1000 * age_s)
+        self._wait_ms_max = timeout_ms = requester.deadline_ms - self._started_ms
+        if requester.deadline_ms >= NO_DEADLINE_MS:
+            self._wait_ms_max = node.replica.settings.queue_timeout_ms or timeout_ms
+        self._cohort = requester.connection, patience(timeout_ms)
 
     def refusal(self) -> RequestError | None:
         """Returns the error for commands whose turn has come too late."""
         now_ms = self._now_ms()
-        needed_ms = self._timeout_ms // 2 if self._overload.is_limited(self._cohort, now_ms) else 0
-        left_ms = self._deadline_ms - now_ms
-        if left_ms > needed_ms:
+        waited_ms, is_limited = now_ms - self._started_ms, self._overload.is_limited(self._cohort, now_ms)
+        if (2 * waited_ms if is_limited else waited_ms) < self._wait_ms_max:
             return None
         self._overload.limit(self._cohort, now_ms)
-        return self._overload.refuse(Cause.DEADLINE, _WHAT, self._timeout_ms - left_ms)
+        return self._overload.refuse(Cause.DEADLINE, _WHAT, waited_ms)
 
     def note(self, outcome: Outcome) -> None:
         """Limits the cohort if an attempt was in vain. The other cell has counted it."""

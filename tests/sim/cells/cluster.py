@@ -20,6 +20,7 @@ from kvraft.node.cells import leading, router
 from kvraft.node.cells.cells import Cells
 from kvraft.node.disk.erasures import Erasures
 from kvraft.node.replica.expiry import CHECK_INTERVAL_MS, Expiry
+from kvraft.node.settings import NodeSettings
 from kvraft.node.writes.overload import Overload
 from kvraft.node.writes.proposals import size_refusal
 from kvraft.raft.settings import SLOW_FACTOR
@@ -278,6 +279,7 @@ class Node:
         self.on_cells_changed, self._is_collecting = None, False
         self.deliveries = SimpleNamespace(reaction_devices={})
         self.proposals = SimpleNamespace(is_full=False, overload=Overload())
+        self.settings = NodeSettings()
         self.health = SimpleNamespace(refusal=None)
         self._start()
 
