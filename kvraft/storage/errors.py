@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import errno
 
+from kvraft.api.copyable import Copyable
 from kvraft.raft.types import Index
 
 RESEED = "stop this node, move its data directory aside, run `kvctl member reseed`, and start it again"
@@ -45,7 +46,7 @@ class DamagedStateError(CorruptionError):
         return f"{self.args[0]} is damaged: {self.args[1]}; {RESEED}"
 
 
-class DigestMismatchError(DamagedStateError):
+class DigestMismatchError(DamagedStateError, Copyable):
     """All pages and checksums are sound, but the rows do not have the digest that the writes have
     maintained."""
 
@@ -57,9 +58,6 @@ class DigestMismatchError(DamagedStateError):
             "rows were lost, added or replaced",
         )
         self.index, self.offset = index, offset
-
-    def __reduce__(self) -> tuple[object, ...]:
-        return DigestMismatchError, (self.index, self.offset)
 
 
 class DataDirectoryError(Exception):

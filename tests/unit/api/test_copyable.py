@@ -59,6 +59,7 @@ def made(kind: type[Exception]) -> Exception:
             "retry_after_ms": 250,
             "oldest_revision": 7,
             "number": 3,
+            "offset": 5,
             "outcome": Outcome(Result.FAILED, "some reason"),
             "applied": "unknown",
         }.get(name, f"some {name}")
