@@ -208,7 +208,8 @@ for (const [status, tokens] of [
       request.method === "HEAD" && media.all("HEAD").length <= refusals && request.respond(status);
     media.stored = CONTENT.subarray(0, 400);
     await bob.send({ file: picture() });
-    await gateway.advance(60_000, 500);
+    // Stops at the append, whose time depends on jitter. Left waiting, it would be aborted as stalled.
+    for (let ms = 0; ms < 60_000 && !media.all("PATCH").length; ms += 500) await gateway.advance(500, 500);
     await media.receive(600);
     const used = media.all("HEAD").map(({ headers }) => headers.Authorization.slice("Bearer ".length));
     assert.deepEqual([statuses(bob), media.stored, used.slice(0, 2)], [["sent"], CONTENT, tokens]);

@@ -27,6 +27,7 @@ READ_BY_TESTS = ("docs", "examples/browser/public", "bench/generator/chat")
 """The directories outside the package from which its tests read recipes and expected calls."""
 CORRECTIONS: dict[str, str] = {}
 """The reason for each test that expects a wrong result, by "FILE: TEST"."""
+SEEDED_RANDOM = Path(__file__).with_name("seeded_random.mjs")
 
 
 def _entry_points(package: Path) -> dict[str, Path]:
@@ -59,7 +60,8 @@ def is_unchanged(file: Path, current: Path) -> bool:
 def differences(file: Path) -> dict[str, str]:
     """Runs a test file, and returns the message of each failure."""
     report = file.with_suffix(".xml")
-    command = ["node", "--test-reporter=junit", f"--test-reporter-destination={report}", file]
+    reporter = ["--test-reporter=junit", f"--test-reporter-destination={report}"]
+    command = ["node", f"--import={SEEDED_RANDOM.as_uri()}", *reporter, file]
     ran = subprocess.run(
         command, cwd=file.parents[1], capture_output=True, text=True, timeout=600, check=False
     )
