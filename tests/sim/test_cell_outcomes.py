@@ -13,7 +13,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.results import Answer, DoneResult, Failed, ListResult
 from kvraft.node.cells.parts import Outcome
-from kvraft.node.cells.router import after_rerouting
+from kvraft.node.cells.router import RoutedParts, after_rerouting
 from kvraft.node.writes.refusals import request_error
 from kvraft.v1.pipeline_pb2 import PipelineError, PipelineRequest
 from tests.sim.catching_seeds import search
@@ -108,6 +108,24 @@ def test_an_acknowledgement_that_only_one_cell_refuses_is_unknown() -> None:
     on_three_cells(story)
 
 
+@pytest.mark.parametrize("cell_id", [0, 1])
+@pytest.mark.parametrize(("step", "expected", "queue"), [("_due", "no", []), ("_finish", "unknown", ["1"])])
+def test_a_failed_step_of_the_router_is_unknown_after_a_proposal(
+    monkeypatch: pytest.MonkeyPatch, cell_id: int, step: str, expected: str, queue: list[str]
+) -> None:
+    def fail(*_: object) -> None:
+        raise errors.diverged()
+
+    async def story(site: ThreeCells) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(RoutedParts, step, fail)
+            outcome = await site.write(0, batch(send(site.user(cell_id), "1")))
+        await asyncio.sleep(1)
+        assert (applied(outcome), site.queue(site.user(cell_id))) == (expected, queue)
+
+    on_three_cells(story)
+
+
 def test_a_list_that_sharding_has_overtaken_keeps_its_applied_commands() -> None:
     done, moved, full = (
         Answer(1, each) for each in (DoneResult(), Failed(Reason.SHARD_MOVED), Failed(Reason.NO_SPACE))
@@ -131,18 +149,24 @@ class RawPipeline:
             yield await self._requests.get()
 
     async def errors_of(self, *commands: Command, **fields: object) -> list[PipelineError]:
-        writes = {"commands": [{"user_data": each.user_data} for each in commands], "allow_partial": True}
+        listed = [
+            {"put": {"key": each.put.key}} if each.HasField("put") else {"user_data": each.user_data}
+            for each in commands
+        ]
+        writes = {"commands": listed, "allow_partial": True}
         self._requests.put_nowait(PipelineRequest(writes=writes | fields))
         return [each.error for each in (await self._stream.read()).results]
 
 
 @pytest.mark.parametrize("fault", ["full_until_s", "overloaded_until_s"])
-def test_a_node_doubts_for_an_older_library_only_if_the_batch_may_be_a_retry(fault: str) -> None:
+@pytest.mark.parametrize("has_put", [False, True])
+def test_a_node_doubts_for_an_older_library_only_if_the_batch_is_a_retry(fault: str, has_put: bool) -> None:
     async def story(site: ThreeCells) -> None:
         async def error_in_cell_1(stream: RawPipeline, sequence: int, **fields: object) -> PipelineError:
-            sends = [send(site.user(cell_id), str(sequence)) for cell_id in (0, 1)]
+            local = Command(put={"key": b"k"}) if has_put else send(site.user(0), str(sequence))
+            commands = (local, send(site.user(1), str(sequence)))
             request_id = {"client_id": client_id, "sequence": sequence}
-            return (await stream.errors_of(*sends, request_id=request_id, **fields))[1]
+            return (await stream.errors_of(*commands, request_id=request_id, **fields))[1]
 
         older_than_client = RawPipeline(site)
         client_id = (await site.write(0, Command(register_client={}))).result.client_id
@@ -154,6 +178,7 @@ def test_a_node_doubts_for_an_older_library_only_if_the_batch_may_be_a_retry(fau
             await error_in_cell_1(reopened, 2),
             await error_in_cell_1(older_than_client, 3),
             await error_in_cell_1(RawPipeline(site), 4, tracks_attempts=True),
+            await error_in_cell_1(RawPipeline(site), 5),
         ):
             assert error.reason
             assert (error.maybe_applied, error.stored) == (False, False)
@@ -172,6 +197,7 @@ def test_a_cell_stores_the_refusals_of_a_request_with_an_id_except_those_of_send
             found = await RawPipeline(site).errors_of(*commands, request_id=request_id, tracks_attempts=True)
             assert [each.reason for each in found] == ["USER_NOT_FOUND"] * 2
             assert [each.stored for each in found] == expected
+            assert all(each.HasField("stored") for each in found)
 
     on_three_cells(story)
 

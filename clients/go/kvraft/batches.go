@@ -276,7 +276,7 @@ func (b *batch) answer(c *call, header *kvraftv1.ResponseHeader, result *kvraftv
 	}
 	var failure *Error
 	if said := result.GetError(); said != nil {
-		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !said.GetStored())
+		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !isStored(said))
 		if failure = ofBatch(said); failure.Reason == TooMuchWork {
 			return false
 		}

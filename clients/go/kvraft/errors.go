@@ -132,6 +132,19 @@ func ofBatch(e *kvraftv1.PipelineError) *Error {
 	return found
 }
 
+// isStored tells whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say.
+func isStored(e *kvraftv1.PipelineError) bool {
+	if e.Stored != nil {
+		return *e.Stored
+	}
+	switch Reason(e.Reason) {
+	case Overloaded, NoSpace, RateLimited, HookRefused,
+		UnknownClient, StaleSequence, TooManyUnacknowledged, RequestIdReused, IdempotencyKeyReused:
+		return false
+	}
+	return codes.Code(e.Code) != codes.Unavailable
+}
+
 // repeats tells whether another attempt may succeed. Of a reason that is newer than this package its code
 // decides.
 func (e *Error) repeats() bool {

@@ -118,6 +118,24 @@ export function ofBatch(said: PipelineError): KvraftError {
   return told(said, said.maybeApplied, Number(said.retryAfterMs));
 }
 
+/** Reasons for which a cell or a gateway refuses one attempt of a command. */
+const UNSTORED = [
+  "OVERLOADED",
+  "NO_SPACE",
+  "RATE_LIMITED",
+  "HOOK_REFUSED",
+  "UNKNOWN_CLIENT",
+  "STALE_SEQUENCE",
+  "TOO_MANY_UNACKNOWLEDGED",
+  "REQUEST_ID_REUSED",
+  "IDEMPOTENCY_KEY_REUSED",
+];
+
+/** Tells whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say. */
+export function isStored({ stored, code, reason }: PipelineError): boolean {
+  return stored ?? (code !== Code.Unavailable && !UNSTORED.includes(reason));
+}
+
 /** Returns the error of a call whose time is up, or that was cancelled. `last` is what went wrong before. */
 export function late(
   signal: AbortSignal | undefined,

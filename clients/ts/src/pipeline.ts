@@ -5,7 +5,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { Batch, type Call, isNamed, type Kind } from "./batch.js";
 import { BatchLimits } from "./batch_limits.js";
 import { type Part, responseOf } from "./calls.js";
-import { closed, failed, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
+import { closed, failed, isStored, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
 import { type RequestId, RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import {
@@ -330,7 +330,7 @@ export class Pipeline {
     calls.forEach((call, place) => {
       const result = kind === "writes" ? response.results[place]! : response.values[place]!;
       const error = "result" in result && result.result.case === "error" ? result.result.value : undefined;
-      if (error && maybeAppliedBefore && !error.stored) call.isInDoubt = true;
+      if (error && maybeAppliedBefore && !isStored(error)) call.isInDoubt = true;
       if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") left.push(call);
       else if (error) call.fail(ofBatch(error));
       else call.answer(response.header!, result);

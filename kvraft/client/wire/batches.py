@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 from kvraft.client.errors import KvraftError
 from kvraft.client.results import Header
 from kvraft.client.wire import tracing
-from kvraft.client.wire.status import error_of_batch, in_doubt
+from kvraft.client.wire.status import error_of_batch, in_doubt, is_stored
 from kvraft.v1 import common_pb2, pipeline_pb2
 
 ResultT = TypeVar("ResultT")
@@ -179,7 +179,7 @@ class WriteBatch(Batch):
         calls = [self.calls[at] for at in response.positions] if response.interim else self.calls
         for call, result in zip(calls, response.results, strict=True):
             if result.HasField("error"):
-                call.is_in_doubt |= self._earlier_maybe_applied and not result.error.stored
+                call.is_in_doubt |= self._earlier_maybe_applied and not is_stored(result.error)
                 if result.error.reason == "TOO_MUCH_WORK":
                     left.append(call)
                 else:

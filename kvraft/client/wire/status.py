@@ -50,6 +50,18 @@ NOT_SENT = frozenset({Reason.CONNECT_FAILED.name, UNIMPLEMENTED})
 """Reasons for which no request of a stream can have reached a service."""
 ANSWER_GONE = frozenset({Reason.ANSWER_ERASED.name, Reason.ANSWER_TOO_LARGE.name})
 """Reasons for which the response to a request ID is lost for good, so that a retry cannot help."""
+_UNSTORED = (
+    Reason.OVERLOADED.name,
+    Reason.NO_SPACE.name,
+    Reason.RATE_LIMITED.name,
+    Reason.HOOK_REFUSED.name,
+    Reason.UNKNOWN_CLIENT.name,
+    Reason.STALE_SEQUENCE.name,
+    Reason.TOO_MANY_UNACKNOWLEDGED.name,
+    Reason.REQUEST_ID_REUSED.name,
+    Reason.IDEMPOTENCY_KEY_REUSED.name,
+)
+"""Reasons for which a cell or a gateway refuses one attempt of a command."""
 
 # What gRPC says of a call that broke before its status was known; the second, where a proxy has lost the node
 # behind it.
@@ -159,7 +171,7 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     the failure of the last one does not make it certain that it was not."""
     if not maybe_applied or error.applied == "unknown":
         return error
-    text = f"{_without_outcome(str(error))} {EARLIER_ATTEMPT}"
+    text = f"{without_outcome(str(error))} {EARLIER_ATTEMPT}"
     if isinstance(error, Unavailable | DeadlineExceeded | ResourceExhausted):
         return OutcomeUnknown(text, reason=error.reason)
     # The class stays, because the earlier attempt may be the cause: a removal makes its own retry fail.
@@ -168,16 +180,24 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
     return doubted
 
 
+def is_stored(error: pipeline_pb2.PipelineError) -> bool:
+    """Returns whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say."""
+    if error.HasField("stored"):
+        return error.stored
+    return CODES.get(error.code) is not grpc.StatusCode.UNAVAILABLE and error.reason not in _UNSTORED
+
+
 def doubt_results(response: Message) -> None:
     """Like `in_doubt`, for the errors within the response to a retry. Only BatchSendMessages has any."""
     if isinstance(response, message_pb2.BatchSendMessagesResponse):
         for result in response.results:
             if result.HasField("error"):
-                result.error.message = _without_outcome(result.error.message)
+                result.error.message = without_outcome(result.error.message)
                 result.error.metadata["applied"] = "unknown"
 
 
-def _without_outcome(message: str) -> str:
+def without_outcome(message: str) -> str:
+    """Removes the claim that nothing was applied."""
     return message.replace(f"; {_SAID}", "").replace(" It was not applied.", "")
 
 

@@ -7,25 +7,28 @@ attempt. Older ones assume that of every error that is not retryable, so the nod
 from __future__ import annotations
 
 import math
+from collections.abc import Sequence
 
 from kvraft.machine.results import Answer
 from kvraft.node.cells.list_outcome import RoutingFailure
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.batching.pipeline_requests import fill_error
-from kvraft.v1.pipeline_pb2 import PipelineError, WriteBatch
+from kvraft.v1.pipeline_pb2 import PipelineError, WriteBatch, WriteCommand, WriteResult
 
 
 class EarlierAttempts:
     """What a node knows about the earlier attempts of one stream's batches."""
 
-    __slots__ = ("_cells", "_client_id_max", "has_responded")
+    __slots__ = ("_cells", "_client_id_max", "_home_revision", "has_responded")
 
     def __init__(self, node: Serving) -> None:
         self._cells = cells = node.cells
         leads_home = cells.is_sharded and not cells.cell_id and cells.is_leading
         self._client_id_max = node.revision if leads_home else math.inf
         """Of the clients that are older than the stream. An ID is the revision of its registration."""
+        self._home_revision = 0 if cells.cell_id else node.revision
+        """A revision that cell 0 had reached before the stream began."""
         self.has_responded = False
         """Whether a write batch has its results."""
 
@@ -33,17 +36,31 @@ class EarlierAttempts:
         """Returns whether a batch that arrives now may be a retry. Those come first on a stream."""
         return not self.has_responded and batch.request_id.client_id <= self._client_id_max
 
-    def qualify(
-        self, batch: WriteBatch, position: int, answer: Answer, error: PipelineError, *, may_be_retry: bool
+    def mark_stored(self, batch: WriteBatch, position: int, answer: Answer, error: PipelineError) -> None:
+        """Sets `stored` in the error of the command at `position`. Its absence would mean an older node."""
+        is_send = batch.commands[position].user_data.HasField("send_message")
+        error.stored = (
+            _has_id(batch)
+            and not isinstance(answer.result, RoutingFailure)
+            and not (is_send and self._cells.is_sharded)  # a cell remembers only accepted sends
+        )
+
+    def doubt_retry(
+        self, batch: WriteBatch, answers: Sequence[Answer], results: Sequence[WriteResult]
     ) -> None:
-        """Completes the error of the command at `position`."""
-        if not (batch.request_id.client_id or batch.request_id.idempotency_key):
+        """Makes the refusals of cells unknown, if another result shows that the batch is a retry. A first
+        attempt must keep its error, because a library raises another class for an unknown outcome."""
+        if not (_has_id(batch) and any(map(self._is_repeated, batch.commands, results))):
             return
-        failure = answer.result
-        if isinstance(failure, RoutingFailure):
-            if may_be_retry and not batch.tracks_attempts and failure.reason.code != "UNAVAILABLE":
-                fill_error(error, request_error(failure).in_doubt())
-        elif batch.tracks_attempts:
-            # A cell remembers only the sends that it has accepted.
-            is_send = batch.commands[position].user_data.HasField("send_message")
-            error.stored = not (is_send and self._cells.is_sharded)
+        for answer, result in zip(answers, results, strict=True):
+            if isinstance(answer.result, RoutingFailure) and answer.result.reason.code != "UNAVAILABLE":
+                fill_error(result.error, request_error(answer.result).in_doubt())
+
+    def _is_repeated(self, command: WriteCommand, result: WriteResult) -> bool:
+        if command.HasField("put") and not result.HasField("error"):
+            return result.revision <= self._home_revision
+        return result.user_data.send_message.duplicate
+
+
+def _has_id(batch: WriteBatch) -> bool:
+    return bool(batch.request_id.client_id or batch.request_id.idempotency_key)

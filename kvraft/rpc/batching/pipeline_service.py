@@ -191,9 +191,12 @@ class PipelineServicer:
             raise
         result = answer.result
         assert isinstance(result, ListResult), result
-        for at in pipeline_requests.write_results(response, batch.commands, result.answers):
-            refusal = response.results[at].error
-            writes.earlier.qualify(batch, at, result.answers[at], refusal, may_be_retry=may_be_retry)
+        failed = pipeline_requests.write_results(response, batch.commands, result.answers)
+        if batch.tracks_attempts:
+            for at in failed:
+                writes.earlier.mark_stored(batch, at, result.answers[at], response.results[at].error)
+        elif failed and may_be_retry:
+            writes.earlier.doubt_retry(batch, result.answers, response.results)
         writes.earlier.has_responded = True
         if freeing:  # revocations and push leases never grow the state, so other batches skip this
             await wait_for_reissue(self._node, result.answers)

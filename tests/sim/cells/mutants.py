@@ -563,11 +563,11 @@ LINK_MUTANTS = {
 OUTCOME_MUTANTS = (
     _mutant(
         "the library doubts only unavailable cells",
-        _edit(WriteBatch, "answered", "not result.error.stored", 'result.error.reason == "NO_LEADER"'),
+        _edit(WriteBatch, "answered", "not is_stored(result.error)", 'result.error.reason == "NO_LEADER"'),
     ),
     _mutant(
         "a refusal of the router counts as stored",
-        _edit(EarlierAttempts, "qualify", "isinstance(failure, RoutingFailure)", "False"),
+        _edit(EarlierAttempts, "mark_stored", "isinstance(answer.result, RoutingFailure)", "False"),
     ),
     _mutant(
         "the router forgets its doubt when it gives up on a cell",

@@ -271,7 +271,7 @@ final class Pipeline {
                 call.answer(response.getHeader(), result);
                 continue;
             }
-            call.isInDoubt |= batch.wasMaybeApplied && !result.getError().getStored();
+            call.isInDoubt |= batch.wasMaybeApplied && !KvraftException.isStored(result.getError());
             if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
                 left.add(call);
             } else {
