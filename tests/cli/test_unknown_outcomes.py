@@ -25,19 +25,18 @@ def outcome(result: Any) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize(
-    "refusal",
+    ("refusal", "exit_code"),
     [
-        Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="NO_SPACE"),
-        Failure(code=grpc.StatusCode.PERMISSION_DENIED, reason="FORBIDDEN"),
+        (Failure(code=grpc.StatusCode.RESOURCE_EXHAUSTED, reason="NO_SPACE"), 5),
+        (Failure(code=grpc.StatusCode.PERMISSION_DENIED, reason="FORBIDDEN"), 9),
     ],
-    ids=lambda each: each.reason,
 )
-def test_a_range_that_is_deleted_in_part(run: Run, node: FakeNode, refusal: Failure) -> None:
+def test_a_range_that_is_deleted_in_part(run: Run, node: FakeNode, refusal: Failure, exit_code: int) -> None:
     for key in ("a/1", "a/2"):
         run("put", key, "v")
     node.delete_range_max = 1
     node.fail_after("DeleteRange", 1, refusal)
-    assert outcome(run("-o", "json", "del", "--prefix", "a/")) == (4, "unknown")
+    assert outcome(run("-o", "json", "del", "--prefix", "a/")) == (exit_code, "unknown")
 
 
 def test_an_import_does_not_skip_a_message_that_may_be_stored(

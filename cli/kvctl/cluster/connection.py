@@ -113,6 +113,14 @@ def checked() -> Iterator[None]:
         raise click.UsageError(str(error)) from None
 
 
+def mark_partial(error: KvraftError) -> None:
+    """Removes the claim that nothing was applied from the error of a range deletion or an import. It keeps
+    the exit code of its cause, because these commands are documented to fail in part."""
+    from kvraft.client.wire.status import without_outcome
+
+    error.args, error.applied = (without_outcome(str(error)),), "unknown"
+
+
 @contextmanager
 def _failing() -> Iterator[None]:
     from kvraft.client.errors import KvraftError

@@ -9,7 +9,7 @@ import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import connect, mark_partial
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm, exit_false
 from kvctl.printing.output import show
@@ -95,7 +95,6 @@ def _delete_key(settings: Settings, key: bytes) -> None:
 
 def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
     from kvraft.client import KvraftError
-    from kvraft.client.wire.status import in_doubt
 
     deleted = 0
     with connect(settings, register=True) as client:
@@ -106,9 +105,10 @@ def _delete_range(settings: Settings, keys: KeyRange, *, ask: bool) -> None:
                 try:
                     result = client.kv.delete_range(keys)
                 except KvraftError as error:
-                    failure = in_doubt(error, maybe_applied=deleted > 0)
-                    failure.add_note(f"{deleted:,} keys in the range were deleted before the error.")
-                    raise failure from None
+                    if deleted:
+                        mark_partial(error)
+                    error.add_note(f"{deleted:,} keys in the range were deleted before the error.")
+                    raise
                 deleted += result.deleted
                 tell(deleted, f"{deleted:,} keys")
                 if not result.more:

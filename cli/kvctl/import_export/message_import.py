@@ -22,6 +22,7 @@ from enum import StrEnum
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
+from kvctl.cluster.connection import mark_partial
 from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields
 from kvctl.import_export.message_lines import FIELDS, ROLE_FIELDS, ROLES_LEVEL, parse
 from kvctl.printing.output import warn
@@ -292,7 +293,6 @@ class Importer:
     async def _patiently(self, messages: list[OutgoingMessage]) -> list[SendResult | KvraftError]:
         """Sends the first messages, and returns their results. Retries while the cluster is unavailable."""
         from kvraft.client import DeadlineExceeded, OutcomeUnknown, ResourceExhausted, Unavailable
-        from kvraft.client.wire.status import in_doubt
 
         maybe_applied = False
         gives_up_s = time.monotonic() + self._plan.patience_s
@@ -310,7 +310,9 @@ class Importer:
             except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
                 # Sent again, those that were accepted are found to be duplicates.
                 if self._is_over or time.monotonic() >= gives_up_s:
-                    raise in_doubt(error, maybe_applied=maybe_applied) from None
+                    if maybe_applied:
+                        mark_partial(error)
+                    raise
                 maybe_applied |= error.applied == "unknown"
                 if isinstance(error, DeadlineExceeded | OutcomeUnknown):
                     self._call_bytes = min(self._call_bytes, max(size_bytes // 4, CALL_BYTES_MIN))
