@@ -4,14 +4,27 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
-from kvraft.client import InvalidArgument, KvraftError, LeaseExists, LeaseNotFound, PermissionDenied
+from kvraft.api.addresses import READER_ADDRESS
+from kvraft.client import (
+    Aborted,
+    InvalidArgument,
+    KvraftError,
+    LeaseExists,
+    LeaseNotFound,
+    PermissionDenied,
+    Unavailable,
+)
 from kvraft.client.wire.status import in_doubt
 from kvraft.etcd.errors import ErrorKind, etcd_error_of
+from kvraft.gateway import reader_epochs
 from kvraft.gateway.multiplexing.cell_stream import CellStream
 from kvraft.proxy.problems import as_node, problem_of
+from kvraft.v1.message_pb2 import AcknowledgeMessagesRequest
+from kvraft.v1.session_pb2 import GetSessionResponse
 from tests.unit.gateway.test_device_connections import phones
 
 
@@ -55,3 +68,19 @@ def test_a_device_learns_of_an_earlier_attempt_of_its_batch(
     error = asyncio.run(story())
     assert error["reason"] == "USER_NOT_FOUND"
     assert error["metadata"] == ({"applied": "unknown"} if is_retry else {})
+
+
+@pytest.mark.parametrize("applied", ["no", "unknown"])
+@pytest.mark.parametrize("later_calls", range(4))
+def test_the_acknowledgement_of_a_reader_keeps_the_outcome_of_its_first_attempt(
+    applied: Any, later_calls: int
+) -> None:
+    """Lookups of the session alternate with further attempts. One fails after `later_calls` of them."""
+    first = Aborted("superseded", reason="SESSION_SUPERSEDED", applied=applied)
+    session = GetSessionResponse(session={"epoch": 7, "gateway_address": READER_ADDRESS})
+    later = [session, Aborted("superseded", reason="SESSION_SUPERSEDED"), session]
+    caller = AsyncMock()
+    caller.call.side_effect = [first, *later[:later_calls], Unavailable("down", reason="NO_LEADER")]
+    with pytest.raises(KvraftError) as failed:
+        asyncio.run(reader_epochs.acknowledge(caller, AcknowledgeMessagesRequest(), None))
+    assert (failed.value.reason, failed.value.applied) == ("NO_LEADER", applied)
