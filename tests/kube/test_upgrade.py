@@ -103,7 +103,9 @@ def install_and_secure_by_hand(release: Path, values: Path) -> Issuer:
 
 def configure_ingress() -> None:
     """Follows load-balancers.md. By default, Traefik waits for a lost gateway longer than the SDK does."""
-    kubectl("annotate", "service/chat-gateway", f"{TRAEFIK}/service.serverstransport=connect-timeout@file")
+    (ingress,) = get("ingress")
+    service = ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"]
+    kubectl("annotate", "service", service, f"{TRAEFIK}/service.serverstransport=connect-timeout@file")
     kubectl("annotate", "ingress", "--all", f"{TRAEFIK}/router.middlewares=retry@file")
 
 
