@@ -160,3 +160,5 @@ ADVANCING_CURSORS = 7
 """A cursor of Synchronize can have an older position for the reactions in groups."""
 REMOVED_DEVICES = 7
 """Removals and the login times of devices are recorded, so a removed or stolen device can be kept out."""
+DELETION_RECORDS = 8
+"""A direct message without a deduplication record counts as deleted before its sender's history shows it."""

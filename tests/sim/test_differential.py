@@ -100,6 +100,25 @@ def test_a_later_block_keeps_access_to_a_group_file_if_all_cells_were_available(
     assert result.events["unchecked grant"] == 0
 
 
+@pytest.mark.parametrize("payload", ["edited", None])
+@pytest.mark.parametrize("scope", [0, BLOCK_SCOPE_DIRECT_AND_GROUPS])
+def test_a_deletion_is_final_before_it_reaches_the_senders_cell(scope: int, payload: str | None) -> None:
+    """An imported message has no deduplication record, and a recipient who blocks its sender has no entry."""
+    ann, ben = named("ann", 1), named("ben", 5)
+    script = [
+        *(steps.Register(each, "phone") for each in (ann, ben)),
+        steps.Block(ben, ann, scope),
+        steps.Import("", ben, ann, (steps.Send(ann, "", ben, "m1", history=True),)),
+        steps.Drain(),
+        steps.Hold(),
+        steps.Change(ann, "phone", ben, "m1", None),
+        steps.Change(ann, "phone", ben, "m1", payload),
+        steps.Drain(),
+    ]
+    result = run(1, script=Script(script))
+    assert not result.findings, result.describe()
+
+
 @pytest.mark.sampled
 @pytest.mark.acceptance
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)

@@ -33,7 +33,7 @@
     04 <S> 03 <user> 00 <body id> r             its reference count
     04 <S> 04 <lease> <user> 00 <device>        the sessions of a lease
     04 <S> 0a <lease> <user> 00 <device>        the sessions of a gateway lease
-    05 <generation 4> <S> <digest 16>           deduplication records of sends to a user or group
+    05 <generation 4> <S> <digest 16>           deduplication records of sends, and deletion records
     05 <generation 4> <S> <digest 16> <rev>     those of scheduled messages, by due time
     06 <S> <due> <user> 00 <device>             queues by deadline
     07 <revision>                               audit entries

@@ -6,6 +6,9 @@ digest, and its result omits user IDs. The next owner of an ID does not inherit 
 
 A scheduled message has a second record, by which it can be edited and deleted. That one is in the generation
 of its due time, and its key ends with the message's revision.
+
+The deletion of a direct message that has no record can leave a *deletion record*, because the sender's
+history in another cell shows it only later. Its digest includes the revision, so no send finds it.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ import xxhash
 from kvraft.api import binary
 from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
-from kvraft.machine import features, sweeps
+from kvraft.machine import features, send_result, sweeps
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import Outgoing, Times
 from kvraft.machine.results import Failed
@@ -33,6 +36,7 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
+Change = message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
 _SWEEP = "sent"
 _USER, _GROUP = keys.RowKind.USER, keys.RowKind.GROUP
 FINGERPRINT_BYTES = 8
@@ -237,9 +241,7 @@ class Record(NamedTuple):
         space.put(self.row_key, bytes(row), self.row)
 
 
-def find(
-    space: UserSpace, request: message_pb2.EditMessageRequest | message_pb2.DeleteMessageRequest
-) -> list[Record]:
+def find(space: UserSpace, request: Change) -> list[Record]:
     """Returns the records of a message that was sent or due within the last 24 hours, or is not due yet.
 
     If its ID was used again, the request's revision selects the message; the default is the latest."""
@@ -266,6 +268,24 @@ def _scheduled(space: UserSpace, row_key: bytes, generation: int) -> Iterator[Re
             if space.clock_ms - each.lifetime.due_ms < REMEMBERED_MS:
                 yield each
         generation += 1
+
+
+def _deletion_keys(space: UserSpace, request: Change, revision: int) -> tuple[bytes, bytes]:
+    generation, name = space.clock_ms // REMEMBERED_MS, f"{request.message_id}\0{revision}"
+    return keys.sent_keys(generation, _USER, request.user_id, request.sender_id, name)
+
+
+def record_deletion(space: UserSpace, request: Change, revision: int) -> None:
+    """Stores the deletion record of a direct message, for at least 24 hours."""
+    row_key = _deletion_keys(space, request, revision)[0]
+    result = send_result.accepted(0, revision, space.clock_ms, 0)
+    space.put(row_key, bytes(FINGERPRINT_BYTES) + result.packed, space.get(row_key))
+
+
+def has_deletion_record(space: UserSpace, request: Change, revision: int) -> bool:
+    """Returns whether `record_deletion` has stored a record that is still kept."""
+    current, previous = _deletion_keys(space, request, revision)
+    return space.get(current) is not None or space.get(previous) is not None
 
 
 def check_row(row: bytes) -> None:

@@ -189,8 +189,16 @@ def delete(space: UserSpace, request: message_pb2.DeleteMessageRequest) -> Steps
         order.is_kept = target.lifetime.is_kept or any(_direct_entries(space, request, target.revision))
     order.is_repeated = target.is_deleted and not _has_returned(space, request, target)
     yield from _change(space, target, route, event, order)
+    if not target.records and route.remote_count() and _uses_deletion_records(space, request):
+        deduplication.record_deletion(space, request, target.revision)
     media_grants.withdraw(space, request, target.revision)
     return message_pb2.DeleteMessageResponse(deleted=not order.is_repeated)
+
+
+def _uses_deletion_records(space: UserSpace, request: Request) -> bool:
+    """Only the sender's side of a direct conversation can lag behind a deletion. The recipient's entry is no
+    substitute: it may be missing, which the sender must not learn."""
+    return space.level >= features.DELETION_RECORDS and placement.is_sharded(space) and not request.group_id
 
 
 def _may_have_returned(space: UserSpace, target: _Target) -> bool:
@@ -281,6 +289,8 @@ def _locate(space: UserSpace, request: Request, actor_id: str) -> _Target | None
     is_deleted = any(each.is_deleted for each in records) or bool(
         entry and entry.kind == history_rows.DELETED
     )
+    if not is_deleted and not records and _uses_deletion_records(space, request):
+        is_deleted = deduplication.has_deletion_record(space, request, revision)
     target = _Target(revision, accept_ms, lifetime, is_deleted, records, role)
     return None if _is_inherited(space, request, actor_id, target) else target
 
