@@ -55,6 +55,8 @@ class ScanResults:
         mismatch, it may only if a majority has reported one, and not this node alone."""
         if not self.own.offset:
             return True
+        if any(not each.offset and each.index >= self.own.index for each in self.reported.values()):
+            return False  # that member is sound, although it may be too far behind to lead
         affected = {self._replica.node_id, *(peer for peer, each in self.reported.items() if each.offset)}
         return (
             self.is_accepted and len(affected) > 1 and self._replica.raft.configuration.has_quorum(affected)

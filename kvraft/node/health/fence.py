@@ -146,7 +146,8 @@ class Fence:
                 if peer == replica.raft.leader_id and replica.settings.confirm_damage:
                     self._obey(message.ruling)
                 applied = replica.state.applied
-                if self.scans.own.offset and applied.index < index:
+                is_awaited = message.ruling is not None and message.ruling.scan_index > 0
+                if (is_awaited or self.scans.own.offset) and applied.index < index and not self.damage:
                     # Reaching that index may take a snapshot, which depends on this report.
                     self._peers.send_digest(peer, DigestAnswer(applied.index, applied.digest, self.scans.own))
             case DigestAnswer() if replica.leads:

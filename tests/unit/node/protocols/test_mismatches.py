@@ -17,7 +17,9 @@ from kvraft.node.protocols.mismatches import (
     Verdict,
     verdict_on,
 )
+from kvraft.node.scan_results import ScanResults
 from kvraft.peers import convert
+from kvraft.raft.configuration import Configuration
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.storage.errors import DigestMismatchError
 from tests.sim.lasting import Ending, scan_on_request
@@ -114,3 +116,12 @@ def test_a_leader_with_a_mismatch_replaces_a_lagging_state_only_if_a_majority_ha
         run.wait(10)
         assert survivor.replica.scan_results.own.offset
     assert bool(run.report.events["snapshot received"]) is is_shared
+
+
+@pytest.mark.parametrize(("lagging", "may_send"), [(SOUND, False), (SOUND_BEFORE, True)])
+def test_a_state_that_was_sound_after_the_mismatch_is_not_replaced(lagging, may_send) -> None:
+    raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)))
+    results = ScanResults(SimpleNamespace(node_id=1, raft=raft))
+    results.own, results.reported = FOUND, {2: DIFFERENT, 3: lagging}
+    results.ruling = Ruling(verdict=Verdict.SERVE, scan_index=DIFFERENT.index)
+    assert results.may_send_snapshot is may_send
