@@ -94,7 +94,8 @@ def pods() -> Iterator[Pods]:
 
 
 def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> None:
-    pods.upgrade("cells=2,founders=1,replicas=1")
+    # The users' rows stay unflushed, so the sizes of their shards do not show them.
+    pods.upgrade("cells=2,founders=1,replicas=1,config.flush_interval_ms=60000")
     for name in ("chat", "chat-cell1"):
         pods.start(f"StatefulSet/{name}", 1)
     pods.start("Deployment/chat-gateway")

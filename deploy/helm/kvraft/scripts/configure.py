@@ -45,11 +45,13 @@ def await_auth(client: SyncClient, principal: str) -> None:
     sys.exit(f"the cluster is not available: {problem}")
 
 
-def add_cells(client: SyncClient, peers: dict[str, list[str]]) -> None:
+def add_cells(client: SyncClient, peers: dict[str, list[str]], *, has_issuer: bool) -> None:
     """Also spreads the shards of a new cluster. Users' data moves only on request."""
     known = {str(each.cell_id) for each in client.cells.shard_map().cells}
     for cell_id in sorted(peers.keys() - known, key=int):
         kvctl("cell", "add", cell_id, *peers[cell_id])
+    if has_issuer and peers.keys() <= known:
+        return  # the installation is complete; the sizes below lack the users who have just arrived
     usages = (client.cells.usage(each.cell_id) for each in client.cells.shard_map().live_cells)
     if not any(each.is_counting or any(shard.size_bytes for shard in each.shards) for each in usages):
         kvctl("shard", "plan", "--shards-per-move=64", "--file=plan.json")
@@ -66,7 +68,7 @@ def main(settings: dict[str, Any]) -> None:
             print("nothing was changed: a restore is being tested, and this cluster may have lost its data")
             return
         if settings["cells"]:
-            add_cells(client, settings["cells"])
+            add_cells(client, settings["cells"], has_issuer=bool(issuers))
     if settings.get("replaced") in issuers:
         kvctl("issuer", "rm", "--", settings["replaced"])
     if settings["issuer"]:
