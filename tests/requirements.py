@@ -101,7 +101,7 @@ REQUIREMENTS = {
     "java": Requirement(("java", "javac", "mvn")),
     "jq": Requirement(("jq",)),
     "keycloak": Requirement(("kc.sh", "java")),
-    "localedef": Requirement(("localedef", "gzip", "locale-gen")),  # the last comes with the locales' sources
+    "localedef": Requirement(("localedef", "locale-gen")),  # the last comes with the locales' sources
     "mount": Requirement(("mount", "umount"), _cannot_mount),
     "nginx": Requirement(("nginx",)),
     "node": Requirement(("node", "npm")),

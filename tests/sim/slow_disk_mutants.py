@@ -14,7 +14,7 @@ MUTANTS = {
     "a candidate campaigns again while it writes": _edit(
         election, "on_election_timeout", "state.persisted_hard_state != state.hard_state", "False"
     ),
-    "late votes do not count": _edit(State, "become_pre_candidate", "candidacy=candidacy", ""),
+    "late votes do not count": _edit(State, "become_pre_candidate", "=candidacy", "=None"),
     "votes are requested once": _edit(
         election, "on_election_timeout", "last.granted | last.refused", "state.peers"
     ),

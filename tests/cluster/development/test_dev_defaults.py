@@ -47,7 +47,7 @@ def first_socket(process):
 
 def test_a_secured_sharded_cluster_lacks_only_backups(tmp_path):
     ports = free_ports(5)
-    flags = ["--auth", "--defaults=0.8", "--cells=2", f"--base-port={ports.start}"]
+    flags = ["--auth", "--defaults=0.9", "--cells=2", f"--base-port={ports.start}"]
     with dev(tmp_path, *flags) as (process, variables):
         ann = kvraft("dev-token", f"--data-dir={tmp_path}", "ann").stdout.strip()
         assert [register(ports[4], "ann", token) for token in (ann, None)] == [200, 401]
@@ -65,9 +65,9 @@ def test_defaults_prune_queues_only_in_a_new_cluster_and_need_no_auth(tmp_path):
     ports = free_ports(3)
     port = f"--base-port={ports.start}"
     lacking = {(None, key, "missing") for key in (*BACKUPS, "auth")} | {(None, "require_auth", "disabled")}
-    with dev(tmp_path, port, "--defaults=0.8") as (_, variables):
+    with dev(tmp_path, port, "--defaults=0.9") as (_, variables):
         assert register(ports[2], "ann", None) == 200
         assert report(variables)[0] == lacking
         kvctl(variables, "quota", "set", "--absent-after=off")
-    with dev(tmp_path, port, "--defaults=0.8") as (_, variables):
+    with dev(tmp_path, port, "--defaults=0.9") as (_, variables):
         assert report(variables)[0] == lacking | {(None, "absent_after", "missing")}

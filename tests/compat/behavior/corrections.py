@@ -28,6 +28,15 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {
         "cli.test_single_endpoint.test_an_alarm_of_another_member_is_reported": _ALL_MEMBERS,
         "cli.test_single_endpoint.test_the_json_of_status_lists_other_members_only_on_request": _ALL_MEMBERS,
     },
+    "servers": {
+        f"cluster.development.test_dev_defaults.{test}": Correction(
+            "The list of missing recommendations has one of this release.", "`confirm_damage`"
+        )
+        for test in (
+            "test_a_secured_sharded_cluster_lacks_only_backups",
+            "test_defaults_prune_queues_only_in_a_new_cluster_and_need_no_auth",
+        )
+    },
     "services": {
         "unit.config.test_defaults.test_a_check_names_what_is_missing_with_and_without_defaults": Correction(
             "The advice is text for people, and names the new settings and release.", '`defaults = "0.9"`'
