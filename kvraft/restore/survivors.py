@@ -14,15 +14,23 @@ from kvraft.restore.inspection import Found, Log, Unreadable
 
 
 def survivor(found: Sequence[Found | Unreadable]) -> Found | None:
-    """Returns the sound node with the most up-to-date log. Returns None if there is none, if an unreadable
-    one may have newer data, or if they belong to different clusters."""
+    """Returns the unfenced node that gets furthest with its `log_source`; if possible, one without a digest
+    mismatch. Returns None if there is none, if an unreadable one may have newer data, or if they belong to
+    different clusters."""
     if any(isinstance(each, Unreadable) and each.may_live for each in found):
         return None
     nodes = [each for each in found if isinstance(each, Found) and not each.is_diverged]
     if len({each.identity.cluster_id for each in nodes}) != 1:
         return None
     return max(
-        nodes, key=lambda each: (each.position, not each.has_mismatch, each.is_voter, -each.identity.node_id)
+        nodes,
+        key=lambda each: (
+            log_source(found, each).position,
+            not each.has_mismatch,
+            each.position,
+            each.is_voter,
+            -each.identity.node_id,
+        ),
     )
 
 

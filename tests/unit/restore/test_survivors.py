@@ -13,8 +13,9 @@ from click.testing import CliRunner
 
 from kvraft.commands.main import main
 from kvraft.process import exit_codes
-from kvraft.raft.types import Standing
+from kvraft.raft.types import Index, Standing
 from kvraft.restore.terminal import WORDS
+from kvraft.storage.state.mismatch_file import Mismatch, write_mismatch
 from tests.unit.restore.nodes import make_node
 from tests.unit.restore.test_inspection import contents, found_in
 from tests.unit.restore.test_new_cluster import recover
@@ -52,6 +53,18 @@ def test_the_advised_recovery_keeps_the_entries_that_only_a_fenced_node_has(
     assert "takes entries 9 to 10" in follow(text)
     assert found_in(sound).applied.index == 10
     assert contents(fenced) == before
+
+
+@pytest.mark.parametrize("has_gap", [False, True])
+def test_a_state_with_a_mismatch_is_chosen_only_if_no_sound_one_can_take_its_log(
+    tmp_path: Path, has_gap: bool
+) -> None:
+    sound = make_node(tmp_path / "sound", 1, last=8, applied=3)
+    suspect = make_node(tmp_path / "suspect", 2, last=10, applied=9, is_compacted=has_gap)
+    write_mismatch(suspect / "state/00000001", Mismatch(Index(9), 1, is_suspended=False))
+    follow(advice(sound, suspect))
+    recovered, unchanged = (suspect, sound) if has_gap else (sound, suspect)
+    assert (found_in(recovered).applied.index, found_in(unchanged).identity.cluster_id) == (10, 7)
 
 
 def test_the_entries_of_a_later_term_replace_the_survivors_own(tmp_path: Path) -> None:
