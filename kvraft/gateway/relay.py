@@ -58,7 +58,7 @@ _PIPELINE = "/kvraft.v1.PipelineService/Pipeline"
 _MONITORED = {
     _PIPELINE,
     "/kvraft.v1.KvService/Watch",
-    "/kvraft.v1.LeaseService/KeepAliveLease",
+    "/kvraft.v1.LeaseService/KeepAliveLeases",
     "/kvraft.v1.SessionService/WatchPresence",
     "/kvraft.v1.SessionService/WatchSessions",
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import suppress
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -16,7 +16,7 @@ from starlette.websockets import WebSocket
 
 from kvraft.api.shards import SHARDS, shard_of
 from kvraft.client.errors import KvraftError, Unavailable
-from kvraft.client.wire.endpoint import answer, failed
+from kvraft.client.wire.endpoint import Endpoint, answer, failed
 from kvraft.gateway import relay
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.metrics import METHOD
@@ -99,6 +99,21 @@ class Site:
             async with asyncio.timeout(deadline_s):
                 return await self.caller.route(user_id).find_address()
         return None
+
+
+class SilentCall:
+    """A stream whose node accepts requests and never responds."""
+
+    def __init__(self, *_: Any, **__: Any) -> None:
+        self._ended = asyncio.get_running_loop().create_future()
+        self.cancel, self.add_done_callback = self._ended.cancel, self._ended.add_done_callback
+        self.initial_metadata, self.write = AsyncMock(return_value=()), AsyncMock()
+
+    async def read(self) -> None:
+        await self._ended
+
+    async def __aiter__(self) -> AsyncIterator[None]:
+        yield await self._ended
 
 
 Story = Callable[[Site], Awaitable[None]]
@@ -188,6 +203,22 @@ def test_a_grpc_stream_is_refused_within_its_timeout(
         await asyncio.wait_for(relay.serve(site.shared, scope, asyncio.Future, sent.put), timeout_s)
         headers = [each for _ in range(sent.qsize()) for each in sent.get_nowait().get("headers", ())]
         assert int(dict(headers)[b"grpc-status"]) == grpc.StatusCode.UNAVAILABLE.value[0]
+
+    run(story)
+
+
+@pytest.mark.parametrize("rpc", ["KvService/Watch", "LeaseService/KeepAliveLeases"])
+def test_a_grpc_stream_ends_if_its_node_hangs(run: Run, monkeypatch: pytest.MonkeyPatch, rpc: str) -> None:
+    monkeypatch.setattr(NodeChannel, "_stream", SilentCall)
+    monkeypatch.setattr(Endpoint, "unshared", lambda endpoint: endpoint)
+    monkeypatch.setattr(Endpoint, "close", AsyncMock())
+
+    async def story(site: Site) -> None:
+        address, send = await site.stream(), AsyncMock()
+        site.pause(address)
+        scope = {"path": f"/kvraft.v1.{rpc}", "headers": [], METHOD: ""}
+        await asyncio.wait_for(relay.serve(site.shared, scope, asyncio.Future, send), 3.1)
+        assert b"stalled" in dict(send.call_args.args[0]["headers"])[b"grpc-message"]
 
     run(story)
 
