@@ -105,6 +105,11 @@ class GatewayCall:
         self._timeout_s = timeout_of(headers)
         self.token = token_of(headers)
 
+    @property
+    def timeout_s(self) -> float | None:
+        """What `admit` has left of the timeout in the headers, if there is one."""
+        return self._timeout_s
+
     async def read_http(self, *, is_opaque: bool = False) -> bytes:
         """Returns the HTTP body, decompressed unless it is an opaque value."""
         limit = self._limit(REQUEST_BYTES_MAX)

@@ -18,7 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.client.errors import KvraftError
+from kvraft.client.errors import DeadlineExceeded, KvraftError
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.status import error_of_attempt
 from kvraft.gateway import conditions, media_headers
@@ -41,8 +41,12 @@ _DOWNLOAD = method_of(_METHODS["DownloadMedia"])
 _log = structlog.get_logger(__name__)
 
 
-async def download(caller: Caller, asked: media_pb2.DownloadMediaRequest, request: Request) -> ASGIApp:
-    """Returns the response. Raises KvraftError and Problem for failures before the first byte."""
+async def download(
+    caller: Caller, asked: media_pb2.DownloadMediaRequest, request: Request, timeout_s: float | None
+) -> ASGIApp:
+    """Returns the response. `timeout_s` is the caller's own, and applies until the first byte. Raises
+    KvraftError and Problem for failures before that."""
+    due_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
     if asked.offset or asked.length:
         raise invalid("offset and length are not supported over HTTP; send a Range header")
     get = media_pb2.GetMediaRequest(
@@ -52,7 +56,7 @@ async def download(caller: Caller, asked: media_pb2.DownloadMediaRequest, reques
         consistency=asked.consistency,
         min_revision=asked.min_revision,
     )
-    found = await caller.call(_METHODS["GetMedia"], get)
+    found = await caller.call(_METHODS["GetMedia"], get, timeout_s)
     assert isinstance(found, media_pb2.GetMediaResponse)
     headers, size_bytes = media_headers.of_download(found.media), found.media.ref.size_bytes
     if conditions.is_not_modified(request, headers["ETag"]):
@@ -67,7 +71,11 @@ async def download(caller: Caller, asked: media_pb2.DownloadMediaRequest, reques
         return Response(status_code=status, headers=headers)
     asked.offset, asked.length = start, end - start
     chunks = _chunks(caller, asked, found.media.ref.sha256)
-    return _Body(status, headers, await anext(chunks), chunks)
+    try:
+        async with asyncio.timeout_at(due_s):
+            return _Body(status, headers, await anext(chunks), chunks)
+    except TimeoutError:
+        raise DeadlineExceeded("the download did not begin in time", reason="DEADLINE_EXCEEDED") from None
 
 
 async def _chunks(

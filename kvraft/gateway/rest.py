@@ -133,7 +133,7 @@ class Rest:
         """Returns a streamed response that has its first part."""
         is_event_stream = sse.EVENTS in request.headers.get("accept", "")
         if isinstance(asked, media_pb2.DownloadMediaRequest):
-            return await media_download.download(call.caller, asked, request)
+            return await media_download.download(call.caller, asked, request, call.timeout_s)
         if is_event_stream or isinstance(asked, session_pb2.WatchPresenceRequest):
             events, quiet_s = _events(call.caller, route, asked, request), None
             is_online = self._sse_online if online is None else online
@@ -143,7 +143,7 @@ class Rest:
                 )
                 quiet_s = reader_sessions.PROBE_INTERVAL_S
             return await sse.Events(self._shared.streams, events, quiet_s).begin()
-        return await _lines(call.caller, route, asked)
+        return await _lines(call, route, asked)
 
     def _route(self, verb: str, path: str) -> tuple[Route, dict[str, bytes]]:
         """Returns the route and its path variables. Raises Problem."""
@@ -204,9 +204,9 @@ async def _once(call: GatewayCall, route: Route, asked: Message, request: Reques
     return Response(body, headers=headers, media_type=media_type)
 
 
-async def _lines(caller: Caller, route: Route, asked: Message) -> Response:
+async def _lines(call: GatewayCall, route: Route, asked: Message) -> Response:
     """Streams one line per response. An error after the first response becomes the last line."""
-    parts = caller.stream(route.method, asked)
+    parts = call.caller.stream(route.method, asked, call.timeout_s)
     first = await anext(parts, None)
 
     async def told() -> AsyncIterator[bytes]:

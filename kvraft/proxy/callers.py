@@ -23,7 +23,7 @@ from kvraft.api.operations import carried, operations
 from kvraft.client.errors import Unavailable
 from kvraft.client.results import Header
 from kvraft.client.wire.attempts import Attempts
-from kvraft.client.wire.endpoint import Endpoint, failed
+from kvraft.client.wire.endpoint import Endpoint, answer, failed
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import LeaderTracker
 from kvraft.client.wire.method import Method
@@ -236,16 +236,23 @@ class Caller:
             if others != 1:
                 self._streams -= 1
 
-    async def stream(self, method: MethodDescriptor, request: Message) -> AsyncIterator[Message]:
-        """Yields the responses of a server stream. Raises KvraftError."""
+    async def stream(
+        self, method: MethodDescriptor, request: Message, timeout_s: float | None = None
+    ) -> AsyncIterator[Message]:
+        """Yields the responses of a server stream. The first must arrive within `timeout_s`, by default the
+        gateway's timeout. Raises KvraftError."""
         known = method_of(method)
         route = self.route(path=known.path)
-        endpoint = route.pool.endpoint(await route.find_address(fails_fast=True), route.headers)
+        pacing = route.failover.with_timeout(timeout_s or route.pool.timeout_s).pacing()
+        address = await route.find_address(pacing.left_s * WAIT_SHARE, fails_fast=True)
+        endpoint = route.pool.endpoint(address, route.headers)
         call = endpoint.stream(known, request)
         try:
             with self.busy():
-                async for part in call:
+                part = await answer(call.read(), pacing.left_s)
+                while isinstance(part, Message):
                     yield part
+                    part = await call.read()
         except grpc.aio.AioRpcError as status:
             raise error_of_attempt(status, known, endpoint.address) from None
         finally:

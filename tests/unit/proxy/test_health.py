@@ -21,13 +21,14 @@ from kvraft.gateway import relay
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.metrics import METHOD
 from kvraft.gateway.readiness import Readiness
+from kvraft.gateway.rest import Rest
 from kvraft.gateway.streaming import sockets
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.changes import Changes
 from kvraft.proxy.pool import NodeChannel, headers_for
 from kvraft.proxy.problems import Problem
 from kvraft.proxy.routing import NodeRoute
-from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, kv_pb2, message_pb2
+from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, kv_pb2, media_pb2, message_pb2
 from tests.fakes.skipping_loop import SkippingLoop
 
 HOME, OTHER = CELLS = [[f"127.0.0.1:{cell}{node}" for node in range(3)] for cell in (1, 2)]
@@ -70,6 +71,7 @@ class Site:
             "GetShardMap": cell_pb2.GetShardMapResponse(
                 header=header, shard_map=self.map, cell_id=int(address in OTHER)
             ),
+            "GetMedia": media_pb2.GetMediaResponse(media={"ref": {"size_bytes": 1}}),
             "Status": cluster_pb2.StatusResponse(header=header),
         }
         response = responses.get(rpc)
@@ -220,6 +222,46 @@ def test_a_grpc_stream_ends_if_its_node_hangs(run: Run, monkeypatch: pytest.Monk
         await asyncio.wait_for(relay.serve(site.shared, scope, asyncio.Future, send), 3.1)
         assert b"stalled" in dict(send.call_args.args[0]["headers"])[b"grpc-message"]
 
+    run(story)
+
+
+@pytest.mark.parametrize("pause_s", [0, 0.5, 60])
+@pytest.mark.parametrize(
+    ("path", "header_ms"),
+    [("bob:export", None), ("bob:export", 1_000), ("bob:export", 9_000), ("bob/media/m/content", 1_000)],
+)
+def test_a_streamed_response_begins_or_fails_within_its_timeout(
+    run: Run, monkeypatch: pytest.MonkeyPatch, path: str, header_ms: int | None, pause_s: float
+) -> None:
+    monkeypatch.setattr(NodeChannel, "_stream", SilentCall)
+
+    async def story(site: Site) -> None:
+        loop, send, url = asyncio.get_running_loop(), AsyncMock(), f"/v1/users/{path}"
+        site.pause(*HOME)
+        loop.call_later(pause_s, site.resume, *HOME)
+        headers = [(b"connect-timeout-ms", b"%d" % header_ms)] if header_ms else []
+        scope = {"type": "http", "method": "GET", "path": url, "raw_path": url.encode(), "query_string": b""}
+        receive, began_s = AsyncMock(return_value={"type": "http.request"}), loop.time()
+        await Rest(site.shared, ())(scope | {"headers": headers}, receive, send)
+        assert 0.85 <= (loop.time() - began_s) * 1_000 / (header_ms or 5_000) <= 1.01
+        assert send.call_args_list[0].args[0]["status"] in (503, 504)
+
+    run(story)
+
+
+def test_a_streamed_response_that_has_begun_may_outlast_its_timeout(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    parts = [kv_pb2.StreamRangeResponse(compact_revision=each) for each in range(3)]
+    responses = iter([*parts, grpc.aio.EOF])
+
+    async def read() -> Any:
+        return await asyncio.sleep(4, next(responses))
+
+    async def story(site: Site) -> None:
+        assert [each async for each in site.caller.stream(SERVER_STREAM, Mock())] == parts
+
+    monkeypatch.setattr(NodeChannel, "_stream", Mock(return_value=Mock(read=read)))
     run(story)
 
 
