@@ -72,7 +72,7 @@ class Admission:
         self.in_flight = 0
         self.queued = 0
         self._queues = [OrderedDict[int, _Queue]() for _ in Kind]
-        """For each kind, by the binary logarithm of the wait. They take turns, in this order."""
+        """For each kind, by the binary logarithm of the wait, or 0 for the default one. They take turns."""
         self._turns = deque(_TURNS)
         """Weighted round robin among the queues that have waiters."""
         self._window_began_s = 0.0
@@ -113,7 +113,8 @@ class Admission:
                 self._expiry = loop.call_later(GATEWAY_QUEUE_S_MAX, self._on_expiry)
 
     def _queue(self, kind: Kind, wait_s: float) -> _Queue:
-        queues, patience = self._queues[kind], max(1, int(wait_s / GATEWAY_QUEUE_S_MAX)).bit_length()
+        queues = self._queues[kind]
+        patience = int(wait_s / GATEWAY_QUEUE_S_MAX).bit_length() if wait_s > GATEWAY_QUEUE_S_MAX else 0
         if patience not in queues:
             queues[patience] = _Queue()
         return queues[patience]

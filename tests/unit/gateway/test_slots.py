@@ -170,3 +170,18 @@ def test_a_patient_burst_is_served_beside_a_flood_if_it_queues_by_timeout(queues
     site = run(story)
     assert (site.outcomes["patient", "ok"] == 3 * RATE) == queues_by_timeout
     assert site.slots.refused == site.outcomes["flood", "refused"] + site.outcomes["patient", "refused"] > 0
+
+
+@pytest.mark.parametrize("hasty_timeout_s", [0.15, None])
+def test_a_request_that_may_wait_under_4_s_is_not_refused_for_hasty_ones(
+    hasty_timeout_s: float | None,
+) -> None:
+    async def story(site: LoadedGateway) -> None:
+        site.slots = Slots(site.slots.admission, queues_by_timeout=True)
+        site.start(site.offer("hasty", 1_000, RATE // 10, 8, hasty_timeout_s))
+        await site.offer("patient", 1_000, 4 * RATE, 1, 7.9)
+        await site.offer("patient", 1_000, RATE * 3 // 4, 5, 7.9)
+        await asyncio.sleep(8)
+
+    site = run(story)
+    assert site.outcomes["patient", "ok"] == 4 * RATE + 5 * (RATE * 3 // 4)
