@@ -1,6 +1,18 @@
 package kvraft
 
-import "time"
+import (
+	"math/bits"
+	"time"
+)
+
+// limitsByTimeout keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on
+// an idle node, and so says nothing about a longer one.
+type limitsByTimeout [64]batchLimits
+
+// of returns the limits of a batch that begins with this call.
+func (l *limitsByTimeout) of(first *call) *batchLimits {
+	return &l[bits.Len64(uint64(max(0, first.timeout.Milliseconds())))]
+}
 
 // batchLimits keeps write batches useful when the client has more calls than the cluster can apply. The oldest
 // call of a long queue is about to time out, and a node applies only the start of a batch of expensive commands.

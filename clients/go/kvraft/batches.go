@@ -59,7 +59,7 @@ type batches struct {
 	reads, writes []*call  // that wait
 	underWay      []*batch // in the order in which they were made
 	unsent        []*batch // of these: what a new stream has to see first
-	limits        batchLimits
+	limits        limitsByTimeout
 	dropped       uint32 // late writes that the node has not been told of
 	tag           uint64
 	client        uint64 // its id; 0: it has none
@@ -122,10 +122,10 @@ func (q *batches) next(isLeaving bool) *kvraftv1.PipelineRequest {
 // gather takes the calls of the next batch of a kind from those that wait; nil: there is none now.
 func (q *batches) gather(writes bool) []*call {
 	waiting := q.waiting(writes)
-	count, calls := 0, 0
+	count, calls, limit := 0, 0, 0
 	for _, each := range q.underWay {
 		if each.isWrite() == writes && !each.isStalled {
-			count, calls = count+1, calls+len(each.calls)
+			count, calls, limit = count+1, calls+len(each.calls), q.limits.of(each.calls[0]).callsMax
 		}
 	}
 	if count == batchesMax || (writes && q.client == 0) {
@@ -136,18 +136,19 @@ func (q *batches) gather(writes bool) []*call {
 	}
 	calls += len(*waiting)
 	// Calls that only the limit has split keep their order: a second batch could overtake a resent call.
-	if limit := q.limits.callsMax; writes && count > 0 && 0 < limit && limit < calls && calls <= sharedCallsMin {
+	if writes && 0 < limit && limit < calls && calls <= sharedCallsMin {
 		return nil
 	}
 	if underWay := calls - len(*waiting); 2*len(*waiting) < underWay {
 		return nil // a few let many pass: a batch costs the nodes as much as dozens of its calls
 	}
 	most := min(batchCallsMax, max(sharedCallsMin, (calls+batchesMax-1)/batchesMax), len(*waiting))
-	if writes && q.limits.callsMax > 0 {
-		most = min(most, q.limits.callsMax)
-	}
 	if writes {
-		late := q.limits.late(*waiting, most)
+		limits := q.limits.of((*waiting)[0])
+		if limits.callsMax > 0 {
+			most = min(most, limits.callsMax)
+		}
+		late := limits.late(*waiting, most)
 		*waiting, q.dropped = (*waiting)[late:], q.dropped+uint32(late)
 	}
 	size, taken := 0, 0
@@ -263,7 +264,7 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 		}
 	}
 	if b.isWrite() && !b.isStalled {
-		q.limits.note(len(b.calls)-len(left), len(left), time.Since(b.sent))
+		q.limits.of(b.calls[0]).note(len(b.calls)-len(left), len(left), time.Since(b.sent))
 	}
 	q.again(left)
 	return nil
@@ -293,7 +294,7 @@ func (q *batches) refused(b *batch, said *kvraftv1.PipelineError) *Error {
 	failure := ofBatch(said)
 	b.isOpen = false
 	if failure.Reason == Overloaded && b.isWrite() {
-		q.limits.noteOverload(len(b.calls))
+		q.limits.of(b.calls[0]).noteOverload(len(b.calls))
 	}
 	if failure.Reason == UnknownClient {
 		if b.client == q.client {

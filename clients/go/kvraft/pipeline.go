@@ -82,7 +82,7 @@ func (p *pipeline) giveUp(ctx context.Context, c *call) *Error {
 	maybeApplied := c.isInDoubt || (c.batch != nil && c.batch.isUnknown())
 	if c.batch != nil && !c.batch.isWanted() {
 		if c.isWrite() && ctx.Err() == context.DeadlineExceeded {
-			p.batches.limits.noteTimeout(len(c.batch.calls))
+			p.batches.limits.of(c.batch.calls[0]).noteTimeout(len(c.batch.calls))
 		}
 		p.batches.drop(c.batch)
 		p.look()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
@@ -65,6 +66,27 @@ func TestRetryFailsIfTheStoredResponseIsGone(t *testing.T) {
 		}
 		if c.err == nil || c.err.Reason != reason || !c.err.MaybeApplied || q.isWanted() {
 			t.Error(reason, c.err)
+		}
+	}
+}
+
+func TestRefusalShrinksOnlyTheBatchesOfSimilarTimeouts(t *testing.T) {
+	for timeout, expected := range map[time.Duration]int{30 * time.Second: 1, 300 * time.Second: 20} {
+		q := &batches{client: 7}
+		put := func(timeout time.Duration) {
+			c := newCall(&kvraftv1.PutRequest{Key: []byte("k")}, &kvraftv1.PutResponse{})
+			c.timeout, c.deadline = timeout, time.Now().Add(timeout)
+			q.writes = append(q.writes, c)
+		}
+		put(30 * time.Second)
+		q.next(false)
+		refusal := &kvraftv1.PipelineError{Code: int32(codes.ResourceExhausted), Reason: string(Overloaded)}
+		q.take(&kvraftv1.PipelineResponse{Tag: 1, Error: refusal})
+		for range 20 {
+			put(timeout)
+		}
+		if size := len(q.gather(true)); size != expected {
+			t.Errorf("a batch with a timeout of %v has %d calls, and not %d", timeout, size, expected)
 		}
 	}
 }

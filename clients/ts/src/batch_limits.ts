@@ -1,10 +1,25 @@
 import type { Call } from "./batch.js";
 
 /**
+ * Keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on an idle node, and so
+ * says nothing about a longer one.
+ */
+export class LimitsByTimeout {
+  readonly #limits = new Map<number, BatchLimits>();
+
+  /** Returns the limits of a batch that begins with this call. */
+  of(first: Call): BatchLimits {
+    const key = Math.floor(Math.log2(Math.max(1, first.timeoutMs)));
+    if (!this.#limits.has(key)) this.#limits.set(key, new BatchLimits());
+    return this.#limits.get(key)!;
+  }
+}
+
+/**
  * Keeps write batches useful when the client has more calls than the cluster can apply. The oldest call of a long queue
  * is about to time out, and a node applies only the start of a batch of expensive commands.
  */
-export class BatchLimits {
+class BatchLimits {
   callsMax = Number.POSITIVE_INFINITY;
   /** The shorter of the last two latencies, so that an election does not count. */
   #latencyMs = 0;

@@ -3,7 +3,7 @@ import { setMaxListeners } from "node:events";
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
 import { Batch, type Call, isNamed, type Kind } from "./batch.js";
-import { BatchLimits } from "./batch_limits.js";
+import { LimitsByTimeout } from "./batch_limits.js";
 import { type Part, responseOf } from "./calls.js";
 import { closed, failed, isStored, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
@@ -45,7 +45,7 @@ export class Pipeline {
   #underWay: Batch[] = [];
   /** Of these: those that this stream has not seen. */
   #resend: Batch[] = [];
-  readonly #limits = new BatchLimits();
+  readonly #limits = new LimitsByTimeout();
   /** The late writes that the node has not been told of. */
   #dropped = 0;
   #tag = 0n;
@@ -87,7 +87,7 @@ export class Pipeline {
         call.fail(late(signal, this.#failure, batch?.maybeApplied ?? false));
         if (!batch) this.#dropGone(kind);
         else if (batch.calls.every((each) => each.isGone)) {
-          if (kind === "writes" && !signal?.aborted) this.#limits.noteTimeout(batch.calls.length);
+          if (kind === "writes" && !signal?.aborted) this.#limits.of(batch.calls[0]!).noteTimeout(batch.calls.length);
           this.#end(batch); // no node will apply it from the next batch on
         }
       };
@@ -253,11 +253,12 @@ export class Pipeline {
     // A few let many pass: a batch costs the nodes as much as dozens of its calls.
     if (3 * waiting.length < callCount) return undefined;
     // Calls that only the limit has split keep their order: a second batch could overtake a resent call.
-    const isSplit = kind === "writes" && this.#limits.callsMax < callCount && callCount <= SHARED_CALLS_MIN;
-    if (isSplit && batches.length) return undefined;
+    const isSplit = kind === "writes" && batches.some((each) => this.#limits.of(each.calls[0]!).callsMax < callCount);
+    if (isSplit && callCount <= SHARED_CALLS_MIN) return undefined;
+    const limits = this.#limits.of(waiting.find((each) => !each.isGone) ?? waiting[0]!);
     const share = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, Math.ceil(callCount / BATCHES_MAX)));
-    const most = kind === "writes" ? Math.min(share, this.#limits.callsMax) : share;
-    if (kind === "writes") this.#dropped += this.#limits.dropLate(waiting, most);
+    const most = kind === "writes" ? Math.min(share, limits.callsMax) : share;
+    if (kind === "writes") this.#dropped += limits.dropLate(waiting, most);
     const taken: Call[] = [];
     let [count, sizeBytes] = [0, 0];
     for (const call of waiting) {
@@ -336,7 +337,7 @@ export class Pipeline {
       else call.answer(response.header!, result);
     });
     if (kind === "writes" && !wasStalled) {
-      this.#limits.note(calls.length - left.length, left.length, performance.now() - sentAt);
+      this.#limits.of(all[0]!).note(calls.length - left.length, left.length, performance.now() - sentAt);
     }
     if (left.length) this.#again(kind, left);
   }
@@ -344,7 +345,9 @@ export class Pipeline {
   /** Deals with a batch that failed as a whole. */
   #refused(batch: Batch, said: PipelineError): void {
     const failure = ofBatch(said);
-    if (failure.reason === "OVERLOADED" && batch.kind === "writes") this.#limits.noteOverload(batch.calls.length);
+    if (failure.reason === "OVERLOADED" && batch.kind === "writes") {
+      this.#limits.of(batch.calls[0]!).noteOverload(batch.calls.length);
+    }
     const isForgotten = failure.reason === "UNKNOWN_CLIENT";
     const isGone = batch.maybeAppliedBefore && ANSWER_GONE.includes(failure.reason);
     if (!isGone && (failure.repeats || (batch.maybeAppliedBefore && !isForgotten))) {

@@ -6,6 +6,7 @@ import { clientOf } from "./fake_node.js";
 /** @import { PipelineRequest } from "kvraft/v1/pipeline" */
 
 const INVALID_ARGUMENT = 3;
+const RESOURCE_EXHAUSTED = 8;
 const FAILED_PRECONDITION = 9;
 const UNAVAILABLE = 14;
 
@@ -68,6 +69,25 @@ test("a refused call does not fail the rest of its batch", async (t) => {
     { clientId: 1n, sequence: 1n, keys: ["a", "bad", "c"] },
     { clientId: 1n, sequence: 2n, keys: ["a", "c"] },
   ]);
+});
+
+test("a refusal shrinks only the batches of similar timeouts", async (t) => {
+  for (const { timeoutMs, firstSize } of [
+    { timeoutMs: 30_000, firstSize: 1 },
+    { timeoutMs: 300_000, firstSize: 20 },
+  ]) {
+    /** @type {number[]} */
+    const sizes = [];
+    const client = await clientOf(t, (request) => {
+      const { keys } = writesOf(request);
+      if (keys[0] === "refused") return { error: { code: RESOURCE_EXHAUSTED, reason: "OVERLOADED" } };
+      sizes.push(keys.length);
+      return { results: keys.map(() => ({ revision: 1n })) };
+    });
+    await assert.rejects(client.kv.put(put("refused"), { timeoutMs: 30_000 }), { reason: "OVERLOADED" });
+    await Promise.all(Array.from({ length: 20 }, () => client.kv.put(put("key"), { timeoutMs })));
+    assert.equal(sizes[0], firstSize);
+  }
 });
 
 test("a refused write is not resent once its caller has given up", async (t) => {

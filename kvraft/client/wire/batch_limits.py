@@ -6,14 +6,30 @@ waits for. And a node applies only the start of a batch of expensive commands, b
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
 
 from kvraft.api.limits import BATCH_COMMANDS_MAX
 from kvraft.client.wire.batches import WriteCall
 
+_TIMEOUT_S_MAX = 3_600
+
+
+class LimitsByTimeout:
+    """The limits of one stream. A short timeout can expire on an idle node, and so says nothing about a
+    longer one."""
+
+    __slots__ = ("_limits",)
+
+    def __init__(self) -> None:
+        self._limits = defaultdict[int, BatchLimits](BatchLimits)
+
+    def of(self, first: WriteCall) -> BatchLimits:
+        """Returns the limits of a batch that begins with this call."""
+        return self._limits[int(1000 * min(first.timeout_s, _TIMEOUT_S_MAX)).bit_length()]
+
 
 class BatchLimits:
-    """What the last write batches of one stream have shown."""
+    """What the last write batches with similar timeouts have shown."""
 
     __slots__ = ("_is_refused", "_last_s", "_latency_s", "calls_max")
 

@@ -25,7 +25,7 @@ from kvraft.client.errors import (
 )
 from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.background import BackgroundTask, broken
-from kvraft.client.wire.batch_limits import BatchLimits
+from kvraft.client.wire.batch_limits import LimitsByTimeout
 from kvraft.client.wire.batches import Batch, ReadBatch, ReadCall, WriteBatch, WriteCall
 from kvraft.client.wire.deadlines import Deadlines
 from kvraft.client.wire.endpoint import CONNECT_WAIT_S, Endpoint
@@ -99,7 +99,7 @@ class BatchStream:
         self.reads: deque[ReadCall] = deque()
         """Calls that are in no batch yet."""
         self._in_flight: dict[int, Batch] = {}
-        self._limits = BatchLimits()
+        self._limits = LimitsByTimeout()
         self._dropped = 0
         """The late writes that the node has not been told of."""
         self._next_tag = 1
@@ -154,7 +154,7 @@ class BatchStream:
         for batch in list(self._in_flight.values()):
             if all(call.done.done() for call in batch.calls):
                 if batch.writes and now_s >= batch.calls[0].ends_at_s:
-                    self._limits.note_timeout(len(batch.calls))
+                    self._limits.of(batch.calls[0]).note_timeout(len(batch.calls))
                 self._end(batch)
         for queue in (self.writes, self.reads):
             while queue and queue[0].done.done():
@@ -216,21 +216,19 @@ class BatchStream:
     def _is_due(self, waiting: Sized, kind: type[Batch]) -> bool:
         """Returns whether to send the next batch of a kind. A few calls wait behind a large batch, because a
         batch costs a node as much as dozens of calls."""
-        in_flight = self._sizes(kind)
-        self._calls_min = -(-sum(in_flight) // 2)
+        in_flight = self._counted(kind)
+        sent = sum(len(each.calls) for each in in_flight)
+        self._calls_min = -(-sent // 2)
         # Calls that only `calls_max` has split keep their order: a second batch could overtake a resent call.
-        is_split = (
-            kind is WriteBatch and self._limits.calls_max < sum(in_flight) + len(waiting) <= SHARED_CALLS_MIN
+        is_split = kind is WriteBatch and any(
+            self._limits.of(each.calls[0]).calls_max < sent + len(waiting) <= SHARED_CALLS_MIN
+            for each in in_flight
         )
         return len(in_flight) < (1 if is_split else BATCHES_MAX) and len(waiting) >= self._calls_min
 
-    def _sizes(self, kind: type[Batch]) -> list[int]:
-        """Returns the number of calls in each batch that counts toward `BATCHES_MAX`."""
-        return [
-            len(each.calls)
-            for each in self._in_flight.values()
-            if isinstance(each, kind) and not each.is_stalled
-        ]
+    def _counted(self, kind: type[Batch]) -> list[Batch]:
+        """Returns the batches that count toward `BATCHES_MAX`."""
+        return [each for each in self._in_flight.values() if isinstance(each, kind) and not each.is_stalled]
 
     def _begin(self, batch: Batch) -> Batch:
         self._next_tag += 1
@@ -247,15 +245,16 @@ class BatchStream:
 
     def _calls_max(self, waiting: Sized, kind: type[Batch]) -> int:
         """Returns the maximum number of calls in the next batch of a kind."""
-        in_flight = sum(self._sizes(kind))
+        in_flight = sum(len(each.calls) for each in self._counted(kind))
         even = -(-(len(waiting) + in_flight) // BATCHES_MAX)
         return min(BATCH_CALLS_MAX, max(SHARED_CALLS_MIN, even))
 
     def _take_writes(self) -> list[WriteCall]:
         taken: list[WriteCall] = []
         size_bytes = 0
-        calls_max = min(self._calls_max(self.writes, WriteBatch), self._limits.calls_max)
-        self._dropped += self._limits.drop_late(self.writes, calls_max, asyncio.get_running_loop().time())
+        limits = self._limits.of(next((each for each in self.writes if not each.done.done()), self.writes[0]))
+        calls_max = min(self._calls_max(self.writes, WriteBatch), limits.calls_max)
+        self._dropped += limits.drop_late(self.writes, calls_max, asyncio.get_running_loop().time())
         while self.writes and len(taken) < calls_max:
             call = self.writes[0]
             size_bytes += call.size_bytes
@@ -415,7 +414,7 @@ class BatchStream:
                 self._requeue(resent := batch.answered(response, endpoint.address))
                 if batch.writes and not batch.is_stalled:
                     took_s = asyncio.get_running_loop().time() - batch.sent_s
-                    self._limits.note(
+                    self._limits.of(batch.calls[0]).note(
                         executed=len(batch.calls) - len(resent), resent=len(resent), took_s=took_s
                     )
                 self._leader.heard(response.header, endpoint)
@@ -444,7 +443,7 @@ class BatchStream:
         was_in_doubt = batch.refused(maybe_applied=error.maybe_applied)
         failure: Failure = partial(_of_batch, error, address)
         if error.reason == "OVERLOADED" and batch.writes:
-            self._limits.note_overload(len(batch.calls))
+            self._limits.of(batch.calls[0]).note_overload(len(batch.calls))
         is_unknown_client = error.reason == "UNKNOWN_CLIENT" and isinstance(batch, WriteBatch)
         is_over = error.reason in ANSWER_GONE and (was_in_doubt or batch.ends_in_doubt)
         retries = (was_in_doubt and not is_unknown_client) or is_retried(failure("Pipeline", batch.writes))
