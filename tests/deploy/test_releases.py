@@ -50,6 +50,7 @@ DIFFERENCES = {
     "0.8.0": {
         "Deployment/chat-gateway.*.env.KVRAFT_REQUIRE_LEADER.*": "see the test of require_leader",
         "Deployment/chat-gateway.spec.strategy.*": "see the test of require_leader",
+        "Job/chat-configure.*.command": "its script no longer takes a cluster with new users for empty",
     },
 }
 """The only fields that may be added, changed or removed, with the reason why no program notices."""
