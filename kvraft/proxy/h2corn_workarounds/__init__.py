@@ -29,6 +29,8 @@ Three more are handled where they arise:
 - It delays response headers until the body begins: `gateway.devices.endpoints` and `gateway.relay`.
 - A draining server tells systemd that the whole process is stopping: `proxy.web_server`.
 
+One has no workaround: its limit of 200 stream resets in 10 s for each connection cannot be configured.
+
 The workarounds rely on undocumented behavior, so `pyproject.toml` allows only the tested minor version.
 Before raising the bound, run `tests/unit/proxy` and the gateway's tests, and remove obsolete workarounds.
 """
