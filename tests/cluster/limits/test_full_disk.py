@@ -20,8 +20,6 @@ MIB = 1 << 20
 DISK_BYTES = 64 * MIB
 FLAGS = (f"--segment-bytes={MIB}", f"--disk-reserve-bytes={24 * MIB}", "--flush-interval-ms=200")
 VALUE = os.urandom(100_000)
-PACE_S = 0.008
-"""The reserve is a tenth of the default. At full speed, a tmpfs can exhaust it between two measurements."""
 ALL = KeyRange.prefix(b"")
 
 
@@ -56,7 +54,8 @@ async def fill(client: Client, prefix: bytes) -> list[bytes]:
             assert (refused.reason, refused.applied) == ("NO_SPACE", "no"), refused
             return keys
         keys.append(key)
-        await asyncio.sleep(PACE_S)
+        # The reserve is a tenth of the default. At full speed, a tmpfs exhausts it between two measurements.
+        await asyncio.sleep(0.008)
     raise AssertionError("the disk never becomes full")
 
 

@@ -105,12 +105,14 @@ OF_INTERNALS: dict[str, str] = {
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
 
+_NEVER_FULL = '    raise AssertionError("the disk never becomes full")'
 REPLACED: dict[str, str] = {
     'values["workers"]\n': 'values["workers"], values["check"]\n',
     '"make install" in ran.stderr': '"make quickstart" in ran.stderr',
+    _NEVER_FULL: f"        await asyncio.sleep(0.008)\n{_NEVER_FULL}",
 }
-"""Replacements in the release's Python tests: private names that they have in strings, and kvctl's text
-for people. The tests' other assertions still apply."""
+"""Replacements in the release's Python tests: private names that they have in strings, kvctl's text for
+people, and a write rate that depended on the machine. The tests' other assertions still apply."""
 
 
 def problems(found: Mapping[str, str], listed: Mapping[str, Correction], version: str) -> list[str]:

@@ -27,8 +27,9 @@ GROUPS = {
     *(f"{suite}{suffix}" for suite in python_tests.SUITES for suffix in ("", "-nightly")),
     *("transcripts", "imports", *library_tests.RUNNERS),
 }
+SLOW_MARKS = [pytest.mark.release, pytest.mark.needs("mount")]
 SUITES = [
-    pytest.param(each, marks=[pytest.mark.release] if each in python_tests.SLOW_SUITES else [])
+    pytest.param(each, marks=SLOW_MARKS if each in python_tests.SLOW_SUITES else [])
     for each in python_tests.SUITES
 ]
 
