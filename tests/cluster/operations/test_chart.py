@@ -93,6 +93,12 @@ def pods() -> Iterator[Pods]:
         yield pods
 
 
+def shard_counts(pods: Pods) -> list[int]:
+    return [
+        json.loads(each)["shard_count"] for each in pods.kvctl(1, "cell", "list", "-o", "json").splitlines()
+    ]
+
+
 def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> None:
     # The users' rows stay unflushed, so the sizes of their shards do not show them.
     pods.upgrade("cells=2,founders=1,replicas=1,config.flush_interval_ms=60000")
@@ -107,24 +113,37 @@ def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> No
         "an anonymous write was refused",
         "helm-test-bob received from helm-test-ann: hello",
     ]
-
-    def shards() -> list[int]:
-        return [
-            json.loads(each)["shard_count"]
-            for each in pods.kvctl(1, "cell", "list", "-o", "json").splitlines()
-        ]
-
-    assert shards() == [512, 512]
+    assert shard_counts(pods) == [512, 512]
     pods.kvctl(1, "status", "--check")
     pods.kvctl(1, "shard", "move", "0-15", "--to=1")
     pods.kvctl(1, "shard", "move", "1000-1023", "--to=1")
-    moved = shards()
+    moved = shard_counts(pods)
     pods.upgrade("cells=2,founders=1,replicas=1,auth.issuer.name=other,auth.issuer.replaces=login")
     pods.run("Job/chat-configure")
-    assert shards() == moved != [512, 512], "an upgrade moves no user's data"
+    assert shard_counts(pods) == moved != [512, 512], "an upgrade moves no user's data"
     assert [
         json.loads(each)["name"] for each in pods.kvctl(1, "issuer", "list", "-o", "json").splitlines()
     ] == ["other"]
+
+
+@pytest.mark.release(covered_by="test_two_cells_carry_a_first_message_without_a_manual_step")
+def test_the_shards_are_spread_only_without_users_also_by_a_repeated_job(pods: Pods) -> None:
+    values = "cells=2,founders=1,replicas=1,config.flush_interval_ms=60000"
+    pods.upgrade(values)
+    for name in ("chat", "chat-cell1"):
+        pods.start(f"StatefulSet/{name}", 1)
+    pods.upgrade("founders=1,replicas=1")
+    pods.run("Job/chat-configure")  # registers the issuer
+    pods.kvctl(1, "cell", "add", "1", pods.release.address("chat-cell1-1.chat-cell1-nodes.messages.svc:7002"))
+    pods.upgrade(values)
+    pods.run("Job/chat-configure")
+    assert shard_counts(pods) == [512, 512], "the Job that added the cell was interrupted"
+
+    pods.kvctl(1, "shard", "move", "0-1023", "--to=1")
+    pods.kvctl(1, "issuer", "rm", "login")
+    pods.kvctl(1, "device", "add", "ann", "phone")
+    pods.run("Job/chat-configure")
+    assert shard_counts(pods) == [0, 1024], "the user's rows are not flushed yet"
 
 
 def check_job(pods: Pods, values: str) -> Callable[[], list[str]]:

@@ -45,15 +45,29 @@ def await_auth(client: SyncClient, principal: str) -> None:
     sys.exit(f"the cluster is not available: {problem}")
 
 
-def add_cells(client: SyncClient, peers: dict[str, list[str]], *, has_issuer: bool) -> None:
+def is_empty(client: SyncClient, tls: TlsFiles | None) -> bool:
+    """Returns whether there is no user or group. Sizes lack the latest rows, but they spare a long scan."""
+    shard_map = client.cells.shard_map()
+    owning = [each for each in shard_map.live_cells if shard_map.shards_of(each.cell_id)]
+    for cell in owning:
+        usage = client.cells.usage(cell.cell_id)
+        if usage.is_counting or any(shard.size_bytes for shard in usage.shards):
+            return False
+    for cell in owning:
+        with SyncClient(",".join(cell.endpoints), tls=tls, timeout_s=TIMEOUT_S) as nodes:
+            largest = nodes.cluster.largest_owners(limit=1)
+        if largest.users or largest.groups:
+            return False
+    return True
+
+
+def add_cells(client: SyncClient, peers: dict[str, list[str]], tls: TlsFiles | None) -> None:
     """Also spreads the shards of a new cluster. Users' data moves only on request."""
     known = {str(each.cell_id) for each in client.cells.shard_map().cells}
     for cell_id in sorted(peers.keys() - known, key=int):
         kvctl("cell", "add", cell_id, *peers[cell_id])
-    if has_issuer and peers.keys() <= known:
-        return  # the installation is complete; the sizes below lack the users who have just arrived
-    usages = (client.cells.usage(each.cell_id) for each in client.cells.shard_map().live_cells)
-    if not any(each.is_counting or any(shard.size_bytes for shard in each.shards) for each in usages):
+    if is_empty(client, tls):
+        client.cells.wait_for_moves(TIMEOUT_S)  # those of an interrupted Job
         kvctl("shard", "plan", "--shards-per-move=64", "--file=plan.json")
         kvctl("shard", "apply", "--ignore-alarms", "plan.json")
 
@@ -68,7 +82,7 @@ def main(settings: dict[str, Any]) -> None:
             print("nothing was changed: a restore is being tested, and this cluster may have lost its data")
             return
         if settings["cells"]:
-            add_cells(client, settings["cells"], has_issuer=bool(issuers))
+            add_cells(client, settings["cells"], tls)
     if settings.get("replaced") in issuers:
         kvctl("issuer", "rm", "--", settings["replaced"])
     if settings["issuer"]:
