@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -77,6 +78,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: chat-config
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -190,6 +192,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: chat-gateway
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -205,6 +208,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -223,6 +227,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: chat-nodes
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -245,6 +250,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: chat-gateway
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -357,6 +363,7 @@ apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
   name: chat-gateway
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -385,6 +392,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -568,6 +576,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: chat-clients
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -594,6 +603,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: chat-peers
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -614,6 +624,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: chat-gateway
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -631,6 +642,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -988,6 +1000,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm

@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -52,6 +53,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: chat-config
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -115,6 +117,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -133,6 +136,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: chat-nodes
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -155,6 +159,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm

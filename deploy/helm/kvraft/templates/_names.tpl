@@ -56,6 +56,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "kvraft.name" $context | trunc 47 | trimSuffix "-" }}-{{ index . 1 }}-{{ print $pod $context.Release.Revision | sha256sum | trunc 5 }}
+  namespace: {{ $context.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" $context | nindent 4 }}
     kvraft/{{ index . 1 }}: {{ $context.Release.Name | quote }}

@@ -58,6 +58,7 @@ apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: data-{{ include "kvraft.name" . }}-1
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   annotations: {{- include "kvraft.keep" . | nindent 4 }}
 spec:

@@ -10,6 +10,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-self-signed
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   selfSigned: {}
@@ -20,6 +21,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-{{ . }}-ca
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
   isCA: true
@@ -34,6 +36,7 @@ apiVersion: cert-manager.io/v1
 kind: Issuer
 metadata:
   name: {{ $name }}-{{ . }}-ca
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
   ca: {secretName: {{ $name }}-{{ . }}-ca}

@@ -9,6 +9,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   annotations: {{- include "kvraft.keep" . | nindent 4 }}
 # A tool that cannot look up the existing key then fails, instead of replacing it.

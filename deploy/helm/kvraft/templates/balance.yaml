@@ -11,6 +11,7 @@ apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: {{ $name | trunc 44 | trimSuffix "-" }}-balance
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   schedule: {{ .Values.balance.schedule | quote }}

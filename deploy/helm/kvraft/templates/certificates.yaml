@@ -14,6 +14,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-clients
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   secretName: {{ $name }}-clients-tls
@@ -35,6 +36,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-peers
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   secretName: {{ $name }}-peers-tls
@@ -49,6 +51,7 @@ apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
   name: {{ $name }}-{{ $caller }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
   secretName: {{ $name }}-{{ $caller }}-tls

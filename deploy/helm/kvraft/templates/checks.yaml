@@ -38,6 +38,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "kvraft.name" $ }}-check
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
   annotations:
     helm.sh/hook: pre-upgrade

@@ -50,6 +50,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $name }}-config
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   {{- if $postpones }}
   annotations: {kvraft.dev/postpones-flushes: "true"}

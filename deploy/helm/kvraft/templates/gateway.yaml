@@ -10,6 +10,7 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-gateway
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
 data: {{- nindent 2 . }}
 ---
@@ -18,6 +19,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ $name }}-gateway
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
 spec:
   {{- if not (.Values.gateway.autoscaling).maxReplicas }}
@@ -35,6 +37,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-gateway
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   {{- with (.Values.gateway.service).annotations }}
   annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
@@ -63,6 +66,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: {{ $name }}-gateway
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}

@@ -12,6 +12,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-public
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   {{- with (.Values.gateway.service).annotations }}
   annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
@@ -24,6 +25,7 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ $name }}-gateway
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   {{- with $ingress.annotations }}
   annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}

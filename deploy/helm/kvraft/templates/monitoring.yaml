@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "kvraft.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
@@ -25,6 +26,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "kvraft.name" . }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" . | nindent 4 }}
     {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}

@@ -6,6 +6,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   annotations: {kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}} # for checks.yaml
 spec:

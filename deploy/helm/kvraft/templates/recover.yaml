@@ -12,6 +12,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "kvraft.name" $ }}-{{ if $.Values.recover.acceptDataLoss }}recover{{ else }}inspect-{{ . }}{{ end }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" $ | nindent 4 }}
     kvraft/recover: {{ $.Release.Name | quote }}

@@ -24,6 +24,7 @@ apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ include "kvraft.name" . }}-restore
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" . | nindent 4 }}
     kvraft/restore: {{ .Release.Name | quote }}

@@ -7,6 +7,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}
+  namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   {{- with (.Values.service).annotations }}
   annotations: {{- include "kvraft.strings" (list .) | nindent 4 }}
@@ -24,6 +25,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
+  namespace: {{ $.Release.Namespace | quote }}
   labels:
     {{- include "kvraft.labels" . | nindent 4 }}
     kvraft/scraped: "true"

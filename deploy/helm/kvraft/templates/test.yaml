@@ -2,6 +2,7 @@
 {{- if and .Values.auth.enabled .Values.gateway.replicas }}
 {{- $pod := include "kvraft.podOf" (list . (include "kvraft.jobValues" . | fromYaml) "kvraft.testPod") | fromYaml }}
 {{- $_ := set $pod.metadata "name" (printf "%s-test" (include "kvraft.name" .)) }}
+{{- $_ := set $pod.metadata "namespace" .Release.Namespace }}
 apiVersion: v1
 kind: Pod
 {{ toYaml $pod }}
