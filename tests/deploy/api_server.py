@@ -1,4 +1,4 @@
-"""The parts of Kubernetes' API that the chart's `lookup` and its setup Job use."""
+"""The parts of Kubernetes' API that the chart's `lookup` and its Jobs use."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ from typing import Any
 
 from kvraft.tls.authority import Authorities
 
-KINDS = {"v1": ("Secret", "Pod", "PersistentVolumeClaim"), "apps/v1": ("StatefulSet",), "batch/v1": ("Job",)}
+KINDS = {
+    "v1": ("Secret", "ConfigMap", "Pod", "PersistentVolumeClaim"),
+    "apps/v1": ("StatefulSet",),
+    "batch/v1": ("Job",),
+}
 TOKEN = "service-account-token"
 
 
@@ -30,11 +34,14 @@ class _Handler(BaseHTTPRequestHandler):
                 {"name": f"{each.lower()}s", "kind": each, "namespaced": True} for each in KINDS[version]
             ]
             self._respond(200, {"kind": "APIResourceList", "groupVersion": version, "resources": resources})
-        elif rest == "jobs":
-            jobs = [
-                each | {"kind": "Job"} for key, each in self.server.objects.items() if key.startswith("Job/")
+        elif (prefix := self._key(version, rest)).endswith("/"):
+            kind = prefix.removesuffix("/")
+            items = [
+                {"kind": kind, "metadata": {"name": key.removeprefix(prefix)}} | each
+                for key, each in self.server.objects.items()
+                if key.startswith(prefix)
             ]
-            self._respond(200, {"apiVersion": version, "kind": "JobList", "items": jobs})
+            self._respond(200, {"apiVersion": version, "kind": f"{kind}List", "items": items})
         elif found := self.server.objects.get(self._key(version, rest)):
             self._respond(
                 200, {"apiVersion": version, "kind": self._key(version, rest).partition("/")[0], **found}

@@ -52,6 +52,11 @@ DIFFERENCES = {
         "Deployment/chat-gateway.*.env.KVRAFT_REQUIRE_LEADER.*": "see the test of require_leader",
         "Deployment/chat-gateway.spec.strategy.*": "see the test of require_leader",
         "Job/chat-configure.*.command": "its script no longer takes a cluster with new users for empty",
+        "Job/chat-configure.*.env.JWKS.*.optional": "the key set can be derived from the signing key",
+        "Job/chat-configure.*.env.SIGNING_KEY.*": "the same",
+        "Job/chat-setup.*.command": "it generates each key only once, as the manual promised",
+        "Job/chat-setup.*.env.SETTINGS.value": "the error for a lost key",
+        "Role/chat-setup.rules": "the Job records the keys in ConfigMaps",
     },
 }
 """The only fields that may be added, changed or removed, with the reason why no program notices."""

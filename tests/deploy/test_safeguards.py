@@ -13,13 +13,14 @@ import jwt
 import pytest
 
 from tests.deploy.api_server import api_server
-from tests.deploy.containers import Release
+from tests.deploy.containers import Release, script
 from tests.deploy.rendering import rendered
-from tests.deploy.upgrades import READY, checked
+from tests.deploy.upgrades import READY, checked, running
 
 pytestmark = pytest.mark.needs("helm")
 
 BACKUPS = "defaults=0.8,backups.archive=saved"
+KEYS = f"{BACKUPS},auth.issuer.name=login,auth.issuer.generateKey=true"
 AFTER_A_DRY_RUN = f"{BACKUPS},restore.until=latest,restore.dryRun=true,stopped=true"
 RECOVERY = "recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7"
 CLAIMS = {f"PersistentVolumeClaim/data-chat-{pod}": {"spec": {}} for pod in (1, 2, 3)}
@@ -107,16 +108,58 @@ def set_up(cluster: dict[str, Any], values: str, directory: Path) -> subprocess.
 
 
 def test_the_keys_are_generated_once_and_belong_to_no_tool(tmp_path: Path) -> None:
-    cluster, values = {}, f"{BACKUPS},auth.issuer.name=login,auth.issuer.generateKey=true"
-    assert set_up(cluster, values, tmp_path / "first").returncode == 0
+    cluster = {}
+    assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
     first = json.dumps(cluster)
-    assert set_up(cluster, values, tmp_path / "second").returncode == 0
+    assert set_up(cluster, KEYS, tmp_path / "second").returncode == 0
     assert json.dumps(cluster) == first
     assert len(cluster["Secret/chat-backup-key"]["stringData"]["key"]) >= 32
     signing = cluster["Secret/chat-signing-key"]["stringData"]
     token = jwt.encode({"sub": "ann"}, signing["key.pem"], "ES256")
     assert jwt.decode(token, jwt.PyJWKSet.from_json(signing["jwks.json"])["1"]) == {"sub": "ann"}
-    assert [each["metadata"]["labels"] for each in cluster.values()] == [{}, {}]
+    assert [each["metadata"]["labels"] for each in cluster.values()] == 4 * [{}]
+
+
+def test_the_setup_job_does_not_replace_a_deleted_key(tmp_path: Path) -> None:
+    cluster = {"Secret/chat-backup-key": {}}  # from a release that kept no record
+    assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
+    for key in ("signing", "backup"):
+        del cluster[f"Secret/chat-{key}-key"]
+        result = set_up(cluster, KEYS, tmp_path / key)
+        assert (result.returncode, f"chat-{key}-key no longer exists" in result.stderr) == (1, True)
+        assert f"Secret/chat-{key}-key" not in cluster
+
+
+@pytest.mark.parametrize(
+    ("before", "changes", "after", "lost"),
+    [
+        pytest.param("backups.archive=saved", {}, "backups.archive=saved", "backup", id="without the Job"),
+        pytest.param(KEYS, {"Secret/chat-backup-key": {"data": {}}}, KEYS, "signing", id="without a record"),
+        pytest.param(
+            "stopped=true", {"ConfigMap/chat-backup-key": {"data": {}}}, KEYS, "backup", id="recorded"
+        ),
+        pytest.param("defaults=0.8", {}, KEYS, None, id="new keys"),
+    ],
+)
+def test_an_upgrade_does_not_replace_a_deleted_key(
+    before: str, changes: dict[str, Any], after: str, lost: str | None
+) -> None:
+    installed = running(rendered(f"--set={before}"))
+    installed.pop("Secret/chat-backup-key", None)
+    result = checked(installed | changes, after)
+    assert (result.returncode != 0, f"chat-{lost}-key no longer exists" in result.stderr) == 2 * (bool(lost),)
+
+
+def test_an_installation_whose_setup_job_failed_can_be_corrected() -> None:
+    installed = {name: each | {"status": {}} for name, each in rendered(f"--set={KEYS}").items()}
+    result = checked(installed, f"{KEYS},stopped=true")
+    assert result.returncode == 0, result.stderr
+
+
+def test_a_copy_of_the_signing_key_gives_the_same_key_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    generated = script("setup.py")["signing_key"]()
+    monkeypatch.setenv("SIGNING_KEY", generated["key.pem"])
+    assert script("configure.py")["public_keys"]() == generated["jwks.json"]
 
 
 @pytest.mark.parametrize(

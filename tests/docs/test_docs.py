@@ -75,6 +75,7 @@ NOT_RUN = {
     "jwts.md: tests/cluster/security/test_keycloak.py does",
     "kvctl-commands.md: tests/docs/test_examples.py does",
     "kubernetes.md: tests/kube/test_manual.py does",
+    "kubernetes.md: tests/kube/test_parent.py does",
     "operations.md: needs systemd",
     "deploying.md: tests/docs/test_deploying.py does",
     "grpc.md: needs grpcurl",

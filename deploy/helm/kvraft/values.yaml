@@ -88,7 +88,7 @@ auth:
     operationsPerSecond: null # 0: no limit
 
 # A Job that creates the generated keys and the claim of a restore, so that no tool regenerates or prunes them.
-# Its role can create Secrets and claims, but not read any.
+# Its role can create Secrets, ConfigMaps and claims, but not read any.
 setupJob: null
 
 # Further CAs for connections to the object store, the identity provider, the hook and the push providers.

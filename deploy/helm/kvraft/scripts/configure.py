@@ -12,6 +12,10 @@ import time
 from pathlib import Path
 from typing import Any
 
+from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
+from jwt.algorithms import ECAlgorithm
+
 from kvraft.client import KvraftError, SyncClient, TlsFiles, Unauthenticated
 
 TIMEOUT_S = 900
@@ -72,6 +76,17 @@ def add_cells(client: SyncClient, peers: dict[str, list[str]], tls: TlsFiles | N
         kvctl("shard", "apply", "--ignore-alarms", "plan.json")
 
 
+def public_keys() -> str:
+    """Returns the issuer's key set. A Secret that was created from a copy has only the private key."""
+    if "JWKS" in os.environ or "SIGNING_KEY" not in os.environ:
+        return os.environ.get("JWKS", "")
+    key = load_pem_private_key(os.environ["SIGNING_KEY"].encode(), password=None)
+    if not isinstance(key, EllipticCurvePrivateKey):
+        sys.exit("key.pem in the Secret of the signing key is not a key for ES256")
+    public = ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": "1", "alg": "ES256", "use": "sig"}
+    return json.dumps({"keys": [public]})
+
+
 def main(settings: dict[str, Any]) -> None:
     """The issuer comes last, so that no end user arrives before the shards are spread."""
     tls = TlsFiles.from_environment()
@@ -86,7 +101,7 @@ def main(settings: dict[str, Any]) -> None:
     if settings.get("replaced") in issuers:
         kvctl("issuer", "rm", "--", settings["replaced"])
     if settings["issuer"]:
-        Path("jwks.json").write_text(os.environ.get("JWKS", ""))
+        Path("jwks.json").write_text(public_keys())
         print(f"issuers: {issuers}. To remove one, name it in auth.issuer.replaces", flush=True)
         kvctl("issuer", "set", *settings["issuer"])
 

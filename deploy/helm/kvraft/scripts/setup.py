@@ -2,6 +2,8 @@
 
 They are not part of the release's manifests, so no tool regenerates or prunes them. The Job's role can only
 create objects. It learns that one exists from the conflict that a dry run reports.
+
+A ConfigMap of the same name records that a key has existed, so that a deleted one is not generated again.
 """
 
 import json
@@ -51,20 +53,38 @@ def signing_key() -> dict[str, str]:
     return {"key.pem": pem, "jwks.json": json.dumps({"keys": [public]})}
 
 
+def exists(item: dict[str, Any]) -> bool:
+    """Returns whether an object of that kind and name exists."""
+    return not create(item, is_dry_run=True)
+
+
+def ensure(item: dict[str, Any]) -> None:
+    """Creates an object unless it exists."""
+    print(item["kind"], item["metadata"]["name"], "created" if create(item) else "exists")
+
+
+def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str) -> None:
+    """The record comes last, so that an interrupted Job can be repeated."""
+    note = f"The Secret {secret['metadata']['name']} has existed, so kvraft does not generate it again."
+    record = {"kind": "ConfigMap", "metadata": secret["metadata"], "data": {"note": note}}
+    if exists(record) and not exists(secret):
+        sys.exit(error_if_lost)
+    ensure(secret | {"stringData": signing_key() if kind == "signing" else {"key": secrets.token_hex(32)}})
+    ensure(record)
+
+
 def main(steps: list[dict[str, Any]]) -> None:
     """Each step has an `object`. It is created, unless the step only checks it: `ifMissing` and `ifPresent`
-    are the errors of such a step."""
+    are the errors of such a step. A step with a `key` generates a Secret."""
     for step in steps:
         item = step["object"]
-        if step.get("key") == "backup":
-            item["stringData"] = {"key": secrets.token_hex(32)}
-        elif step.get("key") == "signing":
-            item["stringData"] = signing_key()
         if step.keys() & {"ifMissing", "ifPresent"}:
-            if error := step.get("ifMissing" if create(item, is_dry_run=True) else "ifPresent"):
+            if error := step.get("ifPresent" if exists(item) else "ifMissing"):
                 sys.exit(error)
+        elif "key" in step:
+            ensure_key(item, step["key"], step["ifLost"])
         else:
-            print(item["kind"], item["metadata"]["name"], "created" if create(item) else "exists")
+            ensure(item)
 
 
 if __name__ == "__main__":

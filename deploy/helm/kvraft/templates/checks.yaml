@@ -27,6 +27,7 @@
 {{- fail (printf "stopped or recover.cell names cell %v, but cells is %v" . $values.cells) }}
 {{- end }}
 {{- end }}
+{{- $_ := include "kvraft.checkKeys" . }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkMembers") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkNodes") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkVolumes") }}

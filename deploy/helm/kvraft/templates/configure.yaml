@@ -22,7 +22,8 @@ spec:
         - {name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.nodeAddresses" (list . 7001) | quote }}}
         {{- include "kvraft.callerEnv" . | nindent 8 }}
         {{- if $issuer.generateKey }}
-        - {name: JWKS, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: jwks.json}}}
+        - {name: JWKS, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: jwks.json, optional: true}}}
+        - {name: SIGNING_KEY, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: key.pem}}}
         {{- else if $issuer.jwks }}
         - {name: JWKS, value: {{ ternary $issuer.jwks (toJson $issuer.jwks) (kindIs "string" $issuer.jwks) | include "kvraft.literal" }}}
         {{- end }}

@@ -14,7 +14,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-rules: [{apiGroups: [""], resources: [secrets, persistentvolumeclaims], verbs: [create]}]
+rules: [{apiGroups: [""], resources: [secrets, configmaps, persistentvolumeclaims], verbs: [create]}]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -44,11 +44,7 @@ spec:
 
 {{- /* The input of scripts/setup.py. The keys lack the release's labels, by which some tools find what to prune. */}}
 {{- define "kvraft.setupSteps" }}
-{{- $keys := dict }}
-{{- if and .Values.backups.archive (not .Values.backups.keySecret) }}{{ $_ := set $keys "backup" true }}{{ end }}
-{{- if .Values.auth.issuer.generateKey }}{{ $_ := set $keys "signing" true }}{{ end }}
-{{- range $key, $_ := $keys }}
-{{- $name := printf "%s-%s-key" (include "kvraft.name" $) $key }}
+{{- range $key, $name := include "kvraft.generatedKeys" . | fromJson }}
 - key: {{ $key }}
   object:
     kind: Secret
@@ -57,6 +53,7 @@ spec:
       name: {{ $name }}
       labels: {{ include "kvraft.strings" (list $.Values.commonLabels) | fromYaml | toJson }}
       annotations: {{- include "kvraft.keep" $ | nindent 8 }}
+  ifLost: {{ include "kvraft.lostKey" $name | quote }}
   {{- if and (eq $key "backup") (include "kvraft.restoreSource" $) }}
   ifMissing: "the Secret {{ $name }} does not exist: create it from your copy of the key"
   {{- end }}

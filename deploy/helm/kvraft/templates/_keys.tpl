@@ -1,0 +1,37 @@
+{{/* The names of the Secrets that the chart generates, by key, as JSON. */}}
+{{- define "kvraft.generatedKeys" -}}
+{{- $keys := dict }}
+{{- $name := include "kvraft.name" . }}
+{{- if and .Values.backups.archive (not .Values.backups.keySecret) }}{{ $_ := set $keys "backup" (printf "%s-backup-key" $name) }}{{ end }}
+{{- if .Values.auth.issuer.generateKey }}{{ $_ := set $keys "signing" (printf "%s-signing-key" $name) }}{{ end }}
+{{- toJson $keys }}
+{{- end }}
+
+{{/* The error for a generated Secret that has been deleted. The argument is its name. */}}
+{{- define "kvraft.lostKey" -}}
+the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key (docs/operating/kubernetes.md)
+{{- end }}
+
+{{/*
+Refuses to generate a key for the second time. The setup Job refuses too, but Helm need not wait for it, and it knows
+only the keys that it has recorded in a ConfigMap, which it did not in 0.8.0.
+*/}}
+{{- define "kvraft.checkKeys" }}
+{{- $namespace := .Release.Namespace }}
+{{- range $secret := include "kvraft.generatedKeys" . | fromJson }}
+{{- if not (lookup "v1" "Secret" $namespace $secret) }}
+{{- $hasExisted := and $.Values.setupJob (lookup "v1" "ConfigMap" $namespace $secret) }}
+{{- with lookup "apps/v1" "StatefulSet" $namespace (include "kvraft.name" $) }}
+{{- /* After a failed setup Job, the nodes wait for a Secret that has never existed. */}}
+{{- if and (contains (quote $secret) (toJson .spec)) (or (not $.Values.setupJob) (dig "status" "readyReplicas" 0 .)) }}
+{{- $hasExisted = true }}
+{{- end }}
+{{- range (and $.Values.setupJob (lookup "batch/v1" "Job" $namespace "").items) | default list }}
+{{- $isSetup := eq (dig "metadata" "labels" "kvraft/setup" "" .) $.Release.Name }}
+{{- if and $isSetup (dig "status" "succeeded" 0 .) (contains $secret (toJson .spec)) }}{{ $hasExisted = true }}{{ end }}
+{{- end }}
+{{- end }}
+{{- if $hasExisted }}{{ fail (include "kvraft.lostKey" $secret) }}{{ end }}
+{{- end }}
+{{- end }}
+{{- end }}
