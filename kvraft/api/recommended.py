@@ -334,6 +334,14 @@ SETTINGS = (
         reason="Without it, an upgrade deletes a serving cell or member if its check cannot reach the pods.",
         remedy="Set `strictChecks` to true. Delete a removed cell's StatefulSet before you lower `cells`.",
     ),
+    Setting(
+        component="chart",
+        key="livenessProbe.timeoutSeconds",
+        value=10,
+        release="0.9",
+        reason="With a timeout of 1 s, the kubelet kills a node that is short of CPU time.",
+        remedy="Set `livenessProbe.timeoutSeconds` to 10.",
+    ),
 )
 
 

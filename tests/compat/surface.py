@@ -142,6 +142,8 @@ def _chart() -> Iterator[str]:
         yield from (f"chart {path} type={each}" for each in ([types] if isinstance(types, str) else types))
         yield from (f"chart {path}={each}" for each in schema.get("enum", ()))
         yield from (f"chart {path}{_REQUIRES}{each}" for each in schema.get("required", ()))
+        if "else" in schema:  # the choices that apply unless a further key is set
+            yield from values(path, schema["else"])
         others = {"*": schema.get("additionalProperties"), "[]": schema.get("items")}
         for name, each in (schema.get("properties", {}) | others).items():
             if isinstance(each, dict):

@@ -42,6 +42,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: chat-gateway
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -59,6 +60,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -398,7 +400,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
-  annotations: {kvraft/template: "9aa747d92f364ad98d1aa1f87c22fe90c4eeaec3a80e94187910fbd8b0c89e37"} # for checks.yaml
+  annotations: # for checks.yaml
+    kvraft/template: "9aa747d92f364ad98d1aa1f87c22fe90c4eeaec3a80e94187910fbd8b0c89e37"
 spec:
   replicas: 4
   serviceName: chat-nodes

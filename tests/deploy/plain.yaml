@@ -34,6 +34,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: chat
+  namespace: "messages"
   labels:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
@@ -165,7 +166,8 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
-  annotations: {kvraft/template: "7cad8bb78ae9a7248b90ac1103e111a20d2c727226b87eddaf7061de8f659301"} # for checks.yaml
+  annotations: # for checks.yaml
+    kvraft/template: "7cad8bb78ae9a7248b90ac1103e111a20d2c727226b87eddaf7061de8f659301"
 spec:
   replicas: 3
   serviceName: chat-nodes

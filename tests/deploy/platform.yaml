@@ -1,7 +1,13 @@
 # With full.values.yaml and the manual's files, this sets every value of the chart.
 defaults: 0.8
 image: {tag: 0.8.1, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", pullPolicy: Always}
+enabled: true
+fullnameOverride: chat
 strictChecks: true
+startupProbe: {failureThreshold: 720}
+livenessProbe: {timeoutSeconds: 20}
+readinessProbe: {periodSeconds: 2}
+podDisruptionBudget: {enabled: true, maxUnavailable: 2}
 founders: 5
 replicas: 5
 cells: 2
@@ -12,6 +18,7 @@ resources: {requests: {cpu: "2", memory: 4Gi}, limits: {memory: 8Gi}}
 tls:
   clients: {issuer: {name: company, kind: ClusterIssuer}, dnsNames: [kvraft.example.org]}
   peers: {issuer: {kind: Issuer}}
+  existingSecrets: {}
 clusterDomain: cluster.example.org
 auth:
   enabled: true
@@ -30,7 +37,8 @@ backups: {archive: "s3://vault", credentialsSecret: s3, keySecret: own-backup-ke
 media: {claimName: media}
 gateway:
   ingress: {host: chat.example.org, className: traefik, tlsSecret: public}
-  service: {type: NodePort, annotations: {team: chat}}
+  service: {type: NodePort, annotations: {team: chat}, appProtocol: http}
+  podDisruptionBudget: {enabled: true, maxUnavailable: 25%}
   policy: {streams_max: 20, request_bytes_max: 128KiB}
   config: {sse_online: true, log_format: text}
   autoscaling: {maxReplicas: 4, cpuPercent: 60, memoryPercent: 80, streamsPerPod: 8000, scaleDownSeconds: 600}
@@ -53,7 +61,7 @@ push:
   settings: {per_conversation: false}
   env: [{name: TZ, value: UTC}]
   resources: {requests: {cpu: 200m, memory: 256Mi}, limits: {memory: 512Mi}}
-service: {type: LoadBalancer, annotations: {internal: true}}
+service: {type: LoadBalancer, annotations: {internal: true}, appProtocol: tls}
 serviceAccount: {create: true, name: storage, annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/kvraft"}}
 jobs: {podAnnotations: {sidecar.istio.io/inject: "false"}, resources: {limits: {memory: 1Gi}}}
 extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: extra}, data: {a: b}}]

@@ -70,7 +70,8 @@ def notes(directory: Path, *words: str) -> str:
 
 def manual_values(directory: Path) -> list[str]:
     """Returns a flag for each values file of kubernetes.md: the installation, its options, and a provider."""
-    blocks = [each for each in blocks_of(ROOT / "docs/operating/kubernetes.md") if each.language == "yaml"]
+    page = blocks_of(ROOT / "docs/operating/kubernetes.md")
+    blocks = [each for each in page if each.language == "yaml" and not each.code.startswith("# app/")]
     for number, block in enumerate(blocks):
         (directory / f"values{number}.yaml").write_text(block.code)
     return [f"--values={directory}/values{number}.yaml" for number in range(len(blocks))]

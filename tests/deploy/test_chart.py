@@ -104,6 +104,14 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
         ("balance.schedule=@hourly", "needs more than one cell"),
         ("cells=2,balance.schedule=@hourly,balance.tokenSecret=token", "needs tls.enabled"),
         ("cells=2,restore.file=monday,restore.cell=2", "restore.cell is 2, but cells is 2"),
+        ("enabled=false", "give its dependency `condition: kvraft.enabled`"),
+        ("tls.existingSecrets.peers=own", "needs tls.enabled"),
+        ("tls.enabled=true,tls.existingSecrets.peers=own,tls.existingSecrets.clients=own", "two Secrets"),
+        (
+            "defaults=0.9,tls.existingSecrets.clients=own",
+            "set tls.existingSecrets.admin, or tls.clients.issuer",
+        ),
+        ("tls.peers.issuer.kind=AWSPCAIssuer", "must be one of 'Issuer', 'ClusterIssuer'"),
         ("replica=5", "additional properties 'replica' not allowed"),
     ],
 )

@@ -149,7 +149,7 @@ def test_every_value_that_the_manual_names_exists() -> None:
     groups = "|".join(each for each in known if "." not in each)
     pages = [page for page in PAGES if page.parent.name == "operating"]
     named = {each for page in pages for each in re.findall(rf"`((?:{groups})\.[\w.]+)[`=]", page.read_text())}
-    files = {each for each in named if each.endswith((".toml", ".env", ".json"))}
+    files = {each for each in named if each.endswith((".toml", ".env", ".json", ".crt", ".key"))}
     assert named - files - known == {"perCell.N.storage"}
 
 

@@ -4,6 +4,11 @@
 # (docs/reference/recommended-settings.md). Values that you set win. Without it, a null value is false or 0.
 defaults: ""
 
+# For the `condition` of a parent chart's dependency.
+enabled: true
+# Takes the place of RELEASE, the release's name, in the names of objects, labels, principals and the cluster. It cannot change.
+fullnameOverride: ""
+
 image:
   # There is no public image yet: build deploy/container/Dockerfile and push it to your registry.
   repository: kvraft
@@ -52,16 +57,26 @@ storage:
 resources:
   requests: {cpu: "", memory: 1Gi} # an empty cpu is 250m with `defaults`, and otherwise 1
   limits: {memory: 2Gi}
+# The timing of the nodes' probes: initialDelaySeconds, periodSeconds, timeoutSeconds and failureThreshold.
+startupProbe: {} # such as {failureThreshold: 720}
+livenessProbe: {timeoutSeconds: null} # null is 10 with `defaults: "0.9"`, and otherwise 1
+readinessProbe: {} # such as {timeoutSeconds: 5}
+# For each cell. A `minAvailable` replaces maxUnavailable.
+podDisruptionBudget: {enabled: true, maxUnavailable: 1}
 
 tls:
   # TLS on both ports, with cert-manager. The chart creates a CA for each port, unless you name an issuer. Yours must
   # use separate CAs, or a client could impersonate a member, and whoever can use the clients' issuer can be any principal.
+  # An external issuer also needs its `group`.
   enabled: null
   clients:
     issuer: {name: "", kind: Issuer}
     callersNeedCertificate: true
     dnsNames: [] # further names of the client port, such as that of a load balancer
   peers: {issuer: {name: "", kind: Issuer}}
+  # Your own Secrets with tls.crt, tls.key and ca.crt, instead of cert-manager's (docs/operating/kubernetes.md#certificates).
+  # The keys are clients and peers for the nodes of all cells, and gateway, admin, service, push and balance for their callers.
+  existingSecrets: {}
 # DNS suffix of the fully qualified names in the certificates.
 clusterDomain: cluster.local
 
@@ -169,7 +184,8 @@ gateway:
     className: ""
     annotations: {} # such as {cert-manager.io/cluster-issuer: letsencrypt}
     tlsSecret: "" # the host's certificate; defaults to RELEASE-ingress-tls
-  service: {type: "", annotations: {}}
+  service: {type: "", annotations: {}, appProtocol: ""}
+  podDisruptionBudget: {enabled: true, maxUnavailable: 1} # or minAvailable
   # Limits for each token (docs/clients/rest.md#policy).
   policy: {} # such as {streams_max: 20, request_bytes_max: 128KiB}
   # Further keys of `kvraft gateway --help`.
@@ -215,8 +231,8 @@ push:
   env: [] # such as [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}
 
-# The Service of the client port.
-service: {type: "", annotations: {}}
+# The Service of the client port. For a service mesh, its appProtocol is tls with tls.enabled, and otherwise grpc.
+service: {type: "", annotations: {}, appProtocol: ""}
 # The account of the nodes and of a restore, for a cloud role that reaches the object store.
 serviceAccount:
   create: false

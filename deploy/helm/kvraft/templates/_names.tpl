@@ -65,6 +65,16 @@ spec:
   template: {{- $pod | nindent 4 }}
 {{- end }}
 
+{{/* The Secret with a certificate, such as that of `peers` or `gateway`. The argument is (list CONTEXT HOLDER). */}}
+{{- define "kvraft.tlsSecret" -}}
+{{ include "kvraft.ownTlsSecret" . | default (printf "%s-%s-tls" (include "kvraft.name" (first .)) (last .)) }}
+{{- end }}
+
+{{/* The same if the user supplies it; otherwise empty. */}}
+{{- define "kvraft.ownTlsSecret" -}}
+{{ get ((first .).Values.tls.existingSecrets | default dict) (last .) }}
+{{- end }}
+
 {{/* DNS domain of the per-pod names. */}}
 {{- define "kvraft.domain" -}}
 {{ include "kvraft.name" . }}-nodes.{{ .Release.Namespace }}.svc

@@ -29,8 +29,8 @@ volumeMounts:
 - {name: run, emptyDir: {medium: Memory}}
 - {name: config, secret: {secretName: {{ $name }}-config, defaultMode: 0440}}
 {{- if .Values.tls.enabled }}
-- {name: clients, secret: {secretName: {{ $name }}-clients-tls, defaultMode: 0440}}
-- {name: peers, secret: {secretName: {{ $name }}-peers-tls, defaultMode: 0440}}
+- {name: clients, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "clients") | quote }}, defaultMode: 0440}}
+- {name: peers, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "peers") | quote }}, defaultMode: 0440}}
 {{- end }}
 {{- with include "kvraft.backupClaim" . }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}

@@ -98,11 +98,10 @@ spec: {{- toYaml $spec | nindent 2 }}
 
 {{/* The volume `clients` of a caller of the nodes, or nothing without TLS. The argument is (list ROOT CALLER). */}}
 {{- define "kvraft.callerVolume" -}}
-{{- $name := include "kvraft.name" (first .) }}
 {{- if include "kvraft.isMutual" (first .) }}
-- {name: clients, secret: {secretName: {{ $name }}-{{ last . }}-tls, defaultMode: 0440}}
+- {name: clients, secret: {secretName: {{ include "kvraft.tlsSecret" . | quote }}, defaultMode: 0440}}
 {{- else if (first .).Values.tls.enabled }}
-- {name: clients, secret: {secretName: {{ $name }}-clients-tls, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}}
+- {name: clients, secret: {secretName: {{ include "kvraft.tlsSecret" (list (first .) "clients") | quote }}, defaultMode: 0440, items: [{key: ca.crt, path: ca.crt}]}}
 {{- end }}
 {{- end }}
 

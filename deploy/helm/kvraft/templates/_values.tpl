@@ -14,14 +14,20 @@
 
 {{/*
 Completes .Values in place with those that `defaults` selects. Every template calls it first.
+It also gives this chart its own copy of .Release, whose Name is `fullnameOverride` and whose HelmName is the release's.
 `helm upgrade --reuse-values` does not supply the values that the installed chart lacked, so any newer one may be missing.
 */}}
 {{- define "kvraft.complete" -}}
 {{- $values := .Values }}
+{{- if not .Release.HelmName }}
+{{- $names := dict "Name" ($values.fullnameOverride | default .Release.Name) "HelmName" .Release.Name }}
+{{- $_ := set . "Release" (mergeOverwrite (deepCopy .Release) $names) }}
+{{- end }}
 {{- range list "auth" "restore" "recover" "serviceAccount" "trustedCa" "jobs" "config" }}
 {{- $_ := set $values . (get $values . | default dict) }}
 {{- end }}
 {{- $_ := set $values.auth "issuer" ($values.auth.issuer | default dict) }}
+{{- $_ := set $values "livenessProbe" ($values.livenessProbe | default (dict "timeoutSeconds" nil)) }}
 {{- with $values.defaults }}
 {{- $releases := ($.Files.Get "recommended.json" | fromJson).releases }}
 {{- $_ := set $values "defaults" (regexReplaceAll `^v?(\d+\.\d+)(\.\d+)?$` (toString .) "${1}") }}
@@ -53,6 +59,20 @@ Completes .Values in place with those that `defaults` selects. Every template ca
 {{- if not (include "kvraft.requiresAuth" .) -}}
 WARNING: this release gives anonymous callers full access, also through its gateway, until auth is enabled and again if all volumes are lost. Set auth.enabled (docs/operating/kubernetes.md).
 {{- end }}
+{{- end }}
+
+{{/* The limit of a disruption budget with these values, or empty if it is disabled. */}}
+{{- define "kvraft.disruptionLimit" -}}
+{{- $given := . | default dict }}
+{{- if not (dig "enabled" true $given) }}
+{{- else if not (kindIs "invalid" $given.minAvailable) }}minAvailable: {{ toJson $given.minAvailable }}
+{{- else }}maxUnavailable: {{ dig "maxUnavailable" 1 $given | toJson }}
+{{- end }}
+{{- end }}
+
+{{/* The last field of the port of a Service with these values, or empty. */}}
+{{- define "kvraft.appProtocol" -}}
+{{ with (. | default dict).appProtocol }}, appProtocol: {{ quote . }}{{ end }}
 {{- end }}
 
 {{/* A table as TOML, without its null values. */}}

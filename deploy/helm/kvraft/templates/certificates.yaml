@@ -10,6 +10,8 @@
 {{- if and (eq $clients.name $peers.name) (eq $clients.kind $peers.kind) }}
 {{- fail "tls needs two issuers with separate CAs: tls.clients.issuer.name and tls.peers.issuer.name" }}
 {{- end }}
+{{- $hasOwnClients := include "kvraft.ownTlsSecret" (list . "clients") }}
+{{- if not $hasOwnClients }}
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -31,6 +33,8 @@ spec:
     {{- range .Values.tls.clients.dnsNames }}
     - {{ quote . }}
     {{- end }}
+{{- end }}
+{{- if not (include "kvraft.ownTlsSecret" (list . "peers")) }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate
@@ -44,8 +48,12 @@ spec:
   usages: [server auth, client auth]
   privateKey: {algorithm: ECDSA, rotationPolicy: Always}
   dnsNames: ["*.{{ $domain }}", "*.{{ $domain }}.{{ $suffix }}"]
+{{- end }}
 {{- range $caller, $isUsed := dict "gateway" .Values.gateway.replicas "balance" (.Values.balance).schedule "push" (.Values.push).replicas "admin" .Values.auth.enabled "service" .Values.auth.enabled }}
-{{- if and (not $.cell) $isUsed $.Values.tls.clients.callersNeedCertificate }}
+{{- if and (not $.cell) $isUsed $.Values.tls.clients.callersNeedCertificate (not (include "kvraft.ownTlsSecret" (list $ $caller))) }}
+{{- if and $hasOwnClients (not ($.Values.tls.clients.issuer).name) }}
+{{- fail (printf "the chart has no CA for the client port: set tls.existingSecrets.%s, or tls.clients.issuer" $caller) }}
+{{- end }}
 ---
 apiVersion: cert-manager.io/v1
 kind: Certificate

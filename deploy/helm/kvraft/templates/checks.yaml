@@ -2,13 +2,20 @@
 {{- include "kvraft.complete" . }}
 {{- $values := .Values }}
 {{- $issuer := $values.auth.issuer }}
+{{- $ownSecrets := $values.tls.existingSecrets | default dict }}
 {{- $sources := list $issuer.generateKey $issuer.jwks $issuer.jwksUrl | compact | len }}
-{{- if eq (int $values.replicas) 0 }}
+{{- if eq (toString $values.enabled) "false" }}
+{{- fail (printf "enabled is false, but only a parent chart can omit this one: give its dependency `condition: %s.enabled`" .Chart.Name) }}
+{{- else if eq (int $values.replicas) 0 }}
 {{- fail "replicas is the number of members. To stop the nodes, set stopped=true" }}
 {{- else if and (or $values.defaults $values.auth.enabled) (regexMatch `^v?0\.[0-7](\D|$)` (toString $values.image.tag)) }}
 {{- fail (printf "defaults and auth.enabled need an image of 0.8.0 or later, but image.tag is %s" $values.image.tag) }}
 {{- else if and $values.auth.enabled (not (include "kvraft.isMutual" .)) }}
 {{- fail "auth.enabled needs tls.enabled and tls.clients.callersNeedCertificate, because its principals authenticate with certificates. To manage auth yourself, set auth.enabled=false" }}
+{{- else if and $ownSecrets (not $values.tls.enabled) }}
+{{- fail "tls.existingSecrets needs tls.enabled" }}
+{{- else if and $ownSecrets.peers (eq (toString $ownSecrets.peers) (toString $ownSecrets.clients)) }}
+{{- fail "tls needs two Secrets with separate CAs: tls.existingSecrets.clients and tls.existingSecrets.peers" }}
 {{- else if and (or $issuer.name $sources) (not $values.auth.enabled) }}
 {{- fail "auth.issuer needs auth.enabled" }}
 {{- else if ne $sources (ternary 0 1 (empty $issuer.name)) }}
@@ -27,6 +34,7 @@
 {{- fail (printf "stopped or recover.cell names cell %v, but cells is %v" . $values.cells) }}
 {{- end }}
 {{- end }}
+{{- $_ := include "kvraft.checkName" . }}
 {{- $_ := include "kvraft.checkKeys" . }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkMembers") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkNodes") }}
@@ -106,6 +114,21 @@ spec:
 {{- end }}
 {{- $address := printf "%s.%s:%s" $pod (include "kvraft.domain" .) (include "kvraft.opsPort" .) }}
 - {{ toJson (dict "kind" "member" "address" $address "problem" $problem) }}
+{{- end }}
+{{- end }}
+
+{{- /* Under another name, the nodes would get new volumes. A parent can also have this chart again, under an alias. */}}
+{{- define "kvraft.checkName" }}
+{{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvraft.name" .))) }}
+{{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
+{{- $labels := dig "spec" "selector" "matchLabels" dict . }}
+{{- $annotations := dig "metadata" "annotations" dict . }}
+{{- $isOfRelease := eq (get $annotations "meta.helm.sh/release-name") $.Release.HelmName }}
+{{- $isOfChart := eq (get $annotations "kvraft/alias" | default "kvraft") $.Chart.Name }}
+{{- if and $isOfRelease $isOfChart (eq (get $labels "app.kubernetes.io/name") "kvraft") }}
+{{- fail (printf "fullnameOverride cannot change, because the nodes would start without their data: set it to %s" (get $labels "app.kubernetes.io/instance")) }}
+{{- end }}
+{{- end }}
 {{- end }}
 {{- end }}
 

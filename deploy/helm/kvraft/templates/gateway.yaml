@@ -47,19 +47,22 @@ spec:
   type: {{ . }}
   {{- end }}
   selector: {kvraft/gateway: {{ .Release.Name | quote }}}
-  ports: [{name: http, port: 80, targetPort: http}]
+  ports: [{name: http, port: 80, targetPort: http{{ include "kvraft.appProtocol" .Values.gateway.service }}}]
+{{- with include "kvraft.disruptionLimit" .Values.gateway.podDisruptionBudget }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}-gateway
-  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  {{ . }}
   # No gateway is ready while the cluster is down, which would block every drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
-    matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
+    matchLabels: {kvraft/gateway: {{ $.Release.Name | quote }}}
+{{- end }}
 {{- if .Values.monitoring.serviceMonitor }}
 ---
 apiVersion: monitoring.coreos.com/v1

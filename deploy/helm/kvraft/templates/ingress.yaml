@@ -19,7 +19,7 @@ metadata:
   {{- end }}
 spec:
   selector: {kvraft/gateway: {{ .Release.Name | quote }}, kvraft/public: "true"}
-  ports: [{name: http, port: 80, targetPort: http}]
+  ports: [{name: http, port: 80, targetPort: http{{ include "kvraft.appProtocol" .Values.gateway.service }}}]
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress

@@ -8,7 +8,11 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-  annotations: {kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}} # for checks.yaml
+  annotations: # for checks.yaml
+    kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}
+    {{- if ne .Chart.Name "kvraft" }}
+    kvraft/alias: {{ .Chart.Name | quote }}
+    {{- end }}
 spec:
   replicas: {{ if include "kvraft.runsNodes" . }}{{ .Values.replicas }}{{ else }}0{{ end }}
   serviceName: {{ $name }}-nodes
@@ -37,7 +41,7 @@ metadata:
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   annotations:
     # A configuration change triggers a rolling restart.
-    kvraft/config: {{ toJson (list .Values.config .Values.tls .Values.backups .Values.media .Values.defaults .Values.auth.enabled) | sha256sum | trunc 16 | quote }}
+    kvraft/config: {{ toJson (list .Values.config (omit .Values.tls "existingSecrets") .Values.backups .Values.media .Values.defaults .Values.auth.enabled) | sha256sum | trunc 16 | quote }}
 spec:
   terminationGracePeriodSeconds: 60
   affinity:
@@ -70,9 +74,16 @@ spec:
         - {name: clients, containerPort: 7001}
         - {name: peers, containerPort: 7002}
         - {name: ops, containerPort: {{ include "kvraft.opsPort" . }}}
-      startupProbe: {httpGet: {path: /startupz, port: ops}, periodSeconds: 5, failureThreshold: 360}
-      livenessProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 10, failureThreshold: 3}
-      readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 5, timeoutSeconds: 3}
+      startupProbe: {{ include "kvraft.probe" (list "/startupz" (dict "periodSeconds" 5 "failureThreshold" 360) .Values.startupProbe) }}
+      livenessProbe: {{ include "kvraft.probe" (list "/livez" (dict "periodSeconds" 10 "failureThreshold" 3) .Values.livenessProbe) }}
+      readinessProbe: {{ include "kvraft.probe" (list "/readyz" (dict "periodSeconds" 5 "timeoutSeconds" 3) .Values.readinessProbe) }}
       {{- include "kvraft.nodeContainer" . | trim | nindent 6 }}
   volumes: {{- include "kvraft.nodeVolumes" . | trim | nindent 4 }}
+{{- end }}
+
+{{- /* A node's probe. The argument is (list PATH DEFAULTS VALUES). */}}
+{{- define "kvraft.probe" -}}
+{{- $probe := set (index . 1) "httpGet" (dict "path" (first .) "port" "ops") }}
+{{- range $key, $value := last . }}{{ if $value }}{{ $_ := set $probe $key $value }}{{ end }}{{ end }}
+{{- toJson $probe }}
 {{- end }}

@@ -18,7 +18,7 @@ spec:
   {{- end }}
   selector: {{- include "kvraft.selector" . | nindent 4 }}
   ports:
-    - {name: grpc, port: 7001, targetPort: clients}
+    - {name: grpc, port: 7001, targetPort: clients{{ include "kvraft.appProtocol" .Values.service }}}
 ---
 # Per-pod DNS names, published before readiness so that nodes can find each other.
 apiVersion: v1
@@ -34,17 +34,20 @@ spec:
   publishNotReadyAddresses: true
   selector: {{- include "kvraft.selector" . | nindent 4 }}
   ports:
-    - {name: clients, port: 7001}
+    - {name: clients, port: 7001{{ include "kvraft.appProtocol" .Values.service }}}
     - {name: peers, port: 7002}
     - {name: ops, port: {{ include "kvraft.opsPort" . }}}
+{{- with include "kvraft.disruptionLimit" .Values.podDisruptionBudget }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ $name }}
-  labels: {{- include "kvraft.labels" . | nindent 4 }}
+  namespace: {{ $.Release.Namespace | quote }}
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
 spec:
-  maxUnavailable: 1
+  {{ . }}
   selector:
-    matchLabels: {{- include "kvraft.selector" . | nindent 6 }}
+    matchLabels: {{- include "kvraft.selector" $ | nindent 6 }}
+{{- end }}
 {{- end }}
