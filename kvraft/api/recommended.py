@@ -336,6 +336,14 @@ SETTINGS = (
     ),
     Setting(
         component="chart",
+        key="guardJob",
+        value=True,
+        release="0.9",
+        reason="Without it, a rollback or Argo CD can delete serving members and cells.",
+        remedy="Set `guardJob` to true.",
+    ),
+    Setting(
+        component="chart",
         key="livenessProbe.timeoutSeconds",
         value=10,
         release="0.9",

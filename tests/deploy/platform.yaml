@@ -4,6 +4,7 @@ image: {tag: 0.8.1, digest: "sha256:0123456789abcdef0123456789abcdef0123456789ab
 enabled: true
 fullnameOverride: chat
 strictChecks: true
+guardJob: true
 startupProbe: {failureThreshold: 720}
 livenessProbe: {timeoutSeconds: 20}
 readinessProbe: {periodSeconds: 2}

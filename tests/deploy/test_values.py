@@ -239,7 +239,8 @@ def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
         assert "omitted" not in pod["metadata"]["labels"]
         assert spec["securityContext"].keys().isdisjoint({"runAsUser", "runAsGroup", "fsGroup"})
         assert (container["imagePullPolicy"], container["image"][:20]) == ("Always", "kvraft:0.8.1@sha256:")
-        assert "SSL_CERT_FILE" in [each["name"] for each in container["env"]]
+        is_guard = "kvraft/guard" in pod["metadata"]["labels"]  # it precedes the ConfigMap
+        assert ("SSL_CERT_FILE" in [each["name"] for each in container["env"]]) != is_guard
     for name in ("StatefulSet/chat", "StatefulSet/chat-cell1", "Job/chat-cell1-restore"):
         spec = pods[name]["spec"]
         assert (spec["serviceAccountName"], spec["runtimeClassName"]) == ("storage", "gvisor")

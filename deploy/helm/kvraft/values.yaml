@@ -27,6 +27,9 @@ invitations: {}
 stopped: false
 # Also refuses upgrades that may be harmless, such as the deletion of any cell or member whose pods are ready. `defaults` sets it.
 strictChecks: null
+# A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. `defaults: "0.9"` sets it.
+# Its role can list the namespace's pods and StatefulSets.
+guardJob: null
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
 # is a StatefulSet of `founders` pods. Before you lower this, remove the cell (docs/operating/kubernetes.md).

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.machine.features import LATEST
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.deploy.containers import Container, Release, script
 from tests.deploy.rendering import objects_of, rendered
@@ -162,6 +163,11 @@ def test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready(pods: 
     pods.kvctl(1, "cell", "add", "1", pods.release.address(f"{node}:7002"))
     pods.kvctl(1, "shard", "move", "0", "--to=1")
     until(lambda: "chat-cell1 is still serving" in "".join(objections()), "the Job objects")
+    guard, port = script("guard.py"), int(pods.release.address(f"{node}:9601").rpartition(":")[2])
+    spec = {"containers": [{"ports": [{"name": "ops", "containerPort": port}]}]}
+    metrics = guard["metrics_of"]({"spec": spec, "status": {"podIP": "127.0.0.1"}})
+    cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, ready=[1], metrics=metrics)
+    assert (cell.shards, cell.feature_level) == (1, LATEST), "the guard Job reads the same metrics"
 
     pods.kvctl(1, "cell", "drain", "1")
     pods.kvctl(1, "cell", "remove", "1", "--audit-file=audit.jsonl")

@@ -43,7 +43,12 @@ spec:
         {{- toYaml (.Values.networkPolicy.clients | default (list (dict "podSelector" dict))) | nindent 8 }}
     - ports: [{port: ops}]
       {{- with .Values.networkPolicy.monitoring }}
-      from: {{- toYaml . | nindent 8 }}
+      from:
+        {{- if $.Values.guardJob }}
+        - podSelector:
+            matchLabels: {kvraft/guard: {{ $.Release.Name | quote }}}
+        {{- end }}
+        {{- toYaml . | nindent 8 }}
       {{- end }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,143 @@
+"""The guard Job: fails if its revision of the release would stop the service or split the cluster.
+
+It runs in that revision's image, before a rollback or a synchronization changes any object.
+"""
+
+import json
+import os
+import re
+import ssl
+import sys
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from typing import Any
+
+from kvraft.machine.features import LATEST
+
+ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+TIMEOUT_S = 5.0
+
+
+@dataclass(frozen=True)
+class Cell:
+    """A StatefulSet of the running release."""
+
+    name: str
+    replicas: int
+    has_tls: bool
+    ready: list[int]
+    """The ordinals of its ready pods."""
+    metrics: str
+    """Those of all pods that respond."""
+
+    @property
+    def shards(self) -> int | None:
+        """The number that it owns, if a pod reports it."""
+        return self._highest(r"^kvraft_cell_shards (\d+)")
+
+    @property
+    def feature_level(self) -> int | None:
+        """Its level, if a pod reports it."""
+        return self._highest(r'^kvraft_build_info{.*feature_level="(\d+)"')
+
+    def _highest(self, pattern: str) -> int | None:
+        return max(map(int, re.findall(pattern, self.metrics, re.MULTILINE)), default=None)
+
+
+def listed(group: str, kind: str, selector: str = "") -> list[dict[str, Any]]:
+    """Returns the namespace's objects of a kind. Exits if they cannot be read."""
+    host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+    server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+    query = urllib.parse.urlencode({"labelSelector": selector})
+    request = urllib.request.Request(
+        f"https://{server}/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{kind}?{query}",
+        headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
+    )
+    context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
+    try:
+        with urllib.request.urlopen(request, timeout=30, context=context) as response:
+            return list(json.load(response)["items"])
+    except OSError as error:
+        sys.exit(f"the release could not be checked, because its {kind} cannot be listed: {error}")
+
+
+def metrics_of(pod: dict[str, Any]) -> str:
+    """Returns a node's metrics, or nothing if it does not respond."""
+    if not (host := pod["status"].get("podIP")):
+        return ""
+    (port,) = (
+        each["containerPort"] for each in pod["spec"]["containers"][0]["ports"] if each["name"] == "ops"
+    )
+    try:
+        with closing(HTTPConnection(host, port, timeout=TIMEOUT_S)) as connection:
+            connection.request("GET", "/metrics")
+            return connection.getresponse().read().decode()
+    except (OSError, HTTPException) as error:
+        print(f"cannot ask {pod['metadata']['name']} for its shards and feature level: {error}", flush=True)
+        return ""
+
+
+def is_ready(pod: dict[str, Any]) -> bool:
+    """Returns whether a pod passes its readiness probe."""
+    conditions = pod["status"].get("conditions", ())
+    return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+
+
+def running_cells(instance: str) -> Iterator[Cell]:
+    """Uses the StatefulSets' selectors, because some tools replace their labels."""
+    found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
+    pods = {each["metadata"]["name"]: each for each in found}
+    for each in listed("apis/apps/v1", "statefulsets"):
+        name, spec = each["metadata"]["name"], each["spec"]
+        labels = spec["selector"].get("matchLabels", {})
+        is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
+        if not is_kvraft or labels.get("app.kubernetes.io/instance") != instance:
+            continue
+        ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
+        own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
+        with ThreadPoolExecutor(32) as pool:
+            metrics = "\n".join(pool.map(metrics_of, own.values()))
+        has_tls = any(volume["name"] == "peers" for volume in spec["template"]["spec"]["volumes"])
+        ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
+        yield Cell(name, spec["replicas"], has_tls, ready, metrics)
+
+
+def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
+    """Yields the reasons why a cell cannot be changed to the target revision."""
+    wanted = target["cells"].get(cell.name)
+    if wanted is None:
+        # The nodes of a removed cell stay ready, but they own no shard.
+        if cell.shards or (cell.ready and cell.shards is None):
+            yield (
+                f"{cell.name} is still serving. First run `kvctl cell drain` and `kvctl cell remove`, and "
+                f"then `kubectl delete statefulset {cell.name}`"
+            )
+        return
+    if wanted["pause"]:
+        is_intended = wanted["pause"] == "stop" and not target["isRollback"]
+        if 2 * len(cell.ready) > cell.replicas and not is_intended:
+            yield f"{cell.name} has a quorum, but this revision would {wanted['pause']} it"
+        return
+    for pod in (f"{cell.name}-{ordinal}" for ordinal in cell.ready if ordinal > wanted["replicas"]):
+        yield f"{pod} is still a member. Run `kvctl member remove {pod}`, and wait until it is not ready"
+    if cell.replicas > 1 and cell.has_tls != target["hasTls"]:
+        yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
+    if (level := cell.feature_level) and level > LATEST:
+        yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
+
+
+def main(target: dict[str, Any]) -> None:
+    """Exits with all problems."""
+    if found := [problem for cell in running_cells(target["instance"]) for problem in problems(cell, target)]:
+        sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes.md)"]))
+
+
+if __name__ == "__main__":
+    main(json.loads(os.environ["TARGET"]))

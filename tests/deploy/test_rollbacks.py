@@ -1,0 +1,108 @@
+"""The guard Job, which runs where `lookup` does not: before a rollback, and before a sync by Argo CD."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Callable
+from functools import cache
+from pathlib import Path
+
+import pytest
+
+from kvraft.machine.features import LATEST
+from tests.deploy.api_server import api_server
+from tests.deploy.containers import script
+from tests.deploy.rendering import Objects, rendered, validated
+from tests.deploy.upgrades import running
+
+pytestmark = pytest.mark.needs("helm")
+
+FOUR_NODES = "replicas=4,invitations.4=kvraft1-a"
+RESTORE = "backups.archive=saved,restore.until=latest"
+Guard = Callable[..., str]
+
+
+@cache
+def revision(values: str = "") -> Objects:
+    return rendered(f"--set=defaults=0.9,{values}")
+
+
+@pytest.fixture
+def guard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Guard:
+    """Returns a function that runs a revision's hook beside a release, and returns its objections."""
+    main = script("guard.py")["main"]
+
+    def run(installed: Objects, target: str, *, hook: str = "pre-rollback", metrics: str = "") -> str:
+        job = revision(target)[f"Job/chat-{hook}"]
+        assert job["metadata"]["annotations"]["helm.sh/hook"] == hook
+        (variable,) = job["spec"]["template"]["spec"]["containers"][0]["env"]
+        monkeypatch.setitem(main.__globals__, "ACCOUNT", tmp_path)
+        monkeypatch.setitem(main.__globals__, "metrics_of", lambda _: metrics)
+        with api_server(installed, tmp_path) as port:
+            monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "127.0.0.1")
+            monkeypatch.setenv("KUBERNETES_SERVICE_PORT", str(port))
+            try:
+                main(json.loads(variable["value"]))
+            except SystemExit as refusal:
+                return str(refusal)
+        return ""
+
+    return run
+
+
+@pytest.mark.parametrize(
+    ("current", "target", "problem"),
+    [
+        (FOUR_NODES, "", "chat-4 is still a member"),
+        ("cells=2", "", "chat-cell1 is still serving"),
+        ("", "tls.enabled=false,auth.enabled=false", "with and without TLS"),
+        ("", "stopped=true", "this revision would stop it"),
+        ("", RESTORE, "this revision would restore it"),
+        ("", "recover.pod=2", "this revision would recover it"),
+        ("", "", ""),
+        ("", FOUR_NODES, ""),
+        ("stopped=true", "tls.enabled=false,auth.enabled=false", ""),
+        ("stopped=true", RESTORE, ""),
+    ],
+)
+def test_only_a_harmful_rollback_is_refused(current: str, target: str, problem: str, guard: Guard) -> None:
+    found = guard(running(revision(current)), target)
+    assert (problem in found, bool(found)) == (True, bool(problem)), found
+
+
+@pytest.mark.parametrize(("shards", "is_refused"), [(512, True), (0, False)])
+def test_a_ready_cell_may_leave_once_it_owns_no_shard(shards: int, is_refused: bool, guard: Guard) -> None:
+    found = guard(running(revision("cells=2")), "", metrics=f"kvraft_cell_shards {shards}.0")
+    assert bool(found) == is_refused, found
+
+
+def test_a_pod_that_never_became_a_member_may_leave(guard: Guard) -> None:
+    assert guard(running(revision(FOUR_NODES)) | {"Pod/chat-4": {"status": {"phase": "Pending"}}}, "") == ""
+
+
+def test_an_image_below_the_finalized_level_is_refused(guard: Guard) -> None:
+    metrics = f'kvraft_build_info{{feature_level="{LATEST + 1}",python="3.14",version="9.0.0"}} 1.0'
+    assert f"finalized at feature level {LATEST + 1}" in guard(running(revision()), "", metrics=metrics)
+
+
+def test_another_release_is_ignored(guard: Guard) -> None:
+    installed = copy.deepcopy(running(revision("cells=2")))
+    installed["StatefulSet/chat-cell1"]["spec"]["selector"]["matchLabels"]["app.kubernetes.io/instance"] = (
+        "other"
+    )
+    assert guard(installed, "") == ""
+
+
+@pytest.mark.parametrize(("target", "is_refused"), [("", True), ("cells=2,stopped=true", False)])
+def test_a_sync_is_checked_too_but_may_stop_the_nodes(target: str, is_refused: bool, guard: Guard) -> None:
+    assert bool(guard(running(revision("cells=2")), target, hook="pre-upgrade")) == is_refused
+
+
+def test_the_guard_is_opt_in_and_can_reach_the_nodes() -> None:
+    assert [name for name in rendered("--set=defaults=0.8") if "guard" in name or "/chat-pre-" in name] == []
+    objects = validated(revision("networkPolicy.monitoring[0].ipBlock.cidr=10.0.0.0/8"))
+    labels = objects["Job/chat-pre-rollback"]["spec"]["template"]["metadata"]["labels"]
+    assert {"podSelector": {"matchLabels": labels}} in objects["NetworkPolicy/chat"]["spec"]["ingress"][-1][
+        "from"
+    ]
