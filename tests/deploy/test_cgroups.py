@@ -46,3 +46,13 @@ def test_version_2_uses_the_nearest_cgroup_that_enables_the_controllers(
 def test_a_container_with_its_own_cgroup_namespace_is_told_the_remedy(mount: Path) -> None:
     create_version_2(mount, "/", {".": ""})
     assert "--cgroupns=host" in cgroups.obstacle()
+
+
+def test_the_clusters_cgroup_keeps_the_default_weight(mount: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    defaults = {"cpu.shares": "1024", "cpu.weight": "100", "memory.max": "max"}
+    for name, value in defaults.items():
+        (mount / name).write_text(value)
+    monkeypatch.setattr(Path, "mkdir", lambda _: None)  # the kernel would create these files
+    cgroups.create(mount)
+    found = {name: (mount / name).read_text() for name in defaults}
+    assert found == defaults | {"memory.max": cgroups.MEMORY_MAX}

@@ -60,7 +60,7 @@ def main() -> None:
         raise SystemExit(obstacle)
     match given.command:
         case "prepare":
-            prepare(ROOT, sources.release(sources.LAST_RELEASE))
+            prepare(ROOT)
         case "up":
             prepare(ROOT)
             cluster.Cluster().up()

@@ -7,6 +7,7 @@ hooks both run in every sync. Of Argo CD's own annotations, only `Prune=false` i
 
 from __future__ import annotations
 
+import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -59,18 +60,24 @@ def sync(release: str, chart: Path, namespace: str, *options: str | Path) -> lis
 
 def _run_hooks(hooks: list[Object], namespace: str) -> None:
     """Runs them by weight, and those of one weight with the Jobs last."""
-    hooks.sort(
-        key=lambda each: (int(_annotations(each).get("helm.sh/hook-weight", 0)), each["kind"] == "Job")
-    )
-    for hook in hooks:
-        if "before-hook-creation" in (_policies(hook) or {"before-hook-creation"}):
-            kubectl("delete", "--namespace", namespace, "--ignore-not-found", _name(hook))
-        _apply([hook], namespace)
-        if hook["kind"] == "Job":
-            _await_job(hook, namespace)
-    for hook in hooks:
-        if "hook-succeeded" in _policies(hook):
-            kubectl("delete", "--namespace", namespace, "--ignore-not-found", _name(hook))
+
+    def order(hook: Object) -> tuple[int, bool]:
+        return int(_annotations(hook).get("helm.sh/hook-weight", 0)), hook["kind"] == "Job"
+
+    def delete(policy: str) -> None:
+        if names := [
+            _name(each) for each in hooks if policy in (_policies(each) or {"before-hook-creation"})
+        ]:
+            kubectl("delete", "--namespace", namespace, "--ignore-not-found", *names)
+
+    delete("before-hook-creation")
+    for (_, are_jobs), group in itertools.groupby(sorted(hooks, key=order), key=order):
+        wave = list(group)
+        _apply(wave, namespace)
+        if are_jobs:
+            for job in wave:
+                _await_job(job, namespace)
+    delete("hook-succeeded")
 
 
 def _await_job(job: Object, namespace: str) -> None:

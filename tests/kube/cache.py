@@ -10,8 +10,8 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-_USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
-CACHE = Path(os.environ.get("KVRAFT_KUBE_CACHE") or _USER_CACHE / "kvraft" / "kube").resolve()
+USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+CACHE = Path(os.environ.get("KVRAFT_KUBE_CACHE") or USER_CACHE / "kvraft" / "kube").resolve()
 
 PROGRAMS = CACHE / "env"
 """Kubernetes, Helm and the add-ons, from conda-forge."""
@@ -23,6 +23,8 @@ MIRROR = CACHE / "mirror"
 """The Debian packages and wheels that a build installs."""
 IMAGES = CACHE / "images"
 """Buildah's storage."""
+EXTENSIONS = CACHE / "extensions"
+"""The builds' cache for tools/packaging/extensions.py."""
 CLUSTERS = CACHE / "clusters"
 """A directory for each running cluster, which is /var/lab on its node."""
 

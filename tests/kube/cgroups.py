@@ -13,8 +13,6 @@ MEMBERSHIPS = Path("/proc/self/cgroup")
 CONTROLLERS = ("cpu", "memory", "pids")
 """Those that a kubelet needs."""
 MEMORY_MAX = "8G"
-CPU_WEIGHT = 8
-"""That of 8 processes. By default, the whole cluster would compete as one."""
 
 
 def obstacle() -> str | None:
@@ -52,14 +50,9 @@ def parents() -> list[Path]:
 
 
 def create(cgroup: Path) -> None:
-    """Creates a cgroup, and sets the limits of the controllers that it has."""
+    """Creates a cgroup, and limits its memory. It keeps the default CPU weight."""
     cgroup.mkdir()
-    settings = {
-        "memory.limit_in_bytes": MEMORY_MAX,
-        "memory.max": MEMORY_MAX,
-        "cpu.shares": str(CPU_WEIGHT * 1024),
-        "cpu.weight": str(CPU_WEIGHT * 100),
-    }
+    settings = {"memory.limit_in_bytes": MEMORY_MAX, "memory.max": MEMORY_MAX}
     if (cgroup / "cpuset.effective_cpus").exists():  # only version 1 does not inherit these
         settings |= {name: (cgroup.parent / name).read_text() for name in ("cpuset.cpus", "cpuset.mems")}
     for name, value in settings.items():

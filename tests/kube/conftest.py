@@ -1,22 +1,19 @@
 """Runs this directory's tests in the namespaces of a test cluster.
 
-`pytest tests/kube` starts a cluster, runs pytest again beside it, and ends the cluster. To keep one between
+`pytest tests/kube` starts clusters, runs pytest again beside them, and ends them. To keep one between
 runs, use `python -m tests.kube up`, and then `python -m tests.kube run python -m pytest tests/kube/FILE`.
 """
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.kube import cluster, sources
-from tests.kube.cache import HERE, ROOT
+from tests.kube import cluster, drill
+from tests.kube.cache import HERE
 from tests.kube.kubectl import SYSTEM_NAMESPACES, diagnosis, get, kubectl, run
-from tests.kube.prepare import prepare
 from tests.kube.reader import Reader, copy_checkout
 
 BUCKETS = ("vault", "media")
@@ -29,12 +26,11 @@ def pytest_cmdline_main(config: pytest.Config) -> int | None:
     runs_tests = not (config.option.collectonly or config.option.help)
     if cluster.IS_INSIDE or not is_only_here or not runs_tests or cluster.obstacle():
         return None
-    prepare(ROOT, sources.release(sources.LAST_RELEASE))
-    own = cluster.Cluster(f"{cluster.NAME}-pytest")
+    arguments = config.invocation_params.args
+    is_whole = [Path(each).resolve() for each in config.args] == [HERE]
+    options = [each for each in arguments if each not in config.args]
     try:
-        with own.running():
-            command = own.enter(sys.executable, "-m", "pytest", *config.invocation_params.args)
-            return subprocess.run(command, check=False).returncode
+        return drill.run(drill.halves(options) if is_whole else [arguments])
     except KeyboardInterrupt:
         return pytest.ExitCode.INTERRUPTED
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.kube.cache import BASE, CACHE, IMAGES, MIRROR, locked, on_node
+from tests.kube.cache import BASE, CACHE, EXTENSIONS, IMAGES, MIRROR, locked, on_node
 from tests.kube.cluster import IS_INSIDE, Cluster
 from tests.kube.prepare import PYTHON
 
@@ -22,8 +22,6 @@ KEPT = 6
 
 _BUILT = CACHE / "built"
 """A file for each image, named by the hash of its inputs. Its time is that of the last use."""
-_EXTENSIONS = CACHE / "extensions"
-"""The cache of tools/packaging/extensions.py, which is keyed by content too."""
 _BUILD = "buildah build --format docker --pull=never --isolation chroot"
 _LIMITS = "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096"
 """Raising them, as buildah does by default, needs CAP_SYS_RESOURCE."""
@@ -42,7 +40,7 @@ def build(context: Path, dockerfile: Path) -> str:
             print(f"building {dockerfile} ...", flush=True)
             volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
             script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/Dockerfile -t {name} /scratch/context"
-            _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", _EXTENSIONS: "/extensions"})
+            _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", EXTENSIONS: "/extensions"})
         _keep(name)
     return name
 
@@ -72,6 +70,30 @@ def patch(context: Path) -> str:
     return name
 
 
+def interpreted(tree: Path, base: str) -> str:
+    """Returns an image that has a release's source instead of the base's. A build would take minutes."""
+    name = f"interpreted:{tree.name}"
+    script = f"""
+        container=$(buildah from --pull=never {base})
+        trap 'buildah rm $container' EXIT
+        root=$(buildah mount $container)
+        packages=usr/local/lib/python{PYTHON}/site-packages
+        cd "$root/$packages"
+        mv kvraft/_extensions .
+        rm -r kvraft kvctl
+        cp -r /tree/kvraft /tree/cli/kvctl .
+        chmod -R a+rX kvraft kvctl
+        mv _extensions kvraft
+        cd /
+        chroot "$root" /usr/local/bin/python -m compileall -q /$packages/kvraft /$packages/kvctl
+        buildah config --env KVRAFT_PURE_PYTHON=1 $container
+        buildah commit --quiet --format docker $container {name}
+    """
+    with locked("build"):
+        _buildah(script, {tree: "/tree:ro"})
+    return name
+
+
 def push(name: str, destination: str) -> None:
     """Pushes an image. Call it in the cluster's namespaces."""
     script = f"""
@@ -84,7 +106,7 @@ def push(name: str, destination: str) -> None:
 
 
 def _buildah(script: str, mounts: dict[Path, str], *, has_network: bool = False) -> None:
-    for directory in (IMAGES, _BUILT, _EXTENSIONS):
+    for directory in (IMAGES, _BUILT, EXTENSIONS):
         directory.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=_scratch()) as overlay:
         command = on_node(Path(overlay), mounts | {IMAGES: "/var/lib/containers"}, "bash", "-euc", script)

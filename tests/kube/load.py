@@ -26,7 +26,7 @@ from tests.kube.device import Device
 from tests.kube.ledger import Faults, Ledger, Pause, Sent
 
 URL = "wss://chat.example.org/v1/device"
-MESSAGES_PER_S = 10
+MESSAGES_PER_S = 5
 DURATION_MAX_S = 3600
 PATIENCE_S = 120.0
 OFFLINE_SHARE = 10
@@ -50,9 +50,9 @@ class Issuer:
 
 
 class Load:
-    """Runs in its own thread. A `with` block starts it, and ends it without a check."""
+    """Runs in its own thread. A `with` block starts it, and at its end checks only the phases' pauses."""
 
-    def __init__(self, issuer: Issuer, users: int = 4, url: str = URL) -> None:
+    def __init__(self, issuer: Issuer, users: int = 3, url: str = URL) -> None:
         run = secrets.token_hex(2)
         self.users = [f"{run}-{number}" for number in range(users)]
         self.group, self.offline_user = f"{run}-all", f"{run}-off"
@@ -61,6 +61,7 @@ class Load:
         """The longest pause of each finished phase."""
         self.events: list[tuple[float, str]] = []
         """Connections and errors, and the times at which this process itself got no CPU."""
+        self._long_pauses: list[str] = []
         self._online = [f"{user}/{device}" for user in self.users for device in ("phone", "laptop")]
         self._offline = f"{self.offline_user}/phone"
         self._devices = {
@@ -89,8 +90,9 @@ class Load:
             raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         self.close()
+        assert kind or not self._long_pauses, "\n".join(self._long_pauses)
 
     def start(self) -> None:
         """Connects and begins to send, also after `stop`."""
@@ -116,7 +118,7 @@ class Load:
     @contextmanager
     def phase(self, name: str, pause_max_s: float | None = None) -> Iterator[None]:
         """Records the longest pause of any user's sends or any device's deliveries in `pauses`. The phase
-        lasts until the service has recovered. Raises AssertionError for a pause above the limit."""
+        lasts until the service has recovered. A pause above the limit fails the `with` block at its end."""
         start = time.monotonic()
         yield
         self._await(self._recover())
@@ -124,11 +126,9 @@ class Load:
             self.users, self._online, start, time.monotonic()
         )
         summary = f"{name}: the longest pause is {pause.seconds:.1f} s, in the {pause.subject}"
-        print(summary, flush=True)
-        if pause_max_s is not None:
-            assert pause.seconds <= pause_max_s, (
-                f"{summary}\n{self.story(pause.start - 2, pause.seconds + 3)}"
-            )
+        print(f"=== {summary}; the phase took {time.monotonic() - start:.0f} s", flush=True)
+        if pause_max_s is not None and pause.seconds > pause_max_s:
+            self._long_pauses.append(f"{summary}\n{self.story(pause.start - 2, pause.seconds + 3)}")
 
     def story(self, start: float, seconds: float) -> str:
         """Returns the events of a period of the monotonic clock, with times in UTC as in the pods' logs."""

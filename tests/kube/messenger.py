@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import json
 
-from tests.kube.kubectl import eventually, get, kubectl
+from tests.kube import sources
+from tests.kube.cache import ROOT
+from tests.kube.kubectl import eventually, get, helm, kubectl, run
 
+KUBERNETES, RECOVERY = (ROOT / "docs" / "operating" / name for name in ("kubernetes.md", "recovery.md"))
+CHART = ROOT / sources.CHART
 NAMESPACE = "messages"
+TRAEFIK = "traefik.ingress.kubernetes.io"
 PAUSE_MAX_S = 5
 ARCHIVE_LAG_S = 25
 """The archive is written every 10 s, and the cells' common point can be an interval older."""
@@ -25,18 +30,36 @@ def members() -> list[int]:
     return [json.loads(each)["id"] for each in kvctl("member", "list", "--output=json").splitlines()]
 
 
+def refusal(values: str) -> str:
+    return run("helm", "upgrade", "chat", CHART, "--reuse-values", "--set", values, check=False)
+
+
+def revision() -> int:
+    """Returns the deployed one."""
+    history = json.loads(helm("history", "chat", "--output=json"))
+    return max(each["revision"] for each in history if each["status"] == "deployed")
+
+
+def configure_ingress() -> None:
+    """Follows load-balancers.md. By default, Traefik waits for a lost gateway longer than the SDK does."""
+    (ingress,) = get("ingress")
+    service = ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"]
+    kubectl("annotate", "service", service, f"{TRAEFIK}/service.serverstransport=connect-timeout@file")
+    kubectl("annotate", "ingress", "--all", f"{TRAEFIK}/router.middlewares=retry@file")
+
+
 def await_pods() -> None:
-    """Waits until all workloads are up to date and available, and no earlier pod is left."""
+    """Waits until all workloads are up to date and ready, and no earlier pod is left."""
 
     def is_settled() -> bool:
         workloads = get("statefulsets,deployments")
-        counts = ("updatedReplicas", "availableReplicas", "replicas")
+        counts = ("updatedReplicas", "readyReplicas", "replicas")
         pods = [each for each in get("pods") if each["status"]["phase"] not in ("Succeeded", "Failed")]
         served = [each for each in pods if each["spec"]["restartPolicy"] == "Always"]
         # A workload's status lags behind a pod that has just been lost.
         return (
             sum(each["spec"]["replicas"] for each in workloads) == len(served)
-            and all(map(_is_ready, served))
+            and all(map(is_ready, served))
             and all(
                 each["status"].get("observedGeneration") == each["metadata"]["generation"]
                 and {each["status"].get(count, 0) for count in counts} == {each["spec"]["replicas"]}
@@ -47,6 +70,6 @@ def await_pods() -> None:
     eventually(is_settled)
 
 
-def _is_ready(pod: dict) -> bool:
+def is_ready(pod: dict) -> bool:
     conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions", ())}
     return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]

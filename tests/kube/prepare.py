@@ -11,7 +11,7 @@ import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.kube.cache import BASE, CACHE, MIRROR, NODE, PROGRAMS, SYSTEM_PATH, locked
+from tests.kube.cache import BASE, CACHE, EXTENSIONS, MIRROR, NODE, PROGRAMS, SYSTEM_PATH, USER_CACHE, locked
 
 KUBERNETES = "1.34"
 DEBIAN = "trixie"
@@ -41,6 +41,7 @@ def prepare(*trees: Path) -> None:
         _once("node", NODE_PACKAGES, _install_on_node)
         for tree in trees:
             _download_wheels(tree)
+        _share_translations()
 
 
 def _once(name: str, inputs: tuple[str, ...], step: Callable[[], None]) -> None:
@@ -121,3 +122,11 @@ def _download_wheels(tree: Path) -> None:
     pip = (_PYTHON / "bin" / "python", "-m", "pip", "download", "--quiet", "--disable-pip-version-check")
     command = (*pip, "--dest", MIRROR / "wheels", "--constraint", lock, *wanted)
     _once("wheels", (lock.read_text(), *wanted), lambda: _run(*command))
+
+
+def _share_translations() -> None:
+    """Spares a build the work of Cython that `make install` has done. The files' names are digests."""
+    EXTENSIONS.mkdir(exist_ok=True)
+    for file in (USER_CACHE / "kvraft").glob("kvraft.*.c"):
+        if not (EXTENSIONS / file.name).exists():
+            shutil.copy(file, EXTENSIONS / "incomplete").rename(EXTENSIONS / file.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import http.client
+import itertools
 import socket
 import ssl
 import threading
@@ -16,12 +17,16 @@ from functools import partial
 import grpc
 
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
+from tests.kube.messenger import is_ready
 from tests.kube.node import api
 
 INGRESS = "chat.example.org"
 CLIENT_PORT = 7001
 GATEWAY_PORT = 8080
-INTERVAL_S = 0.5
+INTERVAL_S = 1.0
+NEW_S = 5.0
+ROUNDS_PER_OLD_TARGET = 8
+"""A pod is tried in every round until it has been ready for NEW_S, and then less often."""
 TIMEOUT_S = 1.0
 DURATION_MAX_S = 2 * 3600
 KEY = "anonymous"
@@ -44,6 +49,7 @@ class Prober:
         self.outcomes: Counter[tuple[str, str]] = Counter()
         """The number of requests by route and outcome."""
         self.accepted: list[str] = []
+        self._unready_at: dict[str, float] = {}
         self._trusted = ssl.create_default_context()
         self._is_stopped = threading.Event()
         self._pool = ThreadPoolExecutor(32)
@@ -75,16 +81,18 @@ class Prober:
 
     def _run(self) -> None:
         end = time.monotonic() + DURATION_MAX_S
+        rounds = itertools.count()
         while not self._is_stopped.wait(INTERVAL_S):
             assert time.monotonic() < end, f"the prober ends after {DURATION_MAX_S} s"
-            started = [(route, target, self._pool.submit(each)) for route, target, each in self._attempts()]
+            attempts = self._attempts(has_old_pods=next(rounds) % ROUNDS_PER_OLD_TARGET == 0)
+            started = [(route, target, self._pool.submit(each)) for route, target, each in attempts]
             for route, target, attempt in started:
                 for operation, outcome in attempt.result().items():
                     self.outcomes[route, outcome] += 1
                     if outcome == ACCEPTED:
                         self.accepted.append(f"{time.strftime('%H:%M:%S')} {operation} at {target}, {route}")
 
-    def _attempts(self) -> Iterator[tuple[str, str, Attempt]]:
+    def _attempts(self, *, has_old_pods: bool) -> Iterator[tuple[str, str, Attempt]]:
         secure = partial(http.client.HTTPSConnection, INGRESS, timeout=TIMEOUT_S, context=self._trusted)
         yield "ingress", INGRESS, partial(_try_http, secure)
         secrets = self._list("secrets", "type=kubernetes.io/tls")
@@ -94,6 +102,8 @@ class Prober:
         }
         authorities = b"".join({each.get("ca.crt", b"") for each in files.values()})
         for pod in self._list("pods", "status.phase!=Succeeded,status.phase!=Failed"):
+            if not (self._is_new(pod) or has_old_pods):
+                continue
             name, address = pod["metadata"]["name"], pod["status"].get("podIP")
             ports = {
                 port["containerPort"] for each in pod["spec"]["containers"] for port in each.get("ports", ())
@@ -111,6 +121,13 @@ class Prober:
                 if own := files.get(self._gateway_secret):
                     credentials = grpc.ssl_channel_credentials(authorities, own["tls.key"], own["tls.crt"])
                     yield "gateway's certificate", name, partial(node, credentials)
+
+    def _is_new(self, pod: dict) -> bool:
+        """Counts from the time when it last was not ready."""
+        now, uid = time.monotonic(), pod["metadata"]["uid"]
+        if uid not in self._unready_at or not is_ready(pod):
+            self._unready_at[uid] = now
+        return now - self._unready_at[uid] < NEW_S
 
     def _list(self, kind: str, selector: str) -> list[dict]:
         return api.call("GET", f"/api/v1/namespaces/{self._namespace}/{kind}?fieldSelector={selector}")[

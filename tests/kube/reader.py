@@ -83,13 +83,14 @@ class Reader:
         assert blocks, f"{page.name} has no code under {heading!r}"
         for placeholder in replacing or {}:
             assert any(placeholder in each.code for each in blocks), f"{heading!r} has no {placeholder!r}"
-        printed = ""
+        printed, started = "", time.monotonic()
         for block in blocks:
             try:
                 printed += self._follow(block, replacing or {})
             except AssertionError as error:
                 raise AssertionError(f"{block}: {error}") from None
             self._followed.add(block)
+        print(f"=== {heading}: {time.monotonic() - started:.0f} s", flush=True)
         return printed
 
     def skipped(self, page: Path, heading: str = "") -> list[str]:
@@ -120,7 +121,9 @@ class Reader:
             return "".join(self.type(command, shown) for command, shown in commands)
         if file := _FILE.match(code):
             assert self._execute("pwd") == 0
-            Path(self._output.read_text().strip(), file[1]).write_text(code)
+            path = Path(self._output.read_text().strip(), file[1])
+            path.parent.mkdir(exist_ok=True)
+            path.write_text(code)
         return ""
 
     def _execute(self, command: str) -> int | str:

@@ -5,10 +5,12 @@ from __future__ import annotations
 import re
 import subprocess
 import tempfile
+from functools import cache
 from pathlib import Path
 
 from tests.compat.releases import COMMITS, EARLIER, unpack
-from tests.kube.cache import CACHE, locked
+from tests.kube import images
+from tests.kube.cache import CACHE, ROOT, locked
 from tests.kube.images import DOCKERFILE, REPOSITORY
 
 CHART = Path("deploy", "helm", "kvraft")
@@ -27,11 +29,24 @@ def release(version: str) -> Path:
     return tree
 
 
+def _version(tree: Path) -> str:
+    return re.findall(r'(?m)^appVersion: "?([^"\s]+)', (tree / CHART / "Chart.yaml").read_text())[0]
+
+
+@cache
+def publish_last_release() -> Path:
+    """Pushes an interpreted image of the last release, and returns its tree."""
+    tree = release(LAST_RELEASE)
+    name = images.interpreted(tree, images.build(ROOT, ROOT / DOCKERFILE))
+    images.push(name, f"{REPOSITORY}:{_version(tree)}")
+    return tree
+
+
+@cache
 def publish(tree: Path, tag: str = "") -> str:
     """Builds and pushes a tree's image in the cluster's namespaces, and returns its name. The default tag is
     the one that the tree's chart uses."""
-    tag = tag or re.findall(r'(?m)^appVersion: "?([^"\s]+)', (tree / CHART / "Chart.yaml").read_text())[0]
-    name = f"{REPOSITORY}:{tag}"
+    name = f"{REPOSITORY}:{tag or _version(tree)}"
     subprocess.run(["docker", "build", "-f", DOCKERFILE, "-t", name, "."], cwd=tree, check=True)
     subprocess.run(["docker", "push", name], check=True)
     return name

@@ -22,11 +22,10 @@ from tests.docs.blocks import ROOT
 from tests.kube import argo, sources
 from tests.kube.kubectl import eventually, get, kubectl, run
 from tests.kube.load import Issuer, Load
-from tests.kube.messenger import ARCHIVE_LAG_S, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl
+from tests.kube.messenger import ARCHIVE_LAG_S, CHART, KUBERNETES, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl
 from tests.kube.prober import Prober
 from tests.kube.reader import Reader
 
-PAGE = ROOT / "docs" / "operating" / "kubernetes.md"
 FILES = Path.home().parent
 """Has the certificate of backend.example.org, and its CA, which the image does not trust."""
 PHOTO = "/v1/users/photographer/media"
@@ -112,13 +111,11 @@ def curl(token: str, path: str, *words: str) -> str:
 def test_all_features_are_installed_and_restored_with_pruning(reader: Reader, questions: list[str]) -> None:
     def sync(*words: str) -> None:
         files = [f"--values={reader.directory / name}" for name in ("values.yaml", "features.yaml")]
-        argo.sync(
-            "chat", ROOT / sources.CHART, NAMESPACE, *files, "--set=trustedCa.configMap=private-ca", *words
-        )
+        argo.sync("chat", CHART, NAMESPACE, *files, "--set=trustedCa.configMap=private-ca", *words)
 
     sources.publish(ROOT)
-    reader.follow(PAGE, "Installation", 1)
-    reader.follow(PAGE, "Further values")
+    reader.follow(KUBERNETES, "Installation", 1)
+    reader.follow(KUBERNETES, "Further values")
     kubectl("create", "namespace", NAMESPACE)
     kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
     create_secrets(reader.directory)
@@ -126,7 +123,7 @@ def test_all_features_are_installed_and_restored_with_pruning(reader: Reader, qu
         sync()
         await_jobs("configure")
         await_pods()
-        reader.follow(PAGE, "Keys and credentials")
+        reader.follow(KUBERNETES, "Keys and credentials")
         issuer = Issuer("chat-login", reader.directory / "signing-key.pem", "1")
         with Load(issuer) as load:
             before = stored()
@@ -134,6 +131,9 @@ def test_all_features_are_installed_and_restored_with_pruning(reader: Reader, qu
                 sync()
                 sync("--set=restore.until=latest,restore.dryRun=true")
                 await_jobs("dry-run")
+            with pytest.raises(AssertionError, match="chat-pre-upgrade has failed"):
+                sync("--set=cells=1")
+            assert "chat-cell1 is still serving" in kubectl("logs", "job/chat-pre-upgrade")
             assert "message.send" in questions
             curl(issuer.token("photographer"), "/v1/users/photographer/devices/phone", "-XPUT")
             upload = f"{PHOTO}?mediaId=photo&sha256={hashlib.sha256(b'a photo').hexdigest()}"

@@ -8,29 +8,33 @@ import time
 
 import pytest
 
-from kvraft.machine.features import LATEST
-from tests.docs.blocks import ROOT
-from tests.kube import sources
-from tests.kube.faults import kill
-from tests.kube.kubectl import eventually, get, helm, kubectl, run
+from tests.kube.kubectl import eventually, get, kubectl, run
 from tests.kube.load import Issuer, Load
-from tests.kube.messenger import ARCHIVE_LAG_S, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, leader, members
+from tests.kube.messenger import (
+    ARCHIVE_LAG_S,
+    KUBERNETES,
+    NAMESPACE,
+    PAUSE_MAX_S,
+    RECOVERY,
+    await_pods,
+    configure_ingress,
+    kvctl,
+    members,
+    refusal,
+    revision,
+)
 from tests.kube.prober import Prober
 from tests.kube.reader import Reader, blocks_under
+from tests.kube.rollbacks import refused_rollback, roll_back
 
-KUBERNETES, RECOVERY = (ROOT / "docs" / "operating" / name for name in ("kubernetes.md", "recovery.md"))
-CHART = ROOT / sources.CHART
-OF_AN_EARLIER_RELEASE = ("Upgrade", "Securing an existing release")
+IN_OTHER_TESTS = ("Lost keys", "Inside another chart", "Upgrade", "Securing an existing release")
+"""test_parent.py and test_open_release.py follow these sections."""
 PROCEDURES = (
     "Kubernetes",
     "Quorum loss on Kubernetes",
     "Restore on Kubernetes",
     "Restoring one cell on Kubernetes",
 )
-
-
-def refusal(values: str) -> str:
-    return run("helm", "upgrade", "chat", CHART, "--reuse-values", "--set", values, check=False)
 
 
 def lose_volumes(*pods: str) -> None:
@@ -56,16 +60,17 @@ def stop_until_archived(load: Load) -> None:
 
 
 def maintain(reader: Reader, load: Load) -> None:
-    with load.phase("silent loss of the leader's pod", PAUSE_MAX_S):
-        kill(leader(), is_silent=True)
-        await_pods()
-    for member_id in (4, 5):
-        with load.phase(f"adding and removing member {member_id}", PAUSE_MAX_S):
-            reader.follow(KUBERNETES, "Scaling", 0)
-            assert members() == [1, 2, 3, member_id]
-            assert "chat-4 is still a member" in refusal("replicas=3,invitations.4=")
-            reader.follow(KUBERNETES, "Scaling", 1)
-        assert members() == [1, 2, 3]
+    of_three_nodes = revision()
+    pod = f"chat-4.chat-nodes.{NAMESPACE}.svc"
+    kvctl("member", "add", f"{pod}:7001", f"{pod}:7002")
+    kvctl("member", "remove", "4")  # so the next member's ID differs from its ordinal
+    with load.phase("adding and removing a member", PAUSE_MAX_S):
+        reader.follow(KUBERNETES, "Scaling", 0)
+        assert members() == [1, 2, 3, 5]
+        assert "chat-4 is still a member" in refusal("replicas=3,invitations.4=")
+        assert "chat-4 is still a member" in refused_rollback(reader, of_three_nodes)
+        reader.follow(KUBERNETES, "Scaling", 1)
+    assert members() == [1, 2, 3]
     assert "kvctl member remove" in refusal("replicas=1")
     assert "needs no recovery" in refusal("recover.pod=1")
     assert "must be deleted first" in refusal("restore.until=latest")
@@ -113,6 +118,26 @@ def restore_after_losing_all_volumes(reader: Reader, load: Load, issuer: Issuer)
     chosen = {"dryRun=true": f"dryRun=true --set 'restore.histories={{{','.join(histories)}}}'"}
     reader.follow(RECOVERY, "Restore on Kubernetes", replacing=chosen)
     verify(load)
+    with load.phase("a rollback to the restore", PAUSE_MAX_S):
+        assert "this revision would restore it" in refused_rollback(reader, revision() - 1)
+
+
+def add_a_cell(reader: Reader, load: Load) -> None:
+    of_one_cell = revision()
+    with load.phase("a second cell", PAUSE_MAX_S):
+        reader.follow(KUBERNETES, "Cells")
+        assert "chat-cell1 is still serving" in refusal("cells=1")
+        assert "chat-cell1 is still serving" in refused_rollback(reader, of_one_cell)
+
+
+def enable_the_autoscaler_and_roll_back(reader: Reader, load: Load) -> None:
+    without_autoscaler = revision()
+    with load.phase("enabling the autoscaler, and a rollback", PAUSE_MAX_S):
+        reader.follow(KUBERNETES, "Gateway autoscaling")
+        assert get("horizontalpodautoscalers")
+        roll_back(reader, without_autoscaler)
+    assert get("horizontalpodautoscalers") == []
+    assert get("deployment/chat-gateway")["spec"]["replicas"] == 2
 
 
 def restore_after_losing_the_namespace(reader: Reader, load: Load) -> None:
@@ -135,59 +160,26 @@ def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
         reader.follow(KUBERNETES, "Installation")
         reader.follow(KUBERNETES, "Keys and credentials")
         assert json.loads(kvctl("upgrade", "status", "--output=json"))["recommended"]["lacking"] == []
+        configure_ingress()
         issuer = Issuer("chat-login", reader.directory / "signing-key.pem", "1")
         with Load(issuer) as load:
             maintain(reader, load)
             recover(reader, load)
-            with load.phase("a second cell", PAUSE_MAX_S):
-                reader.follow(KUBERNETES, "Cells")
-            assert "chat-cell1 is still serving" in refusal("cells=1")
+            add_a_cell(reader, load)
             recover_and_restore_one_cell(reader, load)
             restore_after_losing_all_volumes(reader, load, issuer)
-            with load.phase("enabling the autoscaler", PAUSE_MAX_S):
-                reader.follow(KUBERNETES, "Gateway autoscaling")
+            enable_the_autoscaler_and_roll_back(reader, load)
+            reader.follow(KUBERNETES.with_name("placement.md"), "Kubernetes")
             stop_until_archived(load)
             reader.follow(KUBERNETES, "Uninstalling")
+            assert get("persistentvolumeclaims") == []
             assert get("secrets", "chat-backup-key", "chat-signing-key")
             restore_after_losing_the_namespace(reader, load)
             reader.follow(KUBERNETES, "Removing a cell")
             load.verify_stored()
         prober.verify()
     reader.follow(KUBERNETES, "Further values")  # test_argo.py uses these files
-    elsewhere = [str(block) for each in OF_AN_EARLIER_RELEASE for block in blocks_under(KUBERNETES, each)]
+    elsewhere = [str(block) for each in IN_OTHER_TESTS for block in blocks_under(KUBERNETES, each)]
     assert reader.skipped(KUBERNETES) == elsewhere
     assert [block for each in PROCEDURES for block in reader.skipped(RECOVERY, each)] == []
     print(f"{load.ledger.acknowledged} messages were acknowledged; the longest pauses: {load.pauses}")
-
-
-def add_and_remove_a_cell_without_defaults() -> None:
-    """Follows the manual of 0.7.0, which does not delete the StatefulSet."""
-    helm("upgrade", "chat", CHART, "--reuse-values", "--set=cells=2", "--wait")
-    kvctl("cell", "add", "1", f"chat-cell1-1.chat-cell1-nodes.{NAMESPACE}.svc:7002")
-    kvctl("shard", "move", "0", "--to=1")
-    assert "pre-upgrade hooks failed" in refusal("cells=1")
-    assert "chat-cell1 is still serving" in kubectl("logs", "job/chat-check")
-    kvctl("cell", "drain", "1")
-    kvctl("cell", "remove", "1", "--audit-file=/run/kvraft/audit-cell1.jsonl")
-    helm("upgrade", "chat", CHART, "--reuse-values", "--set=cells=1", "--wait")
-    assert [each["metadata"]["name"] for each in get("statefulsets")] == ["chat"]
-
-
-def test_an_open_release_of_the_last_version_is_upgraded_and_secured(reader: Reader) -> None:
-    old = sources.release(sources.LAST_RELEASE)
-    for tree in (old, ROOT):
-        sources.publish(tree)
-    kubectl("create", "namespace", NAMESPACE)
-    kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
-    values = "--set=image.repository=registry.example.org/kvraft,gateway.replicas=2"
-    helm("install", "chat", old / sources.CHART, values, "--wait")
-    kvctl("put", "greeting", "hello")
-    kvctl("device", "add", "ann", "phone")
-    assert "gives anonymous callers full access" in reader.follow(KUBERNETES, "Upgrade")
-    assert f"level {LATEST}" in kvctl("upgrade", "finalize")
-    assert "all must restart together" in refusal("tls.enabled=true")
-    add_and_remove_a_cell_without_defaults()
-    lacking = reader.follow(KUBERNETES, "Securing an existing release")
-    assert "--absent-after" in lacking, "a policy that deletes data is only named"
-    assert "hello" in kvctl("get", "greeting")
-    assert "an anonymous write was refused" in helm("test", "chat", "--logs")

@@ -20,10 +20,9 @@ from tests.kube.faults import kill
 from tests.kube.images import REPOSITORY
 from tests.kube.kubectl import apply, eventually, get, helm, kubectl
 from tests.kube.load import Issuer, Load
-from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, kvctl, leader
+from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, configure_ingress, kvctl, leader
 from tests.kube.prober import ACCEPTED, Prober
 
-TRAEFIK = "traefik.ingress.kubernetes.io"
 SECURED_BY_HAND = {
     "image": {"repository": REPOSITORY},
     "config": {"pace_writes": True, "avoid_slow_nodes": True},
@@ -64,6 +63,19 @@ def a_gateway() -> str:
     return get("pods", GATEWAYS)[0]["metadata"]["name"]
 
 
+def roll_back_and_forward() -> None:
+    """No hook guards the last release's revision. One node refuses the data, which stops the rollout."""
+    helm("rollback", "chat", "1")
+
+    def exit_codes() -> list[int]:
+        statuses = get("pod/chat-3")["status"].get("containerStatuses", ())
+        return [each["lastState"].get("terminated", {}).get("exitCode") for each in statuses]
+
+    eventually(lambda: exit_codes() == [9], 120)
+    helm("rollback", "chat", "2")
+
+
+ROLLBACK = {"an unchecked rollback after the finalization": roll_back_and_forward}
 FAULTS = {
     "deletion of the leader's pod": lambda: delete(leader()),
     "crash of the leader's pod": lambda: kill(leader()),
@@ -101,25 +113,16 @@ def install_and_secure_by_hand(release: Path, values: Path) -> Issuer:
     return create_issuer(values.parent)
 
 
-def configure_ingress() -> None:
-    """Follows load-balancers.md. By default, Traefik waits for a lost gateway longer than the SDK does."""
-    (ingress,) = get("ingress")
-    service = ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"]
-    kubectl("annotate", "service", service, f"{TRAEFIK}/service.serverstransport=connect-timeout@file")
-    kubectl("annotate", "ingress", "--all", f"{TRAEFIK}/router.middlewares=retry@file")
-
-
 @pytest.mark.parametrize(
     ("install", "faults"),
-    [(install_as_recommended, FAULTS), (install_and_secure_by_hand, {})],
+    [(install_as_recommended, FAULTS), (install_and_secure_by_hand, ROLLBACK)],
     ids=["recommended", "secured by hand"],
 )
 def test_an_upgrade_and_lost_pods_lose_nothing_and_pause_briefly(
     install: Callable[[Path, Path], Issuer], faults: dict[str, Callable[[], None]], tmp_path: Path
 ) -> None:
-    old = sources.release(sources.LAST_RELEASE)
-    sources.publish(old)
     new_image = sources.publish(ROOT)
+    old = sources.publish_last_release()
     kubectl("create", "namespace", NAMESPACE)
     kubectl("config", "set-context", "--current", "--namespace", NAMESPACE)
     values = tmp_path / "values.yaml"

@@ -120,7 +120,7 @@ start_kubernetes() {
     build_pause_image
     await kubectl get --raw /readyz
     daemon controllers kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 \
-        --service-account-private-key-file accounts.key --root-ca-file cluster-ca.crt
+        --service-account-private-key-file accounts.key --root-ca-file cluster-ca.crt --kube-api-qps 200 --kube-api-burst 400
     daemon scheduler kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0
     daemon kubelet kubelet --config node/kubelet.yaml --kubeconfig kubeconfig --node-ip $NODE --housekeeping-interval 30s \
         --max-open-files "$(ulimit -Hn)"

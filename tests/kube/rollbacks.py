@@ -1,0 +1,28 @@
+"""Rollbacks of the release `chat`."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.kube.kubectl import get
+from tests.kube.messenger import KUBERNETES
+from tests.kube.reader import Reader
+
+
+def roll_back(reader: Reader, revision: int) -> None:
+    reader.follow(KUBERNETES, "Rollback", 0, replacing={"REVISION": str(revision)})
+
+
+def refused_rollback(reader: Reader, revision: int) -> str:
+    """Returns the reason. Asserts that no workload has changed, also by the manual's next step."""
+
+    def workloads() -> dict[str, dict]:
+        return {each["metadata"]["uid"]: each["spec"] for each in get("statefulsets,deployments")}
+
+    before = workloads()
+    with pytest.raises(AssertionError, match="chat-pre-rollback"):
+        roll_back(reader, revision)
+    assert workloads() == before
+    reason = reader.follow(KUBERNETES, "Rollback", 1)
+    assert workloads() == before
+    return reason
