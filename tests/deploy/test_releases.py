@@ -54,8 +54,7 @@ DIFFERENCES = {
         "Job/chat-configure.*.command": "its script no longer takes a cluster with new users for empty",
         "Job/chat-configure.*.env.JWKS.*.optional": "the key set can be derived from the signing key",
         "Job/chat-configure.*.env.SIGNING_KEY.*": "the same",
-        "Job/chat-setup.*.command": "it generates each key only once, as the manual promised",
-        "Job/chat-setup.*.env.SETTINGS.value": "the error for a lost key",
+        "Job/chat-setup.*.command": "it records each key, and uses that record only with guardJob",
         "Role/chat-setup.rules": "the Job records the keys in ConfigMaps",
     },
 }

@@ -125,9 +125,19 @@ def test_the_setup_job_does_not_replace_a_deleted_key(tmp_path: Path) -> None:
     assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
     for key in ("signing", "backup"):
         del cluster[f"Secret/chat-{key}-key"]
-        result = set_up(cluster, KEYS, tmp_path / key)
+        result = set_up(cluster, f"{KEYS},guardJob=true", tmp_path / key)
         assert (result.returncode, f"chat-{key}-key no longer exists" in result.stderr) == (1, True)
         assert f"Secret/chat-{key}-key" not in cluster
+
+
+def test_a_new_installation_with_released_values_generates_new_keys(tmp_path: Path) -> None:
+    cluster = {}
+    assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
+    del cluster["Secret/chat-backup-key"], cluster["Secret/chat-signing-key"]
+    assert checked(cluster, KEYS, is_install=True).returncode == 0
+    assert "no longer exists" in checked(cluster, f"{KEYS},guardJob=true", is_install=True).stderr
+    assert set_up(cluster, KEYS, tmp_path / "second").returncode == 0
+    assert {"Secret/chat-backup-key", "Secret/chat-signing-key"} <= cluster.keys()
 
 
 @pytest.mark.parametrize(

@@ -28,7 +28,7 @@ stopped: false
 # Also refuses upgrades that may be harmless, such as the deletion of any cell or member whose pods are ready. `defaults` sets it.
 strictChecks: null
 # A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. `defaults: "0.9"` sets it.
-# Its role can list the namespace's pods and StatefulSets.
+# Its role can list the namespace's pods and StatefulSets. With it, the setup Job also refuses to replace a deleted key.
 guardJob: null
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell

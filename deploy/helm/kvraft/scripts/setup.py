@@ -63,11 +63,11 @@ def ensure(item: dict[str, Any]) -> None:
     print(item["kind"], item["metadata"]["name"], "created" if create(item) else "exists")
 
 
-def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str) -> None:
+def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str | None) -> None:
     """The record comes last, so that an interrupted Job can be repeated."""
-    note = f"The Secret {secret['metadata']['name']} has existed, so kvraft does not generate it again."
+    note = f"The Secret {secret['metadata']['name']} has existed. kvraft uses this to detect its loss."
     record = {"kind": "ConfigMap", "metadata": secret["metadata"], "data": {"note": note}}
-    if exists(record) and not exists(secret):
+    if error_if_lost and exists(record) and not exists(secret):
         sys.exit(error_if_lost)
     ensure(secret | {"stringData": signing_key() if kind == "signing" else {"key": secrets.token_hex(32)}})
     ensure(record)
@@ -82,7 +82,7 @@ def main(steps: list[dict[str, Any]]) -> None:
             if error := step.get("ifPresent" if exists(item) else "ifMissing"):
                 sys.exit(error)
         elif "key" in step:
-            ensure_key(item, step["key"], step["ifLost"])
+            ensure_key(item, step["key"], step.get("ifLost"))
         else:
             ensure(item)
 

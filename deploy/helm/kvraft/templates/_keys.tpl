@@ -9,18 +9,19 @@
 
 {{/* The error for a generated Secret that has been deleted. The argument is its name. */}}
 {{- define "kvraft.lostKey" -}}
-the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key (docs/operating/kubernetes.md)
+the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key. For a new, empty cluster, delete the ConfigMap {{ . }} instead (docs/operating/kubernetes.md)
 {{- end }}
 
 {{/*
-Refuses to generate a key for the second time. The setup Job refuses too, but Helm need not wait for it, and it knows
-only the keys that it has recorded in a ConfigMap, which it did not in 0.8.0.
+Refuses to generate a key for the second time. With guardJob the setup Job refuses too, but Helm need not wait for it,
+and it knows only the keys that it has recorded in a ConfigMap, which it did not in 0.8.0. Without guardJob, a new
+installation ignores the record of an earlier one.
 */}}
 {{- define "kvraft.checkKeys" }}
 {{- $namespace := .Release.Namespace }}
 {{- range $secret := include "kvraft.generatedKeys" . | fromJson }}
 {{- if not (lookup "v1" "Secret" $namespace $secret) }}
-{{- $hasExisted := and $.Values.setupJob (lookup "v1" "ConfigMap" $namespace $secret) }}
+{{- $hasExisted := and $.Values.setupJob (or $.Release.IsUpgrade $.Values.guardJob) (lookup "v1" "ConfigMap" $namespace $secret) }}
 {{- with lookup "apps/v1" "StatefulSet" $namespace (include "kvraft.name" $) }}
 {{- /* After a failed setup Job, the nodes wait for a Secret that has never existed. */}}
 {{- if and (contains (quote $secret) (toJson .spec)) (or (not $.Values.setupJob) (dig "status" "readyReplicas" 0 .)) }}

@@ -53,7 +53,9 @@ spec:
       name: {{ $name }}
       labels: {{ include "kvraft.strings" (list $.Values.commonLabels) | fromYaml | toJson }}
       annotations: {{- include "kvraft.keep" $ | nindent 8 }}
+  {{- if $.Values.guardJob }}
   ifLost: {{ include "kvraft.lostKey" $name | quote }}
+  {{- end }}
   {{- if and (eq $key "backup") (include "kvraft.restoreSource" $) }}
   ifMissing: "the Secret {{ $name }} does not exist: create it from your copy of the key"
   {{- end }}
