@@ -151,12 +151,6 @@ class Release:
             environment |= self.secret(each["secretRef"]["name"])
         for each in container.get("env", ()):
             reference = each.get("valueFrom", {}).get("secretKeyRef")
-            if (
-                reference
-                and reference.get("optional")
-                and reference["key"] not in self.secret(reference["name"])
-            ):
-                continue
             value = (
                 self.secret(reference["name"])[reference["key"]]
                 if reference

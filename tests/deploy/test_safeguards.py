@@ -166,9 +166,13 @@ def test_an_installation_whose_setup_job_failed_can_be_corrected() -> None:
     assert result.returncode == 0, result.stderr
 
 
-def test_a_copy_of_the_signing_key_gives_the_same_key_set(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("file", ["key.pem", "jwks.json"])
+def test_either_file_of_the_signing_key_gives_its_key_set(
+    file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     generated = script("setup.py")["signing_key"]()
-    monkeypatch.setenv("SIGNING_KEY", generated["key.pem"])
+    (tmp_path / file).write_text(generated[file])
+    monkeypatch.setenv("SIGNING_DIR", str(tmp_path))
     assert script("configure.py")["public_keys"]() == generated["jwks.json"]
 
 

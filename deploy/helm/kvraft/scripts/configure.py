@@ -77,10 +77,13 @@ def add_cells(client: SyncClient, peers: dict[str, list[str]], tls: TlsFiles | N
 
 
 def public_keys() -> str:
-    """Returns the issuer's key set. A Secret that was created from a copy has only the private key."""
-    if "JWKS" in os.environ or "SIGNING_KEY" not in os.environ:
+    """Returns the issuer's key set. The Secret of a generated key may have only one of its two files."""
+    if "SIGNING_DIR" not in os.environ:
         return os.environ.get("JWKS", "")
-    key = load_pem_private_key(os.environ["SIGNING_KEY"].encode(), password=None)
+    secret = Path(os.environ["SIGNING_DIR"])
+    if (secret / "jwks.json").exists():
+        return (secret / "jwks.json").read_text()
+    key = load_pem_private_key((secret / "key.pem").read_bytes(), password=None)
     if not isinstance(key, EllipticCurvePrivateKey):
         sys.exit("key.pem in the Secret of the signing key is not a key for ES256")
     public = ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": "1", "alg": "ES256", "use": "sig"}

@@ -22,8 +22,7 @@ spec:
         - {name: KVRAFT_ENDPOINTS, value: {{ include "kvraft.nodeAddresses" (list . 7001) | quote }}}
         {{- include "kvraft.callerEnv" . | nindent 8 }}
         {{- if $issuer.generateKey }}
-        - {name: JWKS, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: jwks.json, optional: true}}}
-        - {name: SIGNING_KEY, valueFrom: {secretKeyRef: {name: {{ $name }}-signing-key, key: key.pem}}}
+        - {name: SIGNING_DIR, value: /etc/kvraft/signing}
         {{- else if $issuer.jwks }}
         - {name: JWKS, value: {{ ternary $issuer.jwks (toJson $issuer.jwks) (kindIs "string" $issuer.jwks) | include "kvraft.literal" }}}
         {{- end }}
@@ -31,9 +30,15 @@ spec:
       volumeMounts:
         - {name: tmp, mountPath: /tmp}
         - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
+        {{- if $issuer.generateKey }}
+        - {name: signing, mountPath: /etc/kvraft/signing, readOnly: true}
+        {{- end }}
   volumes:
     - {name: tmp, emptyDir: {}}
     {{- include "kvraft.callerVolume" (list . "admin") | nindent 4 }}
+    {{- if $issuer.generateKey }}
+    - {name: signing, secret: {secretName: {{ $name }}-signing-key}}
+    {{- end }}
 {{- end }}
 
 {{- define "kvraft.cellPeers" }}
