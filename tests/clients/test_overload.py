@@ -14,13 +14,16 @@ from tests.clients.languages import LANGUAGES, Language
 
 EXECUTED_MAX, BATCH_S = 5, 0.05
 TIMEOUT_S = 1.5
+FIRST_BATCHES = 2
+"""These leave before any response, with all the calls that have waited for the connection."""
 
 
 class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.ClientServiceServicer):
     """Treats every command as a real node treats a send to a large group. It refuses nothing, like 0.7.0."""
 
     def __init__(self) -> None:
-        self.received = self.applied = self.dropped = 0
+        self.applied = self.dropped = 0
+        self.sizes: list[int] = []
         self.timeouts_ms: list[int] = []
 
     async def RegisterClient(self, request, context):  # noqa: N802
@@ -34,7 +37,8 @@ class SlowNode(pipeline_pb2_grpc.PipelineServiceServicer, client_pb2_grpc.Client
             await asyncio.sleep(BATCH_S)
             count = len(request.writes.commands)
             executed = min(count, EXECUTED_MAX)
-            self.received, self.applied = self.received + count, self.applied + executed
+            self.applied += executed
+            self.sizes.append(count)
             self.timeouts_ms.append(request.timeout_ms)
             self.dropped += request.dropped_writes
             skipped = {"error": {"code": 8, "reason": "TOO_MUCH_WORK"}}
@@ -83,7 +87,7 @@ def test_the_work_of_the_cluster_goes_to_calls_that_still_wait(language: Languag
     node = SlowNode()
     succeeded = sum(asyncio.run(flood(language, node)))
     assert succeeded >= 0.6 * node.applied > 0
-    assert node.received <= 4 * node.applied
+    assert 0 < sum(node.sizes[FIRST_BATCHES:]) <= 4 * node.applied
     assert node.dropped > node.applied, "the node can raise its alarm"
     # A driver's first call may have a longer timeout, for the start of its runtime.
     assert 0 < min(node.timeouts_ms) <= max(node.timeouts_ms[1:]) <= 1000 * TIMEOUT_S
