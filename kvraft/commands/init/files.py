@@ -26,6 +26,7 @@ from kvraft.commands.init.deployment import (
     is_one_machine,
 )
 from kvraft.commands.init.secrets import Secrets
+from kvraft.commands.init.unit_storage import allow_storage
 from kvraft.config.settings import environment_variable
 from kvraft.push.keys import create_p256
 from kvraft.tls.authority import NODE_FILES, Authorities
@@ -33,8 +34,6 @@ from kvraft.tls.authority import NODE_FILES, Authorities
 _INITIAL_AUTH = "initial-auth.json"
 _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 """Where the gateway's unit copies its PEM files."""
-_WRITABLE = {"/mnt/backups": ("backup_directory", "backup_archive_store"), "/mnt/media": ("media_store",)}
-"""The paths in the packaged unit, and the settings that replace them."""
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
 _POLICY = """\
 # Limits for each token at this gateway; see docs/clients/rest.md. SIGHUP reloads this file.
@@ -240,14 +239,8 @@ def write_token(worker: PushWorker, token: str) -> None:
 
 
 def _copy_installer(directory: Path, unit: str, settings: Mapping[str, object]) -> None:
-    """The unit makes all directories read-only, except those that it names."""
     packaged = resources.files(__package__)
-    text = (packaged / unit).read_text("utf-8")
-    for usual, keys in _WRITABLE.items():
-        if paths := [path for key in keys if (path := str(settings.get(key))).startswith("/")]:
-            quoted = " ".join(json.dumps(f"-{each}", ensure_ascii=False) for each in paths).replace("%", "%%")
-            text = text.replace(f"ReadWritePaths=-{usual}", f"ReadWritePaths={quoted}")
-    _write(directory / unit, text)
+    _write(directory / unit, allow_storage((packaged / unit).read_text("utf-8"), settings))
     _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
     write_renewal_script(directory)
 

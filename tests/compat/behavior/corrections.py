@@ -22,6 +22,7 @@ def _conflict(setting: str) -> Correction:
 
 _ALL_MEMBERS, _STRICT = _conflict("`report_all_members`"), _conflict("`strict_etcd_compaction`")
 _UNUSED_TOKENS = _conflict("`silence_unused_tokens`")
+_WRITABLE = Correction("It reads a line of the unit. The node can still write there.", "`ReadWritePaths`")
 
 CORRECTIONS: dict[str, dict[str, Correction]] = {
     "kvctl": {
@@ -47,6 +48,9 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {
         "unit.config.test_defaults.test_a_hook_counts_as_require_auth": Correction(
             "The advice is text for people, and names a new setting.", "`queue_by_timeout`"
         ),
+        "unit.commands.test_init.test_the_unit_may_write_to_the_media_store": _WRITABLE,
+        "unit.commands.test_init.test_the_unit_may_write_to_the_backup_directory": _WRITABLE,
+        "unit.commands.test_init.test_an_added_node_can_reach_the_stores_of_the_others": _WRITABLE,
         "unit.etcd.test_compaction.test_no_read_returns_a_compacted_revision": _STRICT,
         "unit.etcd.test_compaction."
         "test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader": _STRICT,

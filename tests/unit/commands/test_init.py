@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import shutil
 import stat
@@ -320,9 +321,26 @@ def test_a_gateway_under_another_name_takes_no_port_of_a_node(tmp_path: Path) ->
     )
 
 
-def test_the_unit_may_write_to_the_media_store(tmp_path: Path) -> None:
-    init(tmp_path / "chat", "a", "--media-store=/srv/chat media")
-    assert 'ReadWritePaths="-/srv/chat media"' in (tmp_path / "chat/node1/kvraft.service").read_text()
+def storage_lines(unit: Path) -> list[str]:
+    """Returns the lines that protect the file system, or make systemd wait for a part of it."""
+    pattern = r"^(?:ProtectSystem=|ReadWritePaths=|Bind\w*Paths=|\w+MountsFor=|.*(?:\.mount|-fs\.target)).*"
+    return re.findall(pattern, unit.read_text(), re.MULTILINE)
+
+
+def test_no_unit_waits_for_the_storage_of_backups_or_media(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "a", "--media-store=/nas/chat media", "--backup-directory=/backups")
+    template = Path(__file__).parents[3] / "deploy/systemd/kvraft@.service"
+    for unit in (tmp_path / "chat/node1/kvraft.service", template):
+        assert storage_lines(unit) == ["ProtectSystem=full"]
+
+
+def test_the_unit_may_write_to_storage_in_a_system_directory(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "a", "--media-store=/opt/kvraft/100% media", "--backup-directory=/usr/local/a/b")
+    assert storage_lines(tmp_path / "chat/node1/kvraft.service") == [
+        "ProtectSystem=full",
+        'ReadWritePaths="-/opt/kvraft/100%% media"',
+        'ReadWritePaths="-/usr/local"',
+    ]
 
 
 def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
@@ -343,9 +361,8 @@ def test_all_nodes_encrypt_their_backups_with_one_key(tmp_path: Path) -> None:
     assert key not in contents(directory / "gateway").values()
 
 
-def test_the_unit_may_write_to_the_backup_directory(tmp_path: Path) -> None:
+def test_the_instructions_name_the_backup_directory(tmp_path: Path) -> None:
     output = init(tmp_path / "chat", "a", "--backup-directory=/srv/chat backups").output
-    assert 'ReadWritePaths="-/srv/chat backups"' in (tmp_path / "chat/node1/kvraft.service").read_text()
     assert "mount separate storage at /srv/chat backups" in output
 
 
@@ -445,12 +462,11 @@ def test_an_addition_uses_the_key_and_policy_that_the_settings_name(tmp_path: Pa
 def test_an_added_node_can_reach_the_stores_of_the_others(tmp_path: Path) -> None:
     directory = tmp_path / "chat"
     init(directory, "a", "--media-store=s3://media")
-    edit(directory / "node1/kvraft.toml", "media_store", 'backup_archive_store = "/srv/archive"\nmedia_store')
+    edit(directory / "node1/kvraft.toml", "media_store", 'backup_archive_store = "/usr/archive"\nmedia_store')
     output = init(directory, "--add=cell", "b").output
-    for step in ("Mount /srv/archive", "Mount /mnt/backups", "credentials for s3://media"):
+    for step in ("Mount /usr/archive", "Mount /mnt/backups", "credentials for s3://media"):
         assert step in output
-    unit = (directory / "cell1/node1/kvraft.service").read_text()
-    assert 'ReadWritePaths="-/mnt/backups" "-/srv/archive"\n' in unit
+    assert 'ReadWritePaths="-/usr/archive"' in storage_lines(directory / "cell1/node1/kvraft.service")
 
 
 def test_saved_copies_of_a_directory_are_not_members(tmp_path: Path) -> None:
