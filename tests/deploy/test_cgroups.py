@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.kube import cgroups
+from tests.lab import cgroups
 
 
 @pytest.fixture

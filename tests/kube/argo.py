@@ -14,7 +14,8 @@ from typing import Any
 
 import yaml
 
-from tests.kube.kubectl import eventually, get, helm, kubectl, run
+from tests.kube.kubectl import get, helm, kubectl
+from tests.lab.commands import eventually, run
 
 TRACKING = "argocd.argoproj.io/tracking-id"
 KINDS = (

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from pathlib import Path
+
+from tests.lab.preparation import SYSTEM_PATH, USER_CACHE
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
-USER_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
 CACHE = Path(os.environ.get("KVRAFT_KUBE_CACHE") or USER_CACHE / "kvraft" / "kube").resolve()
 
 PROGRAMS = CACHE / "env"
@@ -28,8 +27,6 @@ EXTENSIONS = CACHE / "extensions"
 CLUSTERS = CACHE / "clusters"
 """A directory for each running cluster, which is /var/lab on its node."""
 
-SYSTEM_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-
 
 def on_node(
     overlay: Path, mounts: dict[Path, str], *command: str | Path, joining: Sequence[str | Path] = ()
@@ -41,12 +38,3 @@ def on_node(
     pairs = [word for pair in mounts.items() for word in pair]
     root = (HERE / "node" / "root.sh", NODE, overlay, *pairs, "--")
     return ["env", "-i", f"PATH={SYSTEM_PATH}", *namespaces, *joining, "unshare", "--cgroup", *root, *command]
-
-
-@contextmanager
-def locked(name: str) -> Iterator[None]:
-    """Waits for other processes that change the same part of the cache."""
-    CACHE.mkdir(parents=True, exist_ok=True)
-    with (CACHE / f"{name}.lock").open("w") as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
-        yield

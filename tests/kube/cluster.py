@@ -6,7 +6,6 @@ are read-only there, except for its own cgroups and its own network's settings.
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import signal
@@ -17,15 +16,16 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from tests.kube import cgroups
-from tests.kube.cache import CACHE, CLUSTERS, HERE, PROGRAMS, SYSTEM_PATH, on_node
+from tests.kube.cache import CACHE, CLUSTERS, HERE, PROGRAMS, on_node
+from tests.lab import cgroups
+from tests.lab.cleanup import loop_devices, remove_loop_devices, uninterrupted
+from tests.lab.preparation import SYSTEM_PATH
 
 NAME = os.environ.get("KVRAFT_KUBE_NAME", "default")
 IS_INSIDE = "KVRAFT_KUBE_INSIDE" in os.environ
 """Whether this process was started by `Cluster.enter`."""
 PATH = f"{HERE / 'bin'}:{Path(sys.executable).parent}:{PROGRAMS / 'bin'}:{SYSTEM_PATH}"
 START_S = 300
-LOOP_CTL_REMOVE = 0x4C81
 
 DESCRIPTION = """\
 Real:      Kubernetes {kubernetes} (API server with RBAC, controllers, scheduler, kubelet, kube-proxy),
@@ -72,7 +72,7 @@ class Cluster:
         self.down()
         try:
             shutil.copytree(HERE / "node", self.state / "node")
-            (self.state / "loop-devices").write_text(" ".join(_loop_devices()))
+            (self.state / "loop-devices").write_text(" ".join(loop_devices()))
             self._create_cgroups()
             self._boot(is_attached)
         except BaseException:
@@ -84,11 +84,11 @@ class Cluster:
 
     def down(self) -> None:
         """Ends the cluster, or what is left of it, and deletes its volumes and its registry."""
-        with _uninterrupted():
+        with uninterrupted():
             for cgroup in self._cgroups():
                 cgroups.remove(cgroup)
             if (listed := self.state / "loop-devices").exists():
-                _remove_loop_devices(_loop_devices() - set(listed.read_text().split()))
+                remove_loop_devices(loop_devices() - set(listed.read_text().split()))
             if self.state.exists():
                 shutil.rmtree(self.state)
 
@@ -179,23 +179,3 @@ class Cluster:
 
 def _output(*command: str | Path) -> str:
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False).stdout.strip()
-
-
-@contextmanager
-def _uninterrupted() -> Iterator[None]:
-    before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM, signal.SIGHUP})
-    try:
-        yield
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, before)
-
-
-def _loop_devices() -> set[str]:
-    return {device.name for device in Path("/sys/block").glob("loop*")}
-
-
-def _remove_loop_devices(names: set[str]) -> None:
-    """Removes devices that the kernel added for the volumes. It refuses those that others now use."""
-    for name in names:
-        with suppress(OSError), open("/dev/loop-control", "rb") as control:
-            fcntl.ioctl(control, LOOP_CTL_REMOVE, int(name.removeprefix("loop")))

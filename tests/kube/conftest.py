@@ -13,8 +13,10 @@ import pytest
 
 from tests.kube import cluster, drill
 from tests.kube.cache import HERE
-from tests.kube.kubectl import SYSTEM_NAMESPACES, diagnosis, get, kubectl, run
-from tests.kube.reader import Reader, copy_checkout
+from tests.kube.kubectl import SYSTEM_NAMESPACES, diagnosis, get, kubectl
+from tests.kube.sources import copy_checkout
+from tests.lab.commands import run
+from tests.lab.reader import Reader
 
 BUCKETS = ("vault", "media")
 

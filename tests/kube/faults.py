@@ -8,7 +8,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from tests.kube.cluster import IS_INSIDE
-from tests.kube.kubectl import get, kubectl, run
+from tests.kube.kubectl import get, kubectl
+from tests.lab.commands import run
 
 
 def kill(pod: str, *, is_silent: bool = False) -> None:

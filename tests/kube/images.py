@@ -11,9 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.kube.cache import BASE, CACHE, EXTENSIONS, IMAGES, MIRROR, locked, on_node
+from tests.kube.cache import BASE, CACHE, EXTENSIONS, IMAGES, MIRROR, on_node
 from tests.kube.cluster import IS_INSIDE, Cluster
 from tests.kube.prepare import PYTHON
+from tests.lab.preparation import locked
 
 DOCKERFILE = Path("deploy", "container", "Dockerfile")
 REPOSITORY = "registry.example.org/kvraft"
@@ -89,7 +90,7 @@ def interpreted(tree: Path, base: str) -> str:
         buildah config --env KVRAFT_PURE_PYTHON=1 $container
         buildah commit --quiet --format docker $container {name}
     """
-    with locked("build"):
+    with locked(CACHE, "build"):
         _buildah(script, {tree: "/tree:ro"})
     return name
 
@@ -122,7 +123,7 @@ def _snapshot(context: Path, dockerfile: Path) -> Iterator[Path]:
     Holds the lock of builds, and removes the containers of an interrupted one."""
     candidates = (Path(f"{dockerfile}.dockerignore"), context / ".dockerignore")
     rules = next((file.read_text() for file in candidates if file.exists()), "")
-    with locked("build"), tempfile.TemporaryDirectory(dir=_scratch()) as directory:
+    with locked(CACHE, "build"), tempfile.TemporaryDirectory(dir=_scratch()) as directory:
         scratch = Path(directory)
         (scratch / "Dockerfile").write_bytes(dockerfile.read_bytes())
         (scratch / "ignored").write_text(rules)

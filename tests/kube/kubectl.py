@@ -3,29 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.kube.cluster import Cluster
+from tests.lab.commands import run
 
-PATIENCE_S = 600.0
 SYSTEM_NAMESPACES = ("default", "kube-node-lease", "kube-public", "kube-system")
-
-T = TypeVar("T")
-
-
-def run(*command: str | Path, stdin: str = "", check: bool = True) -> str:
-    """Returns a command's output. Raises AssertionError if it fails."""
-    done = subprocess.run(
-        command, input=stdin, capture_output=True, text=True, timeout=PATIENCE_S, check=False
-    )
-    if not check:
-        return done.stdout + done.stderr
-    assert done.returncode == 0, f"{' '.join(map(str, command))}:\n{done.stdout}{done.stderr}"
-    return done.stdout
 
 
 def kubectl(*words: str | Path, stdin: str = "") -> str:
@@ -44,20 +28,6 @@ def get(*words: str) -> Any:
 
 def apply(*objects: dict[str, Any]) -> None:
     kubectl("apply", "--filename=-", stdin=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
-
-
-def eventually(function: Callable[[], T], patience_s: float = PATIENCE_S) -> T:
-    """Calls a function until it returns a true value and raises no AssertionError."""
-    deadline = time.monotonic() + patience_s
-    while True:
-        try:
-            result = function()
-            assert result, f"still {result!r} after {patience_s:.0f} s"
-            return result
-        except AssertionError:
-            if time.monotonic() > deadline:
-                raise
-        time.sleep(1)
 
 
 def _end(log: str) -> str:

@@ -6,7 +6,8 @@ import json
 
 from tests.kube import sources
 from tests.kube.cache import ROOT
-from tests.kube.kubectl import eventually, get, helm, kubectl, run
+from tests.kube.kubectl import get, helm, kubectl
+from tests.lab.commands import eventually, run
 
 KUBERNETES, RECOVERY = (ROOT / "docs" / "operating" / name for name in ("kubernetes.md", "recovery.md"))
 CHART = ROOT / sources.CHART

@@ -6,7 +6,7 @@ import pytest
 
 from tests.kube.kubectl import get
 from tests.kube.messenger import KUBERNETES
-from tests.kube.reader import Reader
+from tests.lab.reader import Reader
 
 
 def roll_back(reader: Reader, revision: int) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 import tempfile
 from functools import cache
@@ -10,8 +11,10 @@ from pathlib import Path
 
 from tests.compat.releases import COMMITS, EARLIER, unpack
 from tests.kube import images
-from tests.kube.cache import CACHE, ROOT, locked
+from tests.kube.cache import CACHE, ROOT
 from tests.kube.images import DOCKERFILE, REPOSITORY
+from tests.lab.commands import run
+from tests.lab.preparation import locked
 
 CHART = Path("deploy", "helm", "kvraft")
 LAST_RELEASE = EARLIER[-1]
@@ -20,13 +23,22 @@ LAST_RELEASE = EARLIER[-1]
 def release(version: str) -> Path:
     """Returns a release's tree, with what its image and its chart need."""
     tree = CACHE / "releases" / COMMITS[version]
-    with locked("releases"):
+    with locked(CACHE, "releases"):
         if not tree.exists():
             tree.parent.mkdir(exist_ok=True)
             scratch = Path(tempfile.mkdtemp(dir=tree.parent))
             unpack(version, scratch)
             scratch.rename(tree)
     return tree
+
+
+def copy_checkout(directory: Path) -> None:
+    """Copies the files that git does not ignore, except the tests."""
+    names = run("git", "-C", ROOT, "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests")
+    for name in names.split("\0"):
+        if (ROOT / name).is_file():
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, directory / name)
 
 
 def _version(tree: Path) -> str:

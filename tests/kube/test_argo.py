@@ -20,11 +20,12 @@ from kvraft.push.keys import create_p256
 from kvraft.tls.private_keys import new_key
 from tests.docs.blocks import ROOT
 from tests.kube import argo, sources
-from tests.kube.kubectl import eventually, get, kubectl, run
-from tests.kube.load import Issuer, Load
+from tests.kube.kubectl import get, kubectl
 from tests.kube.messenger import ARCHIVE_LAG_S, CHART, KUBERNETES, NAMESPACE, PAUSE_MAX_S, await_pods, kvctl
 from tests.kube.prober import Prober
-from tests.kube.reader import Reader
+from tests.lab.commands import eventually, run
+from tests.lab.load import Issuer, Load
+from tests.lab.reader import Reader
 
 FILES = Path.home().parent
 """Has the certificate of backend.example.org, and its CA, which the image does not trust."""

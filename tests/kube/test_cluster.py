@@ -11,8 +11,9 @@ import yaml
 from cryptography import x509
 
 from tests.kube import argo
-from tests.kube.kubectl import apply, eventually, get, kubectl, run
-from tests.kube.reader import Reader
+from tests.kube.kubectl import apply, get, kubectl
+from tests.lab.commands import eventually, run
+from tests.lab.reader import Reader
 
 PAUSE = "registry.example.org/pause:1"
 

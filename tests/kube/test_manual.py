@@ -8,8 +8,7 @@ import time
 
 import pytest
 
-from tests.kube.kubectl import eventually, get, kubectl, run
-from tests.kube.load import Issuer, Load
+from tests.kube.kubectl import get, kubectl
 from tests.kube.messenger import (
     ARCHIVE_LAG_S,
     KUBERNETES,
@@ -24,8 +23,10 @@ from tests.kube.messenger import (
     revision,
 )
 from tests.kube.prober import Prober
-from tests.kube.reader import Reader, blocks_under
 from tests.kube.rollbacks import refused_rollback, roll_back
+from tests.lab.commands import eventually, run
+from tests.lab.load import Issuer, Load
+from tests.lab.reader import Reader, blocks_under
 
 IN_OTHER_TESTS = ("Lost keys", "Inside another chart", "Upgrade", "Securing an existing release")
 """test_parent.py and test_open_release.py follow these sections."""

@@ -7,8 +7,8 @@ from tests.kube import sources
 from tests.kube.cache import ROOT
 from tests.kube.kubectl import get, helm, kubectl
 from tests.kube.messenger import CHART, KUBERNETES, NAMESPACE, kvctl, refusal, revision
-from tests.kube.reader import Reader
 from tests.kube.rollbacks import refused_rollback
+from tests.lab.reader import Reader
 
 
 def add_and_remove_a_cell_without_defaults() -> None:

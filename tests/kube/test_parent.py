@@ -9,9 +9,10 @@ import yaml
 
 from tests.kube import sources
 from tests.kube.cache import ROOT
-from tests.kube.kubectl import eventually, get, helm, kubectl, run
+from tests.kube.kubectl import get, helm, kubectl
 from tests.kube.messenger import KUBERNETES, NAMESPACE, RECOVERY, kvctl
-from tests.kube.reader import Reader
+from tests.lab.commands import eventually, run
+from tests.lab.reader import Reader
 
 SMALL = {
     "founders": 1,

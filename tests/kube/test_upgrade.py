@@ -18,10 +18,11 @@ from tests.kube import sources
 from tests.kube.cache import ROOT
 from tests.kube.faults import kill
 from tests.kube.images import REPOSITORY
-from tests.kube.kubectl import apply, eventually, get, helm, kubectl
-from tests.kube.load import Issuer, Load
+from tests.kube.kubectl import apply, get, helm, kubectl
 from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, configure_ingress, kvctl, leader
 from tests.kube.prober import ACCEPTED, Prober
+from tests.lab.commands import eventually
+from tests.lab.load import Issuer, Load
 
 SECURED_BY_HAND = {
     "image": {"repository": REPOSITORY},

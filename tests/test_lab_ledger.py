@@ -1,10 +1,10 @@
-"""The checker of the Kubernetes drill detects each kind of fault."""
+"""The checker of the drills' load detects each kind of fault."""
 
 from __future__ import annotations
 
 import pytest
 
-from tests.kube.ledger import Faults, Ledger, Pause, Sent
+from tests.lab.ledger import Faults, Ledger, Pause, Sent
 
 FIRST, SECOND, THIRD = (Sent("ann", "bob", number) for number in (1, 2, 3))
 IN_FLIGHT = Sent("ann", "bob", 4)

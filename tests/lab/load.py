@@ -1,4 +1,4 @@
-"""Users who chat through the ingress, with a record of every message.
+"""Users who chat through the gateways, with a record of every message.
 
 Each user sends from a phone, in turn to the next user and to a group of all, and also receives on a laptop.
 One more user stays offline until `verify_stored`, so that messages wait in a queue.
@@ -22,8 +22,8 @@ import jwt
 
 from kvraft.v1 import group_pb2, history_pb2, message_pb2
 from tests.cluster.support.devices import text
-from tests.kube.device import Device
-from tests.kube.ledger import Faults, Ledger, Pause, Sent
+from tests.lab.device import Device
+from tests.lab.ledger import Faults, Ledger, Pause, Sent
 
 URL = "wss://chat.example.org/v1/device"
 MESSAGES_PER_S = 5
@@ -131,7 +131,7 @@ class Load:
             self._long_pauses.append(f"{summary}\n{self.story(pause.start - 2, pause.seconds + 3)}")
 
     def story(self, start: float, seconds: float) -> str:
-        """Returns the events of a period of the monotonic clock, with times in UTC as in the pods' logs."""
+        """Returns the events of a period of the monotonic clock, with times in UTC as in the logs."""
         offset = time.time() - time.monotonic()
         return "\n".join(
             f"{time.strftime('%H:%M:%S', time.gmtime(at + offset))}.{int((at + offset) % 1 * 10)} {event}"

@@ -1,10 +1,11 @@
-"""The test cluster's cgroups, of version 1 or 2. No cgroup outside its own subtree is changed."""
+"""A drill's cgroups, of version 1 or 2. No cgroup outside its own subtree is changed."""
 
 from __future__ import annotations
 
 import os
 import signal
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -15,21 +16,21 @@ CONTROLLERS = ("cpu", "memory", "pids")
 MEMORY_MAX = "8G"
 
 
-def obstacle() -> str | None:
-    """Returns why the cluster cannot have cgroups, or None."""
-    found = parents()
+def obstacle(needed: Sequence[str] = CONTROLLERS) -> str | None:
+    """Returns why the drill cannot have cgroups, or None."""
+    found = parents(needed)
     if not found:
         return (
-            f"the test cluster needs a cgroup that enables {', '.join(CONTROLLERS)} for its children: use "
+            f"the drill needs a cgroup that enables {', '.join(needed)} for its children: use "
             "`systemd-run --scope --property=Delegate=yes`, or a container with --cgroupns=host"
         )
     if not all(os.access(each, os.W_OK) for each in found):
-        return f"the test cluster needs to write to {MOUNT}: use a container with --privileged"
+        return f"the drill needs to write to {MOUNT}: use a container with --privileged"
     return None
 
 
-def parents() -> list[Path]:
-    """Returns where the cluster's cgroup belongs in each hierarchy, or nothing if there is no such place.
+def parents(needed: Sequence[str] = CONTROLLERS) -> list[Path]:
+    """Returns where the drill's cgroup belongs in each hierarchy, or nothing if there is no such place.
 
     With version 1, that is the caller's cgroup. With version 2, a cgroup that has processes cannot enable
     controllers for its children, so it is the nearest one above the caller that does.
@@ -39,7 +40,7 @@ def parents() -> list[Path]:
         caller = Path(own[""].lstrip("/"))
         for each in (caller, *caller.parents):
             enabled = (MOUNT / each / "cgroup.subtree_control").read_text().split()
-            if set(CONTROLLERS) <= set(enabled):
+            if set(needed) <= set(enabled):
                 return [MOUNT / each]
         return []
     directories = (

@@ -9,16 +9,14 @@ from __future__ import annotations
 import os
 import re
 import select
-import shutil
 import signal
 import subprocess
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.docs.blocks import ROOT, Block, blocks_of
+from tests.docs.blocks import Block, blocks_of
 from tests.docs.running import commands_of, looks_like
-from tests.kube.kubectl import run
 
 PATIENCE_S = 1800.0
 """For one command, which may be a build."""
@@ -43,24 +41,16 @@ def blocks_under(page: Path, heading: str = "") -> list[Block]:
     return [each for each in blocks if matches[0] < each.line <= end]
 
 
-def copy_checkout(directory: Path) -> None:
-    """Copies the files that git does not ignore, except the tests."""
-    names = run("git", "-C", ROOT, "ls-files", "-z", "--cached", "--others", "--exclude-standard", ":!tests")
-    for name in names.split("\0"):
-        if (ROOT / name).is_file():
-            (directory / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(ROOT / name, directory / name)
-
-
 class Reader:
-    """A bash that starts in `directory`. Its variables and its working directory last until `close`."""
+    """A bash that starts in `directory`. Its variables and its working directory last until `close`.
+    With `entering`, it runs where those words take a command, and must find `scratch` there."""
 
-    def __init__(self, directory: Path, scratch: Path) -> None:
+    def __init__(self, directory: Path, scratch: Path, entering: Sequence[str | Path] = ()) -> None:
         self.directory = directory
         self._script, self._output = scratch / "command.sh", scratch / "output"
         self._followed: set[Block] = set()
         self._bash = subprocess.Popen(
-            ["bash", "-uo", "pipefail"],
+            [*entering, "bash", "-uo", "pipefail"],
             cwd=directory,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
