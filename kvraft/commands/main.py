@@ -19,7 +19,7 @@ from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
-from kvraft.process import exit_codes, log_output, repeated_options, signals
+from kvraft.process import exit_codes, log_output, reload_socket, repeated_options, signals
 from kvraft.process.descriptors import TooFewDescriptorsError
 from kvraft.process.logs import configure_logs
 from kvraft.process.usage import check_python, refuse
@@ -271,6 +271,14 @@ def dev_token(*, user_id: str, data_dir: Path, device: str, lifetime_s: int) -> 
         click.echo(LocalIssuer(data_dir).mint(user_id, device_id=device, lifetime_s=lifetime_s))
     except ValueError as error:
         refuse(str(error))
+
+
+@main.command(hidden=True)
+@click.argument("path", metavar="SOCKET", envvar=reload_socket.VARIABLE)
+def reload(path: str) -> None:
+    """Reload a node or gateway, and fail if it rejects its files. The systemd units run this."""
+    if (problem := reload_socket.request(path)) is not None:
+        refuse(f"reload failed: {problem}")
 
 
 @main.command(hidden=True)

@@ -48,6 +48,8 @@ class Gateway:
         """Listens for Prometheus. Set it before the application starts."""
         self.on_started: Callable[[], None] = lambda: None
         """Runs on the event loop when the application starts."""
+        self.check_config: Callable[[], None] = lambda: None
+        """Raises ValueError if the configuration file no longer has the settings in use."""
         self._hook = Authorizer(settings) if settings.has_hook else None
         if self._hook is not None:  # without auth, every caller would be an exempt service
             settings = replace(settings, require_auth=True)
@@ -116,6 +118,17 @@ class Gateway:
             _log.error("not reloaded", error=str(error))
         else:
             _log.info("reloaded")
+
+    def reload_problem(self) -> str | None:
+        """Returns why a reload cannot apply all files as they are now, if so."""
+        try:
+            self._settings.read_policy()
+            if self._hook is not None:
+                self._hook.webhook.check_secrets()
+            self.check_config()
+        except ValueError as error:
+            return str(error)
+        return None
 
     async def _serve_socket(self, scope: Scope, receive: Receive, send: Send) -> None:
         if (refusal := _handshake_refusal(scope, self._settings.origins)) is not None:

@@ -6,6 +6,7 @@ import math
 import sys
 from collections.abc import Sequence
 from dataclasses import asdict, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -13,7 +14,7 @@ import structlog
 
 from kvraft.api import advice, origins, recommended
 from kvraft.api.addresses import AddressError, listen, parse_address
-from kvraft.gateway.config_file import config_option
+from kvraft.gateway.config_file import check_unchanged, config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
 from kvraft.proxy.web import Seconds, begin, web_flags
@@ -205,8 +206,9 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
         refuse_missing_extra(error, "gateway")
     except AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
+    app.check_config = partial(check_unchanged, click.get_current_context())
     if workers > 1 and inherited is None:
-        sys.exit(supervise(workers, sockets))
+        sys.exit(supervise(workers, sockets, app.reload_problem))
     app.metrics_socket = sockets.metrics
     if inherited is not None:
         app.on_started = send_heartbeats

@@ -4,11 +4,32 @@ from __future__ import annotations
 
 import tomllib
 from pathlib import Path
+from typing import Any
 
 import click
 
 from kvraft.api import text_files
 from kvraft.process.usage import EXISTING_FILE
+
+_LOADED = "gateway.config"
+"""The key of the file's path and contents in the context's `meta`."""
+
+
+def _read(path: Path) -> dict[str, Any]:
+    try:
+        return tomllib.loads(text_files.read_text(path))
+    except (OSError, ValueError) as error:
+        raise ValueError(f"{path}: {error}") from None
+
+
+def check_unchanged(context: click.Context) -> None:
+    """Raises ValueError if the file has become invalid, or has other settings than at the start."""
+    if _LOADED not in context.meta:
+        return
+    path, before = context.meta[_LOADED]
+    now = _read(path)
+    if changed := sorted(key for key in before | now if before.get(key) != now.get(key)):
+        raise ValueError(f"{path}: {', '.join(changed)} changed, which needs a restart")
 
 
 def _load(context: click.Context, own: click.Parameter, path: Path | None) -> None:
@@ -16,9 +37,10 @@ def _load(context: click.Context, own: click.Parameter, path: Path | None) -> No
     if path is None:
         return
     try:
-        table = tomllib.loads(text_files.read_text(path))
-    except (OSError, ValueError) as error:
-        raise click.BadParameter(f"{path}: {error}") from None
+        table = _read(path)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    context.meta[_LOADED] = path, table
     options = {
         each.opts[0].removeprefix("--").replace("-", "_"): each
         for each in context.command.params

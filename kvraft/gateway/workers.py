@@ -16,13 +16,14 @@ import signal
 import socket
 import sys
 import threading
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 import structlog
 
 from kvraft.gateway import worker_metrics
-from kvraft.process import exit_codes, signals
+from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.supervisor import Supervisor
 from kvraft.proxy.web import STOP_GRACE_S
 
@@ -76,26 +77,35 @@ def send_heartbeats() -> None:
     send()
 
 
-async def _kill_if_hung(index: int, process: asyncio.subprocess.Process, heartbeats: socket.socket) -> None:
+async def _kill_if_hung(
+    index: int,
+    process: asyncio.subprocess.Process,
+    heartbeats: socket.socket,
+    on_heartbeat: Callable[[], None],
+) -> None:
     left = MISSED_AT_START_MAX
     while left:
         await asyncio.sleep(HEARTBEAT_S)
         left -= 1
         with suppress(OSError):
-            left = MISSED_MAX if heartbeats.recv(4_096, socket.MSG_DONTWAIT) else left
+            if heartbeats.recv(4_096, socket.MSG_DONTWAIT):
+                left = MISSED_MAX
+                on_heartbeat()
     _log.error("worker does not respond; killing it", worker=index)
     with suppress(ProcessLookupError):
         process.kill()
 
 
-def supervise(count: int, sockets: Sockets) -> int:
-    """Runs workers until a signal stops them, and returns the exit code. Raises OSError."""
-    return asyncio.run(_Parent(sockets).run(count))
+def supervise(count: int, sockets: Sockets, reload_problem: Callable[[], str | None]) -> int:
+    """Runs workers until a signal stops them, and returns the exit code. `reload_problem` returns why the
+    workers cannot reload, if so. Raises OSError."""
+    return asyncio.run(_Parent(count, sockets, reload_problem).run())
 
 
 class _Parent:
-    def __init__(self, sockets: Sockets) -> None:
-        self._sockets = sockets
+    def __init__(self, count: int, sockets: Sockets, reload_problem: Callable[[], str | None]) -> None:
+        self._sockets, self._reload_problem = sockets, reload_problem
+        self._started = [asyncio.Event() for _ in range(count)]
         self._address = sockets.clients.getsockname()
         self._family = sockets.clients.family
         if sys.platform == "linux":
@@ -108,26 +118,37 @@ class _Parent:
         self._exit_code = exit_codes.OK
         self._systemd = Supervisor()
 
-    async def run(self, count: int) -> int:
-        loop = asyncio.get_running_loop()
+    async def run(self) -> int:
+        loop, count = asyncio.get_running_loop(), len(self._started)
         signals.on_stop(lambda: loop.call_soon_threadsafe(self._stopped.set))
         signals.on_reload(lambda: loop.call_soon_threadsafe(self._signal, signal.SIGHUP))
         self._listening = {index: self._listen() for index in range(count)}
-        async with asyncio.TaskGroup() as tasks:
+        async with reload_socket.listening(self._reload), asyncio.TaskGroup() as tasks:
             keepers = [tasks.create_task(self._keep_running(index)) for index in range(count)]
             if self._sockets.metrics is not None:
                 tasks.create_task(
                     worker_metrics.serve(self._sockets.metrics, self._metrics_ports, self._stopped)
                 )
-            self._systemd.notify("READY=1")
+            reporting = tasks.create_task(self._report_to_systemd())
             await self._stopped.wait()
-            self._systemd.notify("STOPPING=1")
+            reporting.cancel()
             for each in (self._sockets.clients, *self._listening.values()):
                 each.close()
             self._signal(signal.SIGTERM)
             await asyncio.wait(keepers, timeout=_STOP_S)
             self._signal(signal.SIGKILL)
         return self._exit_code
+
+    async def _report_to_systemd(self) -> None:
+        """The gateway is ready once every worker has started. The watchdog covers only this process."""
+        for started in self._started:
+            await started.wait()
+        with self._systemd.serving():
+            await self._stopped.wait()
+
+    def _reload(self) -> str | None:
+        self._signal(signal.SIGHUP)
+        return self._reload_problem()
 
     def _listen(self) -> socket.socket:
         if sys.platform != "linux":  # elsewhere SO_REUSEPORT gives all connections to one socket
@@ -176,7 +197,8 @@ class _Parent:
             _log.error("cannot start a worker", worker=index, error=str(error))
             return None
         self._processes[index] = process
-        stack.callback(asyncio.create_task(_kill_if_hung(index, process, ours)).cancel)
+        watching = asyncio.create_task(_kill_if_hung(index, process, ours, self._started[index].set))
+        stack.callback(watching.cancel)
         _log.info("worker started", worker=index, pid=process.pid)
         if self._stopped.is_set():
             process.kill()

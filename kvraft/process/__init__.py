@@ -5,11 +5,13 @@ Modules:
     signals           shutdown and reload signals
     logs              structured log configuration
     log_output        the thread that writes log lines
+    journal           the priorities of log lines under systemd
     heap              garbage collection, and returning free memory
     descriptors       limits on open files and core dumps
     directories       durable creation of directories and their entries
     tasks             concurrent calls that end together
     supervisor        systemd notifications
+    reload_socket     the result of `systemctl reload`
     exit_codes        process exit codes
     usage             command-line errors and paths
     repeated_options  options that are given twice but take one value

@@ -15,11 +15,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import NoReturn
 
+from kvraft.process import journal
+
 RECENT_LINES = 2_000
 WAITING_BYTES_MAX = 1 << 20
 """The maximum size of the queue. Further lines are dropped."""
 FINISH_TIMEOUT_S = 1.0
 """How long an exiting process waits for the queue to drain."""
+_STDERR = 2
 
 
 def _lost_line(count: int) -> str:
@@ -32,6 +35,8 @@ class LogOutput(io.TextIOBase):
     def __init__(self, descriptor: int, *, waiting_bytes_max: int = WAITING_BYTES_MAX) -> None:
         """Starts the writer thread. The caller still owns the descriptor."""
         self._descriptor = descriptor
+        self.is_journal = descriptor == _STDERR and journal.is_connected(descriptor)
+        """Whether each line begins with its priority."""
         self._waiting_bytes_max = waiting_bytes_max
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0
@@ -74,7 +79,8 @@ class LogOutput(io.TextIOBase):
         with self._changed:
             self._partial += text
             end = self._partial.rfind("\n") + 1
-            self.recent.extend(self._partial[:end].splitlines())
+            lines = self._partial[:end]
+            self.recent.extend((journal.without_priority(lines) if self.is_journal else lines).splitlines())
             self._enqueue(end)
         return len(text)
 
@@ -93,6 +99,8 @@ class LogOutput(io.TextIOBase):
 
     def _enqueue(self, length: int) -> None:
         text, self._partial = self._partial[:length], self._partial[length:]
+        if self.is_journal:
+            text = journal.with_default_priority(text)
         data = text.encode(self.encoding, self.errors)
         if not data:
             return

@@ -17,6 +17,7 @@ import structlog
 from structlog.processors import NAME_TO_LEVEL
 from structlog.typing import EventDict, Processor, WrappedLogger
 
+from kvraft.process import journal
 from kvraft.process.log_output import LogOutput
 
 LogLevel = Literal["debug", "info", "warning", "error"]
@@ -118,6 +119,8 @@ def configure_logs(
         structlog.processors.TimeStamper(fmt="iso", utc=True),
     ]
     render = _renderers(log_format)
+    if isinstance(sys.stderr, LogOutput) and sys.stderr.is_journal:
+        render.append(_add_priority)
     structlog.configure(
         processors=[limit, *describe, *render],
         wrapper_class=structlog.make_filtering_bound_logger("debug"),
@@ -148,6 +151,10 @@ def _renderers(log_format: LogFormat) -> list[Processor]:
             colors=sys.stderr.isatty(), exception_formatter=structlog.dev.plain_traceback
         )
     ]
+
+
+def _add_priority(_: WrappedLogger, method: str, rendered: object) -> str:
+    return journal.with_priority(str(rendered), method)
 
 
 def _render(processors: list[Processor], lines_lost: int) -> str:

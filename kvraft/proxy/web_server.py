@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import ssl
 import sys
@@ -18,6 +17,7 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
 )
+from functools import partial
 from tempfile import TemporaryDirectory
 from typing import Protocol
 
@@ -28,8 +28,9 @@ from starlette.types import ASGIApp, Message
 
 from kvraft.api import addresses
 from kvraft.api.limits import REQUEST_BYTES_MAX
-from kvraft.process import descriptors, exit_codes, signals
+from kvraft.process import descriptors, exit_codes, reload_socket, signals
 from kvraft.process.heap import collect_rarely
+from kvraft.process.supervisor import Supervisor
 from kvraft.process.usage import refuse
 from kvraft.proxy.h2corn_workarounds.http2_fragments import FRAME_BYTES_MAX, STREAMS_PER_CONNECTION
 from kvraft.proxy.h2corn_workarounds.relay import FIRST_BYTE_S, HEAD_BYTES_MAX, Connection, Connections
@@ -68,6 +69,9 @@ class Control(Protocol):
 
     def reload(self) -> None:
         """Handles SIGHUP."""
+
+    def reload_problem(self) -> str | None:
+        """Returns why a reload cannot apply all files as they are now, if so."""
 
 
 def serve(
@@ -157,10 +161,19 @@ def _config(settings: WebSettings, private: socket.socket) -> Config:
 async def _serve(app: ASGIApp, server: AbstractAsyncContextManager[None], control: Control | None) -> None:
     loop, stopped = asyncio.get_running_loop(), asyncio.Event()
     signals.on_stop(lambda: loop.call_soon_threadsafe(stopped.set))
-    if control is not None:
-        signals.on_reload(lambda: loop.call_soon_threadsafe(control.reload))
-    async with _lifespan(app), server:
-        await stopped.wait()
+    systemd = Supervisor()  # before h2corn starts, which would report each of its servers as the process
+    async with AsyncExitStack() as stack:
+        if control is not None:
+            signals.on_reload(lambda: loop.call_soon_threadsafe(control.reload))
+            await stack.enter_async_context(reload_socket.listening(partial(_reload, control)))
+        async with _lifespan(app), server:
+            with systemd.serving():
+                await stopped.wait()
+
+
+def _reload(control: Control) -> str | None:
+    control.reload()
+    return control.reload_problem()
 
 
 @asynccontextmanager
@@ -207,8 +220,6 @@ async def serving(
         stack.push_async_callback(connections.close, _FLUSH_S)
         tasks = await stack.enter_async_context(asyncio.TaskGroup())
         server = await start()
-        # Otherwise a draining h2corn tells systemd that the whole process is stopping.
-        os.environ.pop("NOTIFY_SOCKET", None)
         port = await asyncio.get_running_loop().create_server(
             lambda: Connection(connections), sock=listening, backlog=_BACKLOG
         )

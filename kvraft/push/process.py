@@ -15,6 +15,7 @@ from kvraft.client import Client
 from kvraft.metrics import exposition
 from kvraft.metrics.http import HttpServer, Request, Response
 from kvraft.process import signals
+from kvraft.process.supervisor import Supervisor
 from kvraft.push.apns import Apns
 from kvraft.push.config import ApnsConfig, Config, FcmConfig
 from kvraft.push.fcm import Fcm
@@ -59,7 +60,8 @@ async def serve(config: Config, client: Client, listening: socket.socket | None)
             structlog.get_logger(__name__).warning(warning)
         if listening is not None:
             tasks.create_task(HttpServer(partial(_respond, worker.meters)).serve(listening, stopped))
-        await worker.run(stop)
+        with Supervisor().serving():
+            await worker.run(stop)
         stopped.set()
 
 

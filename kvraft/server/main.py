@@ -36,7 +36,7 @@ from kvraft.node.settings import NodeSettings
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort
 from kvraft.peers.service import RaftServicer
-from kvraft.process import exit_codes, signals
+from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.descriptors import disable_core_dumps
 from kvraft.process.heap import Heap, collect_rarely
 from kvraft.process.logs import set_log_level
@@ -186,7 +186,8 @@ async def _serve(
         )
         loop = asyncio.get_running_loop()
         signals.on_reload(lambda: loop.call_soon_threadsafe(server.reload, load))
-        return await server.run()
+        async with reload_socket.listening(lambda: server.reload(load)):
+            return await server.run()
     finally:
         await peer_port.close()
 
@@ -407,19 +408,20 @@ class _Server:
             expects_auth=bool(self._config.initial_auth_file or self._config.join),
         )
 
-    def reload(self, load: Callable[[], ServerConfig]) -> None:
-        """Reloads the settings that may change at run time. On an error or any other change, applies
-        nothing."""
+    def reload(self, load: Callable[[], ServerConfig]) -> str | None:
+        """Reloads the settings that may change at run time. On an error or any other change, applies nothing
+        and returns the reason."""
         try:
             changed = reloaded(self._config, within_limits(load()))
         except ConfigError as error:
             logger.error("configuration not reloaded", error=str(error))
-            return
+            return str(error)
         self._config = changed
         self._apply(changed)
         self._measure_space()  # a new quota must apply by the time that the reload is reported
         self._show()
         logger.info("reloaded", **{key: getattr(changed, key) for key in sorted(RELOADABLE)})
+        return None
 
     def _apply(self, config: ServerConfig) -> None:
         """Lets count what is not looked up in the configuration each time."""

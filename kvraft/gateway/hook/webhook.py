@@ -88,6 +88,10 @@ class Webhook:
         except ValueError as error:
             _log.error("hook secrets not reloaded", error=str(error))
 
+    def check_secrets(self) -> None:
+        """Raises ValueError if the file of secrets is invalid."""
+        _read_secrets(self._secret_file)
+
     async def ask(self, user_id: str, action: Action, request: Any, place: bytes = b"") -> Decision:
         """`place` identifies a part of a batch that has a request ID. Raises NoDecision, or InvalidArgument
         if the request has no JSON form."""
