@@ -41,6 +41,16 @@ def script(name: str) -> dict[str, Any]:
     return runpy.run_path(str(CHART / "scripts" / name))
 
 
+def _project(path: Path, text: str) -> None:
+    """Replaces a file atomically and only if it changes, as the kubelet does: its pod may be reading it."""
+    if path.exists() and path.read_text() == text:
+        return
+    draft = path.with_name(f"..{path.name}")
+    draft.touch(0o600)
+    draft.write_text(text)
+    draft.replace(path)
+
+
 class Release:
     """Keeps the claims, Secrets and addresses, while `objects` can be replaced like in an upgrade."""
 
@@ -144,8 +154,7 @@ class Release:
         for directory, source in sources.items():
             directory.mkdir(parents=True, exist_ok=True)
             for file, text in self._files(source).items():
-                (directory / file).touch(0o600)
-                (directory / file).write_text(local(text) if file.endswith(".toml") else text)
+                _project(directory / file, local(text) if file.endswith(".toml") else text)
         environment = {"KVRAFT_DATA_DIR": str(paths["/data"])} if "/data" in paths else {}
         for each in container.get("envFrom", ()):
             environment |= self.secret(each["secretRef"]["name"])

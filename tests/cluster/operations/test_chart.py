@@ -61,7 +61,9 @@ class Pods(ExitStack):
         container, outputs = self.release.container("StatefulSet/chat", ordinal), []
 
         def succeeds() -> bool:
+            assert self._running["StatefulSet/chat", ordinal].poll() is None, f"pod {ordinal} has exited"
             done = _run([sys.executable, "-m", "kvctl", *words], container)
+            print(done.stderr, end="")  # for the report of a failure
             outputs.append(done.stdout)
             return done.returncode == 0
 
