@@ -1,7 +1,6 @@
 """`make bench-expiry`: how long after their deadline many leases that fall due together are gone.
 
-Each case has a new cluster of three nodes. The time includes the wait for the leader's next check, which is
-between 0 and 0.5 s.
+Each case has a new cluster of three nodes.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Expiry: the leader proposes it as an ordinary log entry.
 
-The leader checks for expired leases and due or expired messages twice a second, and for idle clients once a
-minute. After an erasure it also proposes removing the stored responses about users. It only finds candidates:
-replicated time decides when the entry is applied. The entry names its leader's term and has no effect in any
-other, because a deposed leader that resumes much later may have missed renewals. For the same reason a new
-leader proposes nothing until it has applied the first entry of its term, and thus all earlier commits.
+The leader checks for expired leases and due or expired messages twice a second and when a lease is due, and
+for idle clients once a minute. After an erasure it also proposes removing the stored responses about users.
+It only finds candidates: replicated time decides when the entry is applied. The entry names its leader's term
+and has no effect in any other, because a deposed leader that resumes much later may have missed renewals. For
+the same reason a new leader proposes nothing until it has applied the first entry of its term, and thus all
+earlier commits.
 
 Time comes from the leaders' batch timestamps (`leader_clock`), and never goes back in the state machine. So
 an election alone does not change a lease's lifetime; a majority of clocks that is ahead may shorten it.
@@ -33,6 +34,8 @@ from kvraft.node.lease_batches import CANDIDATES_MAX
 from kvraft.storage.interfaces import StateReader
 
 CHECK_INTERVAL_MS = 500
+CHECK_INTERVAL_MIN_MS = 100
+"""Leases that fall due in quick succession share an entry."""
 GRACE_MS = 4_000
 """Several times the longest reconnect backoff of the client libraries."""
 STALL_MS = 2_000
@@ -104,6 +107,7 @@ class Expiry:
         )
         announces = corrects or (leaps and _has_leases(replica.state))
         if not (ended or gateways or idle or user_data or announces or answers_before):
+            self.due_ms = now_ms + _until_next_check_ms(replica.state, clock_ms)
             return
         first = ExpireCommand(
             lease_ids=ended,
@@ -143,6 +147,15 @@ class Expiry:
         self._in_flight -= 1
         if not self._in_flight and isinstance(answer, Answer):
             self.due_ms = 0
+
+
+def _until_next_check_ms(state: StateReader, clock_ms: int) -> int:
+    """Shortens the interval if a lease falls due within it, but not for one that is in its grace period."""
+    lease_id = next(leases.due(state, clock_ms + CHECK_INTERVAL_MS), None)
+    lease = None if lease_id is None else leases.find(state, lease_id)
+    if lease is None or lease.expires_ms <= clock_ms:
+        return CHECK_INTERVAL_MS
+    return max(lease.expires_ms - clock_ms, CHECK_INTERVAL_MIN_MS)
 
 
 def _further_commands(

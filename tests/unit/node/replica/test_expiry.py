@@ -448,6 +448,15 @@ def test_a_new_leader_whose_clock_is_behind_makes_no_lease_longer(cluster: Clust
     assert cluster.leader.lease_ids() == []
 
 
+@pytest.mark.parametrize("ttl_ms", range(TTL_MS, TTL_MS + CHECK_INTERVAL_MS, 125))
+def test_a_lease_does_not_wait_for_the_next_regular_check(cluster: Cluster, ttl_ms: int) -> None:
+    lease_id = cluster.grant(ttl_ms=ttl_ms)
+    cluster.run(ttl_ms - 50)
+    assert cluster.leader.lease_ids() == [lease_id]
+    cluster.run(200)
+    assert cluster.leader.lease_ids() == []
+
+
 def test_replicated_time_is_correct_after_a_full_restart(cluster: Cluster) -> None:
     """Also of a lease that nobody renews, before anything is written."""
     cluster.grant(ttl_ms=10 * TTL_MS)
