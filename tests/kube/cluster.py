@@ -29,9 +29,9 @@ START_S = 300
 
 DESCRIPTION = """\
 Real:      Kubernetes {kubernetes} (API server with RBAC, controllers, scheduler, kubelet, kube-proxy),
-           Helm {helm}, containerd, runc, CoreDNS with a 2 s cache, Traefik, an image registry,
+           Helm {helm}, containerd, runc, CoreDNS, Traefik, an image registry,
            SeaweedFS as S3, XFS and ext4 volumes, and the `restricted` Pod Security Standard in every
-           namespace but `default`.
+           namespace but `default`. DNS has the usual 30 s cache in the namespace `upgrade`, otherwise 2 s.
 Imitated:  cert-manager, Let's Encrypt, the storage driver, Argo CD's sync, the docker command (by buildah),
            the base image (Debian with conda-forge's Python) and the node's 16 CPUs. Add-ons are not pods.
            The last release's image is its source over today's dependencies, and runs interpreted.

@@ -26,7 +26,8 @@ GATEWAY_PORT = 8080
 INTERVAL_S = 1.0
 NEW_S = 5.0
 ROUNDS_PER_OLD_TARGET = 8
-"""A pod is tried in every round until it has been ready for NEW_S, and then less often."""
+"""A node is tried in every round until it has been ready, without a restart, for NEW_S, and then less often,
+because handshakes are expensive. The ingress and the gateways are tried in every round."""
 TIMEOUT_S = 1.0
 DURATION_MAX_S = 2 * 3600
 KEY = "anonymous"
@@ -49,7 +50,7 @@ class Prober:
         self.outcomes: Counter[tuple[str, str]] = Counter()
         """The number of requests by route and outcome."""
         self.accepted: list[str] = []
-        self._unready_at: dict[str, float] = {}
+        self._unready_at: dict[tuple[object, ...], float] = {}
         self._trusted = ssl.create_default_context()
         self._is_stopped = threading.Event()
         self._pool = ThreadPoolExecutor(32)
@@ -102,8 +103,7 @@ class Prober:
         }
         authorities = b"".join({each.get("ca.crt", b"") for each in files.values()})
         for pod in self._list("pods", "status.phase!=Succeeded,status.phase!=Failed"):
-            if not (self._is_new(pod) or has_old_pods):
-                continue
+            is_due = self._is_new(pod) or has_old_pods
             name, address = pod["metadata"]["name"], pod["status"].get("podIP")
             ports = {
                 port["containerPort"] for each in pod["spec"]["containers"] for port in each.get("ports", ())
@@ -111,7 +111,7 @@ class Prober:
             if address and GATEWAY_PORT in ports:
                 plain = partial(http.client.HTTPConnection, address, GATEWAY_PORT, timeout=TIMEOUT_S)
                 yield "gateway", name, partial(_try_http, plain)
-            if address and CLIENT_PORT in ports:
+            if address and CLIENT_PORT in ports and is_due:
                 node = partial(
                     _try_grpc, address, f"{name}.{pod['spec'].get('subdomain')}.{self._namespace}.svc"
                 )
@@ -123,11 +123,16 @@ class Prober:
                     yield "gateway's certificate", name, partial(node, credentials)
 
     def _is_new(self, pod: dict) -> bool:
-        """Counts from the time when it last was not ready."""
-        now, uid = time.monotonic(), pod["metadata"]["uid"]
-        if uid not in self._unready_at or not is_ready(pod):
-            self._unready_at[uid] = now
-        return now - self._unready_at[uid] < NEW_S
+        """Counts from the time when it last was not ready, even if that was between two rounds."""
+        now, status = time.monotonic(), pod["status"]
+        state = (
+            pod["metadata"]["uid"],
+            *(each["restartCount"] for each in status.get("containerStatuses", ())),
+            *(each.get("lastTransitionTime") for each in status.get("conditions", ())),
+        )
+        if state not in self._unready_at or not is_ready(pod):
+            self._unready_at[state] = now
+        return now - self._unready_at[state] < NEW_S
 
     def _list(self, kind: str, selector: str) -> list[dict]:
         return api.call("GET", f"/api/v1/namespaces/{self._namespace}/{kind}?fieldSelector={selector}")[

@@ -62,10 +62,11 @@ def stop_until_archived(load: Load) -> None:
 
 def maintain(reader: Reader, load: Load) -> None:
     of_three_nodes = revision()
-    pod = f"chat-4.chat-nodes.{NAMESPACE}.svc"
-    kvctl("member", "add", f"{pod}:7001", f"{pod}:7002")
-    kvctl("member", "remove", "4")  # so the next member's ID differs from its ordinal
     with load.phase("adding and removing a member", PAUSE_MAX_S):
+        reader.follow(KUBERNETES, "Scaling", 0)
+        assert members() == [1, 2, 3, 4]
+        reader.follow(KUBERNETES, "Scaling", 1)
+    with load.phase("another member with the same pod name", PAUSE_MAX_S):
         reader.follow(KUBERNETES, "Scaling", 0)
         assert members() == [1, 2, 3, 5]
         assert "chat-4 is still a member" in refusal("replicas=3,invitations.4=")

@@ -19,11 +19,13 @@ from tests.kube.cache import ROOT
 from tests.kube.faults import kill
 from tests.kube.images import REPOSITORY
 from tests.kube.kubectl import apply, get, helm, kubectl
-from tests.kube.messenger import NAMESPACE, PAUSE_MAX_S, await_pods, configure_ingress, kvctl, leader
+from tests.kube.messenger import PAUSE_MAX_S, await_pods, configure_ingress, kvctl, leader
 from tests.kube.prober import ACCEPTED, Prober
 from tests.lab.commands import eventually
 from tests.lab.load import Issuer, Load
 
+NAMESPACE = "upgrade"
+"""Its names are cached for 30 s, as in a real cluster: see node/Corefile."""
 SECURED_BY_HAND = {
     "image": {"repository": REPOSITORY},
     "config": {"pace_writes": True, "avoid_slow_nodes": True},
