@@ -400,8 +400,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
-  annotations: # for checks.yaml
+  annotations: # for checks.yaml and the guard Job
     kvraft/template: "9aa747d92f364ad98d1aa1f87c22fe90c4eeaec3a80e94187910fbd8b0c89e37"
+    kvraft/owner: "chat/kvraft"
 spec:
   replicas: 4
   serviceName: chat-nodes

@@ -166,8 +166,9 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
-  annotations: # for checks.yaml
+  annotations: # for checks.yaml and the guard Job
     kvraft/template: "7cad8bb78ae9a7248b90ac1103e111a20d2c727226b87eddaf7061de8f659301"
+    kvraft/owner: "chat/kvraft"
 spec:
   replicas: 3
   serviceName: chat-nodes

@@ -101,19 +101,21 @@ def test_a_parent_has_the_chart_twice_under_other_names_or_not_at_all(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("annotations", "is_refused"),
+    ("release", "owner", "alias", "is_refused"),
     [
-        ({"meta.helm.sh/release-name": "chat"}, True),
-        ({"meta.helm.sh/release-name": "chat", "kvraft/alias": "second"}, False),
-        ({"meta.helm.sh/release-name": "other"}, False),
+        pytest.param("chat", "chat/kvraft", "kvraft", True, id="renamed"),
+        pytest.param("chat", None, "kvraft", True, id="installed by 0.8.0"),
+        pytest.param("chat", None, "store", True, id="installed by 0.8.0 under an alias"),
+        pytest.param("chat", "chat/kvraft", "second", False, id="another alias"),
+        pytest.param("other", None, "kvraft", False, id="another release"),
     ],
 )
 def test_the_name_of_an_installed_release_cannot_change(
-    annotations: dict[str, str], is_refused: bool
+    release: str, owner: str | None, alias: str, is_refused: bool
 ) -> None:
-    installed = running(rendered())
-    installed["StatefulSet/chat"]["metadata"]["annotations"] |= annotations
-    result = checked(installed, "fullnameOverride=store")
+    installed = running(rendered(release=release))
+    installed[f"StatefulSet/{release}"]["metadata"]["annotations"] = {"kvraft/owner": owner} if owner else {}
+    result = checked(installed, "fullnameOverride=store", alias=alias)
     assert (result.returncode != 0, "set it to chat" in result.stderr) == (is_refused, is_refused), (
         result.stderr
     )

@@ -35,6 +35,7 @@ EVERY_RELEASE = {
     "*.image": "it has the version",
     "*.app.kubernetes.io/version": "it has the version",
     "StatefulSet/*.kvraft/template": "a digest of the pod, with its image",
+    "StatefulSet/*.kvraft/owner": "a new annotation, which restarts no pod",
     "*.metadata.namespace": "the addresses in the manifests have always had that namespace",
     "PrometheusRule/*": "the alerts belong to the version",
 }

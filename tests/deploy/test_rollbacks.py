@@ -34,7 +34,7 @@ def guard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Guard:
     main = script("guard.py")["main"]
 
     def run(installed: Objects, target: str, *, hook: str = "pre-rollback", metrics: str = "") -> str:
-        job = revision(target)[f"Job/chat-{hook}"]
+        (job,) = (each for name, each in revision(target).items() if name.endswith(f"-{hook}"))
         assert job["metadata"]["annotations"]["helm.sh/hook"] == hook
         (variable,) = job["spec"]["template"]["spec"]["containers"][0]["env"]
         monkeypatch.setitem(main.__globals__, "ACCOUNT", tmp_path)
@@ -86,12 +86,40 @@ def test_an_image_below_the_finalized_level_is_refused(guard: Guard) -> None:
     assert f"finalized at feature level {LATEST + 1}" in guard(running(revision()), "", metrics=metrics)
 
 
+@pytest.mark.parametrize(
+    ("metrics", "is_refused"), [("", True), (f'kvraft_build_info{{feature_level="{LATEST}"}} 1.0', False)]
+)
+def test_another_image_needs_a_readable_level(metrics: str, is_refused: bool, guard: Guard) -> None:
+    found = guard(running(revision("image.tag=1.0.0")), "", metrics=metrics)
+    assert (bool(found), "no pod of chat reports its feature level" in found) == (is_refused, is_refused)
+
+
+def test_an_image_that_does_not_start_can_be_rolled_back(guard: Guard) -> None:
+    pods = {f"Pod/chat-{ordinal}": {"status": {"phase": "Pending"}} for ordinal in (1, 2, 3)}
+    assert guard(running(revision("image.tag=1.0.0")) | pods, "") == ""
+
+
 def test_another_release_is_ignored(guard: Guard) -> None:
-    installed = copy.deepcopy(running(revision("cells=2")))
-    installed["StatefulSet/chat-cell1"]["spec"]["selector"]["matchLabels"]["app.kubernetes.io/instance"] = (
-        "other"
-    )
-    assert guard(installed, "") == ""
+    assert guard(running(rendered("--set=cells=2", release="other")), "") == ""
+
+
+@pytest.mark.parametrize(
+    ("annotations", "is_refused"),
+    [
+        pytest.param({"kvraft/owner": "chat/kvraft"}, True, id="renamed"),
+        pytest.param({}, True, id="installed by 0.8.0"),
+        pytest.param({"kvraft/owner": "chat/second"}, False, id="another alias"),
+    ],
+)
+def test_a_sync_cannot_change_the_name(annotations: dict[str, str], is_refused: bool, guard: Guard) -> None:
+    installed = copy.deepcopy(running(revision()))
+    installed["StatefulSet/chat"]["metadata"]["annotations"] = annotations
+    found = guard(installed, "fullnameOverride=store", hook="pre-upgrade")
+    assert (bool(found), "set it to chat" in found) == (is_refused, is_refused), found
+
+
+def test_a_sync_cannot_remove_the_name(guard: Guard) -> None:
+    assert "set it to store" in guard(running(revision("fullnameOverride=store")), "", hook="pre-upgrade")
 
 
 @pytest.mark.parametrize(("target", "is_refused"), [("", True), ("cells=2,stopped=true", False)])

@@ -14,7 +14,7 @@ import pytest
 
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import Release, script
-from tests.deploy.rendering import rendered
+from tests.deploy.rendering import rendered, template, validated
 from tests.deploy.upgrades import READY, checked, running
 
 pytestmark = pytest.mark.needs("helm")
@@ -25,6 +25,7 @@ AFTER_A_DRY_RUN = f"{BACKUPS},restore.until=latest,restore.dryRun=true,stopped=t
 RECOVERY = "recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7"
 CLAIMS = {f"PersistentVolumeClaim/data-chat-{pod}": {"spec": {}} for pod in (1, 2, 3)}
 SURVIVOR = {"PersistentVolumeClaim/data-chat-2": {"spec": {}}}
+FENCED = {"PersistentVolumeClaim/data-chat-3": {"spec": {}}}
 
 
 def nodes(replicas: int, ready: int, *, tls: bool = False, name: str = "chat") -> dict[str, Any]:
@@ -68,6 +69,7 @@ def job(name: str, state: str) -> dict[str, Any]:
         (nodes(3, 0), "recover.pod=2", None),
         (nodes(0, 0) | CLAIMS, RECOVERY, "data-chat-1 must be deleted"),
         (nodes(0, 0) | SURVIVOR, RECOVERY, None),
+        (nodes(0, 0) | SURVIVOR | FENCED, f"{RECOVERY},recover.logFrom=data-chat-3", None),
         (nodes(3, 3) | job("chat-dry-run-1", "failed"), AFTER_A_DRY_RUN, "repeat the dry run"),
         (nodes(3, 3) | job("chat-dry-run-1", "succeeded"), AFTER_A_DRY_RUN, None),
         (
@@ -91,6 +93,14 @@ def test_an_upgrade_is_compared_with_the_running_release(
     assert (result.returncode == 0, (problem or "") in result.stderr) == (problem is None, True), (
         result.stderr
     )
+
+
+def test_a_recovery_reads_the_log_on_another_claim(tmp_path: Path) -> None:
+    objects = validated(rendered(f"--set={RECOVERY},recover.logFrom=data-chat-3"))
+    arguments = Release(objects, tmp_path).container("Job/chat-recover").arguments
+    assert arguments[:2] == ["recover", str(tmp_path / "data-chat-2")]
+    assert f"--log-from={tmp_path / 'data-chat-3'}" in arguments
+    assert "the survivor's own claim" in template(f"--set={RECOVERY},recover.logFrom=data-chat-2").stderr
 
 
 def set_up(cluster: dict[str, Any], values: str, directory: Path) -> subprocess.CompletedProcess[str]:
@@ -136,7 +146,8 @@ def test_a_new_installation_with_released_values_generates_new_keys(tmp_path: Pa
     del cluster["Secret/chat-backup-key"], cluster["Secret/chat-signing-key"]
     assert checked(cluster, KEYS, is_install=True).returncode == 0
     assert "no longer exists" in checked(cluster, f"{KEYS},guardJob=true", is_install=True).stderr
-    assert set_up(cluster, KEYS, tmp_path / "second").returncode == 0
+    result = set_up(cluster, KEYS, tmp_path / "second")
+    assert (result.returncode, "WARNING: the Secret chat-backup-key" in result.stdout) == (0, True)
     assert {"Secret/chat-backup-key", "Secret/chat-signing-key"} <= cluster.keys()
 
 
@@ -174,6 +185,16 @@ def test_either_file_of_the_signing_key_gives_its_key_set(
     (tmp_path / file).write_text(generated[file])
     monkeypatch.setenv("SIGNING_DIR", str(tmp_path))
     assert script("configure.py")["public_keys"]() == generated["jwks.json"]
+
+
+@pytest.mark.parametrize("file", ["key.pem", "signing-key.pem"])
+def test_a_signing_secret_without_a_usable_key_is_explained(
+    file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / file).write_text("not a key")
+    monkeypatch.setenv("SIGNING_DIR", str(tmp_path))
+    with pytest.raises(SystemExit, match=r"needs key\.pem"):
+        script("configure.py")["public_keys"]()
 
 
 @pytest.mark.parametrize(

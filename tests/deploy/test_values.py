@@ -42,7 +42,8 @@ FULL = (
 RESTORE = (
     "--set=restore.file=monday,restore.erasures=.,restore.acceptResurrection=true,restore.takeShards=7",
     "--set=restore.cell=1,restore.acceptInconsistency=true,restore.deletePushTokens=true,backups.claimName=saved",
-    "--set=restore.skipLater={devices},restore.histories={00029d99c3f632f7},recover.cell=1",
+    "--set=restore.skipLater={devices},restore.histories={00029d99c3f632f7}",
+    "--set=recover.cell=1,recover.logFrom=data-chat-cell1-3",
 )
 
 

@@ -29,11 +29,15 @@ def running(manifests: Objects) -> Objects:
     return objects
 
 
-def checked(installed: Objects, values: str, *, is_install: bool = False) -> subprocess.CompletedProcess[str]:
+def checked(
+    installed: Objects, values: str, *, is_install: bool = False, alias: str = "kvraft"
+) -> subprocess.CompletedProcess[str]:
     """Renders only checks.yaml, because Helm would ask the server for the schemas of the other objects. Its
     output is the hook that Helm would run first, if there is one."""
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "chart"))
+        metadata = chart / "Chart.yaml"  # an alias replaces the chart's name
+        metadata.write_text(metadata.read_text().replace("name: kvraft", f"name: {alias}"))
         for each in (chart / "templates").glob("*.yaml"):
             if each.name == "nodes.yaml":
                 each.write_text(each.read_text().partition("\n")[2])  # only its definitions

@@ -178,6 +178,8 @@ recover:
   # The cluster ID that the inspection prints. The Job then makes the survivor the first node of a new cluster, which can
   # lose acknowledged writes. It refuses any other cluster, so a rollback does not repeat it.
   acceptDataLoss: ""
+  # The claim of a damaged node whose log has later entries, such as data-chat-3, or a copy of it. The Job applies them too.
+  logFrom: ""
 
 # The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
 gateway:

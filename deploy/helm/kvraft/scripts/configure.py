@@ -83,9 +83,13 @@ def public_keys() -> str:
     secret = Path(os.environ["SIGNING_DIR"])
     if (secret / "jwks.json").exists():
         return (secret / "jwks.json").read_text()
-    key = load_pem_private_key((secret / "key.pem").read_bytes(), password=None)
-    if not isinstance(key, EllipticCurvePrivateKey):
-        sys.exit("key.pem in the Secret of the signing key is not a key for ES256")
+    problem = "the Secret of the signing key needs key.pem, with an unencrypted P-256 key"
+    try:
+        key = load_pem_private_key((secret / "key.pem").read_bytes(), password=None)
+    except (OSError, TypeError, ValueError) as error:
+        sys.exit(f"{problem}: {error}")
+    if not isinstance(key, EllipticCurvePrivateKey) or key.curve.name != "secp256r1":
+        sys.exit(problem)
     public = ECAlgorithm.to_jwk(key.public_key(), as_dict=True) | {"kid": "1", "alg": "ES256", "use": "sig"}
     return json.dumps({"keys": [public]})
 

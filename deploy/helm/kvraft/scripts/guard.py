@@ -31,6 +31,7 @@ class Cell:
     name: str
     replicas: int
     has_tls: bool
+    image: str
     ready: list[int]
     """The ordinals of its ready pods."""
     metrics: str
@@ -90,23 +91,40 @@ def is_ready(pod: dict[str, Any]) -> bool:
     return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
 
 
-def running_cells(instance: str) -> Iterator[Cell]:
-    """Uses the StatefulSets' selectors, because some tools replace their labels."""
+def instance_of(stateful_set: dict[str, Any]) -> str | None:
+    """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
+    labels = stateful_set["spec"]["selector"].get("matchLabels", {})
+    is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
+    return labels.get("app.kubernetes.io/instance") if is_kvraft else None
+
+
+def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+    """Yields the instances of this installation that are not the target's."""
+    alias = target["owner"].partition("/")[2]
+    for each in stateful_sets:
+        instance = instance_of(each)
+        # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+        owner = each["metadata"].get("annotations", {}).get("kvraft/owner", f"{instance}/{alias}")
+        if instance and instance != target["instance"] and owner == target["owner"]:
+            yield instance
+
+
+def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
+    """Yields the cells of an instance."""
     found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
     pods = {each["metadata"]["name"]: each for each in found}
-    for each in listed("apis/apps/v1", "statefulsets"):
-        name, spec = each["metadata"]["name"], each["spec"]
-        labels = spec["selector"].get("matchLabels", {})
-        is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
-        if not is_kvraft or labels.get("app.kubernetes.io/instance") != instance:
+    for each in stateful_sets:
+        if instance_of(each) != instance:
             continue
+        name, spec = each["metadata"]["name"], each["spec"]
         ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
         own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
         with ThreadPoolExecutor(32) as pool:
             metrics = "\n".join(pool.map(metrics_of, own.values()))
         has_tls = any(volume["name"] == "peers" for volume in spec["template"]["spec"]["volumes"])
         ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
-        yield Cell(name, spec["replicas"], has_tls, ready, metrics)
+        image = spec["template"]["spec"]["containers"][0]["image"]
+        yield Cell(name, spec["replicas"], has_tls, image, ready, metrics)
 
 
 def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
@@ -131,11 +149,23 @@ def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
         yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
     if (level := cell.feature_level) and level > LATEST:
         yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
+    if level is None and cell.ready and cell.image != target["image"]:
+        yield (
+            f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
+            "able to reach their ops port"
+        )
 
 
 def main(target: dict[str, Any]) -> None:
     """Exits with all problems."""
-    if found := [problem for cell in running_cells(target["instance"]) for problem in problems(cell, target)]:
+    stateful_sets = listed("apis/apps/v1", "statefulsets")
+    found = [
+        f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
+        for name in sorted(set(other_names(stateful_sets, target)))
+    ]
+    for cell in running_cells(stateful_sets, target["instance"]):
+        found.extend(problems(cell, target))
+    if found:
         sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes.md)"]))
 
 

@@ -3,7 +3,7 @@
 They are not part of the release's manifests, so no tool regenerates or prunes them. The Job's role can only
 create objects. It learns that one exists from the conflict that a dry run reports.
 
-A ConfigMap of the same name records that a key has existed, so that a deleted one is not generated again.
+A ConfigMap of the same name records that a key has existed, so that its deletion is noticed.
 """
 
 import json
@@ -67,8 +67,10 @@ def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str | None) -> 
     """The record comes last, so that an interrupted Job can be repeated."""
     note = f"The Secret {secret['metadata']['name']} has existed. kvraft uses this to detect its loss."
     record = {"kind": "ConfigMap", "metadata": secret["metadata"], "data": {"note": note}}
-    if error_if_lost and exists(record) and not exists(secret):
-        sys.exit(error_if_lost)
+    if exists(record) and not exists(secret):
+        if error_if_lost:
+            sys.exit(error_if_lost)
+        print(f"WARNING: the Secret {secret['metadata']['name']} was deleted, and gets a new key")
     ensure(secret | {"stringData": signing_key() if kind == "signing" else {"key": secrets.token_hex(32)}})
     ensure(record)
 

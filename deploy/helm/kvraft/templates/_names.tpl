@@ -11,6 +11,11 @@
 {{- end }}
 {{- end }}
 
+{{/* The release and the chart's alias, which identify an installation whatever its `fullnameOverride`. */}}
+{{- define "kvraft.owner" -}}
+{{ .Release.HelmName }}/{{ .Chart.Name }}
+{{- end }}
+
 {{/* The selector of cell 0 is immutable and has no cell label, so further cells use another name. */}}
 {{- define "kvraft.selector" -}}
 app.kubernetes.io/name: kvraft{{ if .cell }}-cell{{ end }}

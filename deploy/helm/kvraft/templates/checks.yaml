@@ -117,16 +117,18 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- /* Under another name, the nodes would get new volumes. A parent can also have this chart again, under an alias. */}}
+{{- /*
+Under another name, the nodes would get new volumes. A parent can also have this chart again, under an alias.
+Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+*/}}
 {{- define "kvraft.checkName" }}
 {{- if and .Release.IsUpgrade (not (lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvraft.name" .))) }}
 {{- range (lookup "apps/v1" "StatefulSet" .Release.Namespace "").items }}
 {{- $labels := dig "spec" "selector" "matchLabels" dict . }}
-{{- $annotations := dig "metadata" "annotations" dict . }}
-{{- $isOfRelease := eq (get $annotations "meta.helm.sh/release-name") $.Release.HelmName }}
-{{- $isOfChart := eq (get $annotations "kvraft/alias" | default "kvraft") $.Chart.Name }}
-{{- if and $isOfRelease $isOfChart (eq (get $labels "app.kubernetes.io/name") "kvraft") }}
-{{- fail (printf "fullnameOverride cannot change, because the nodes would start without their data: set it to %s" (get $labels "app.kubernetes.io/instance")) }}
+{{- $instance := get $labels "app.kubernetes.io/instance" }}
+{{- $owner := dig "metadata" "annotations" "kvraft/owner" (printf "%s/%s" $instance $.Chart.Name) . }}
+{{- if and (eq $owner (include "kvraft.owner" $)) (eq (get $labels "app.kubernetes.io/name") "kvraft") }}
+{{- fail (printf "fullnameOverride cannot change, because the nodes would start without their data: set it to %s (docs/operating/kubernetes.md)" $instance) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -168,7 +170,7 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- /* After a restore or recovery, one pod must have the new data, and no other pod any. */}}
+{{- /* After a restore or recovery, one pod must have the new data, and no other pod any, except for a log that the recovery reads. */}}
 {{- define "kvraft.checkVolumes" }}
 {{- $name := include "kvraft.name" . }}
 {{- /* An ordinary upgrade needs no permission to read Jobs or claims. */}}
@@ -192,7 +194,7 @@ spec:
 {{- end }}
 {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
 {{- $claim := printf "data-%s-%d" $name $pod }}
-{{- if and $source (ne $pod $source) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
+{{- if and $source (ne $pod $source) (not (and $.Values.recover.pod (eq $claim (toString $.Values.recover.logFrom)))) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
 {{- fail (printf "the claim %s must be deleted first, because its data belongs to the earlier cluster (docs/operating/recovery.md)" $claim) }}
 {{- end }}
 {{- end }}

@@ -37,7 +37,7 @@ spec:
     - {name: tmp, emptyDir: {}}
     {{- include "kvraft.callerVolume" (list . "admin") | nindent 4 }}
     {{- if $issuer.generateKey }}
-    - {name: signing, secret: {secretName: {{ $name }}-signing-key}}
+    - {name: signing, secret: {secretName: {{ $name }}-signing-key, defaultMode: 0440}}
     {{- end }}
 {{- end }}
 

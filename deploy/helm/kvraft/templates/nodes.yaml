@@ -8,11 +8,9 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-  annotations: # for checks.yaml
+  annotations: # for checks.yaml and the guard Job
     kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}
-    {{- if ne .Chart.Name "kvraft" }}
-    kvraft/alias: {{ .Chart.Name | quote }}
-    {{- end }}
+    kvraft/owner: {{ include "kvraft.owner" . | quote }}
 spec:
   replicas: {{ if include "kvraft.runsNodes" . }}{{ .Values.replicas }}{{ else }}0{{ end }}
   serviceName: {{ $name }}-nodes

@@ -5,6 +5,8 @@
 {{- $prefix := include "kvraft.valuesPrefix" $ }}
 {{- if gt (int .) (int $.Values.replicas) }}
 {{- fail (printf "recover.pod is %v, but the cell has %v pods" . $.Values.replicas) }}
+{{- else if eq (toString $.Values.recover.logFrom) (printf "data-%s-%v" (include "kvraft.name" $) .) }}
+{{- fail "recover.logFrom is the survivor's own claim: name that of the damaged node" }}
 {{- else if and $.Values.recover.acceptDataLoss $.Values.invitations }}
 {{- fail (printf "a recovery creates a new cluster: remove %sinvitations and set %sfounders to the number of replicas" $prefix $prefix) }}
 {{- end }}
@@ -24,6 +26,7 @@ spec:
 
 {{- define "kvraft.recoverPod" }}
 {{- $pod := .Values.recover.pod }}
+{{- $logFrom := and .Values.recover.acceptDataLoss .Values.recover.logFrom }}
 metadata:
   labels: {kvraft/recover: {{ .Release.Name | quote }}}
 spec:
@@ -39,12 +42,18 @@ spec:
       {{- if .Values.recover.acceptDataLoss }}
       command: [sh, -c, {{ .Files.Get "scripts/recover.sh" | include "kvraft.literal" }}, sh]
       env: [{name: CLUSTER_ID, value: {{ quote .Values.recover.acceptDataLoss }}}]
-      args: [recover, /data, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost]
+      args: [recover, /data, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost{{ if $logFrom }}, --log-from=/other{{ end }}]
       {{- else }}
       args: [inspect, /data, --check]
       {{- end }}
       {{- include "kvraft.nodeContainer" . | trim | nindent 6 }}
+        {{- if $logFrom }}
+        - {name: other, mountPath: /other}
+        {{- end }}
   volumes:
+    {{- with $logFrom }}
+    - {name: other, persistentVolumeClaim: {claimName: {{ quote . }}}}
+    {{- end }}
     - {name: data, persistentVolumeClaim: {claimName: data-{{ include "kvraft.name" . }}-{{ $pod }}}}
     {{- include "kvraft.nodeVolumes" . | trim | nindent 4 }}
 {{- end }}
