@@ -13,12 +13,12 @@ def main() -> None:
         sys.exit(
             "kvraft: servers need Linux (or macOS for development); on Windows use WSL. kvctl runs natively."
         )
-    is_server = sys.argv[1:2] in (["serve"], ["gateway"])
+    is_node_or_gateway = sys.argv[1:2] in (["serve"], ["gateway"])
     # Collections during the imports would take a tenth of the start-up time. Servers lower this later.
-    gc.set_threshold(1_000_000 if is_server else 50_000)
+    gc.set_threshold(1_000_000 if is_node_or_gateway else 50_000)
     from kvraft.process import signals
 
-    signals.handle(reloads=is_server)
+    signals.handle(is_server=_runs_until_stopped(sys.argv[1:]), reloads=is_node_or_gateway)
     # gRPC's core writes lines of its own to stderr, between ours, and waits until they are taken; what they
     # say comes as exceptions too.
     os.environ["GRPC_VERBOSITY"] = "NONE"
@@ -30,6 +30,18 @@ def main() -> None:
     from kvraft.commands.main import run
 
     sys.exit(run())
+
+
+def _runs_until_stopped(arguments: list[str]) -> bool:
+    """Returns whether a signal is a regular end of this command. It precedes the import of click."""
+    match arguments:
+        case ["gateway", *others]:
+            return "--check" not in others
+        case ["push", *others]:
+            return {"check", "test", "key"}.isdisjoint(others)
+        case ["serve" | "console" | "etcd" | "dev" | "demo", *_]:
+            return True
+    return False
 
 
 def import_structlog() -> None:

@@ -14,6 +14,7 @@ restore its cell into the running cluster. Its manifest has another format, whic
 from __future__ import annotations
 
 import json
+import stat
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -59,7 +60,7 @@ class CellSet:
     def read(cls, directory: Path) -> CellSet:
         """Reads the manifest. Raises BackupError, OSError."""
         path = directory / MANIFEST
-        if not path.is_file():
+        if not _is_file(path):
             raise BackupError(f"the directory has no {MANIFEST}: it is not a complete backup")
         try:
             document = text_files.parse_json(text_files.read_text(path))
@@ -85,7 +86,7 @@ class CellSet:
         if cell_id not in self.digests:
             raise BackupError(f"the backup has no cell {cell_id}, only {_listed(tuple(self.digests))}")
         path = self.directory / file_name(cell_id)
-        if not path.is_file():
+        if not _is_file(path):
             raise BackupError(f"{path.name} is missing")
         return path
 
@@ -99,6 +100,14 @@ class CellSet:
             raise BackupError(
                 f"{MANIFEST} lists the cells {_listed(tuple(self.digests))} of {_listed(part.cell_ids)}"
             )
+
+
+def _is_file(path: Path) -> bool:
+    """Raises OSError. Since Python 3.14, `Path.is_file` returns False for a file that is inaccessible."""
+    try:
+        return stat.S_ISREG(path.stat().st_mode)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
 
 
 def _listed(cell_ids: Sequence[int]) -> str:

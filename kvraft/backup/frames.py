@@ -201,7 +201,9 @@ class FrameReader:
             packed = self._sealed.open(number, packed)
         try:
             return zstd.ZstdDecompressor().decompress(packed, max_length=FRAME_BYTES_MAX)
-        except zstd.ZstdError:
+        except zstd.ZstdError as error:
+            if "Allocation error" in str(error):
+                raise MemoryError from error
             raise BackupError(f"the backup is damaged: part {number} cannot be decompressed") from None
 
 

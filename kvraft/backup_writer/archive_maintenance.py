@@ -34,6 +34,7 @@ from kvraft.machine.cells import directory
 from kvraft.machine.users.core import calendar_time
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
+from kvraft.process.children import IncompleteCheckError
 from kvraft.storage.data_directory import ARCHIVE_SCRATCH
 from kvraft.storage.errors import StorageError
 from kvraft.v1.cell_pb2 import CELL_STATE_REMOVED
@@ -243,8 +244,8 @@ class ArchiveMaintenance:
             if not jobs.may_copy(size_bytes):
                 return
             await self._replay(history, size_bytes)
-        except RequestError as error:
-            if error.reason is not Reason.NO_SPACE:
+        except (RequestError, IncompleteCheckError) as error:
+            if isinstance(error, RequestError) and error.reason is not Reason.NO_SPACE:
                 raise
             jobs.report(_TEST, error, is_lasting=True)
             self._retry_s = time.monotonic() + _RETRY_SURVEYS * self.survey_s

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 from collections.abc import Sequence
 from dataclasses import replace
 from io import BufferedReader
@@ -13,6 +12,8 @@ from pathlib import Path
 
 from kvraft.backup.errors import BackupError
 from kvraft.node.disk.jobs import Job
+from kvraft.process import children
+from kvraft.process.children import IncompleteCheckError
 from kvraft.process.directories import remove_tree
 
 _POLL_S = 0.1
@@ -22,7 +23,8 @@ async def run(job: Job, copy_bytes: int, scratch: Path, *arguments: object) -> N
     """Runs one test once its copy fits, and deletes `scratch`, also if it is cancelled. An argument may be an
     open file.
 
-    Raises BackupError if the test fails, RequestError (NO_SPACE) if it cannot run, and OSError."""
+    Raises BackupError if the test fails, RequestError (NO_SPACE) or IncompleteCheckError if it has no result,
+    and OSError."""
     while not job.account.may_copy(copy_bytes):  # noqa: ASYNC110 - other programs free space too
         await asyncio.sleep(_POLL_S)
     job.copy_bytes = copy_bytes
@@ -43,13 +45,17 @@ async def _execute(arguments: Sequence[object]) -> None:
     words = (
         f"/dev/fd/{each.fileno()}" if isinstance(each, BufferedReader) else str(each) for each in arguments
     )
-    with subprocess.Popen(  # noqa: ASYNC220, S603
-        [sys.executable, "-m", "kvraft.restore.rehearsal", *words],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        pass_fds=[file.fileno() for file in files.values()],
-        text=True,
-    ) as process:
+    try:
+        process = subprocess.Popen(  # noqa: ASYNC220, S603
+            [*children.command("kvraft.restore.rehearsal"), *words],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            pass_fds=[file.fileno() for file in files.values()],
+            text=True,
+        )
+    except OSError as error:
+        raise IncompleteCheckError(f"the test could not start: {error}") from error
+    with process:
         assert process.stdout is not None
         try:
             problem = await asyncio.to_thread(process.stdout.read)
@@ -57,7 +63,11 @@ async def _execute(arguments: Sequence[object]) -> None:
         finally:
             process.kill()
             await asyncio.to_thread(process.wait)  # it may be in a long fsync
+    for path, file in files.items():
+        problem = problem.replace(path, file.name)
+    problem = problem.strip()
+    if process.returncode == 1 and problem:  # Python also exits with 1 if an import fails, but prints nothing
+        raise BackupError(problem)
     if process.returncode:
-        for path, file in files.items():
-            problem = problem.replace(path, file.name)
-        raise BackupError(problem.strip() or f"exit code {process.returncode}")
+        cause = problem or children.describe_exit(process.returncode)
+        raise IncompleteCheckError(f"the test could not finish: {cause}")

@@ -339,6 +339,9 @@ def run() -> int:
     except OSError as error:
         click.echo(f"kvraft: {error}", err=True)
         code = exit_codes.UNEXPECTED
+    except MemoryError:
+        click.echo("kvraft: out of memory", err=True)
+        code = exit_codes.UNEXPECTED
     except BaseException:  # noqa: BLE001 - the end of the process
         traceback.print_exc()
         click.echo(

@@ -9,6 +9,7 @@ Modules:
     heap              garbage collection, and returning free memory
     descriptors       limits on open files and core dumps
     directories       durable creation of directories and their entries
+    children          checks that run in a child process
     tasks             concurrent calls that end together
     supervisor        systemd notifications
     reload_socket     the result of `systemctl reload`

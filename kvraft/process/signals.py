@@ -1,7 +1,8 @@
 """Handles SIGTERM, SIGINT and SIGHUP for the whole life of the process.
 
-Before `on_stop` is called, a signal exits with code 0. Afterwards, the first signal starts a graceful
-shutdown, and the second exits immediately with 128 plus the signal number.
+Before `on_stop` is called, a signal exits a server with code 0. Afterwards, the first signal starts a
+graceful shutdown, and the second exits immediately with 128 plus the signal number. That is also the code of
+any other command, such as a check or a restore, which has not succeeded if it is interrupted.
 
 In a node or gateway without a terminal, SIGHUP reloads instead. One that arrives before `on_reload` is called
 is deferred. Under `nohup`, SIGHUP never stops a process, but still reloads.
@@ -29,6 +30,7 @@ STOP = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 class _State:
     on_stop: Callable[[], object] | None = None
     """Starts a graceful shutdown; None while there is nothing to shut down."""
+    is_server = True
     is_stopping = False
     ignores_repeats = False
     reloads = False
@@ -40,10 +42,11 @@ class _State:
 _state = _State()
 
 
-def handle(*, reloads: bool = False) -> None:
+def handle(*, is_server: bool = True, reloads: bool = False) -> None:
     """Installs the handlers. With `reloads`, SIGHUP stops the process only in a terminal, where it means that
     the terminal has closed."""
     is_nohup = signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
+    _state.is_server = is_server
     _state.reloads = reloads and (is_nohup or not os.isatty(0))
     for number in STOP:
         if number != signal.SIGHUP or _state.reloads or not is_nohup:
@@ -90,7 +93,7 @@ def _handle(number: int, _: FrameType | None) -> None:
             _state.on_reload()
         return
     if _state.on_stop is None:
-        os._exit(0)
+        os._exit(0 if _state.is_server else 128 + number)
     if not _state.is_stopping:
         _state.is_stopping = True
         _state.on_stop()

@@ -17,7 +17,15 @@ class UserPath(click.Path):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         """Raises BadParameter."""
-        return super().convert(os.path.expanduser(value), param, ctx)
+        path = os.path.expanduser(value)
+        if self.exists:
+            try:
+                os.stat(path)
+            except FileNotFoundError:
+                pass
+            except OSError as error:  # click would say that it does not exist
+                self.fail(f"{path} cannot be accessed: {error.strerror}", param, ctx)
+        return super().convert(path, param, ctx)
 
 
 EXISTING_FILE = UserPath(exists=True, dir_okay=False, path_type=Path)

@@ -3,6 +3,7 @@
 Modules:
 
     inspection     reads data directories
+    state_reader   the process in which it reads a state
     survivors      selects the most up-to-date state and log
     new_cluster    creates a single-node cluster from a surviving node
     numbering      the first revision of a restored or recovered cluster

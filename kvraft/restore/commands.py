@@ -17,7 +17,7 @@ from kvraft.api import text_files
 from kvraft.api.shard_ranges import parse_ranges
 from kvraft.config.flags import config_flags, read_flags_or_refuse
 from kvraft.config.settings import ServerConfig
-from kvraft.process.usage import EXISTING_FILE, check_python, refuse
+from kvraft.process.usage import EXISTING_FILE, UserPath, check_python, refuse
 
 if TYPE_CHECKING:
     from kvraft.restore.options import Options
@@ -93,7 +93,7 @@ def _digests(_context: click.Context, _parameter: click.Parameter, texts: Sequen
     return {each[:-65]: bytes.fromhex(each[-64:]) for each in texts}
 
 
-_data_directory = click.Path(exists=True, file_okay=False, path_type=Path)
+_data_directory = UserPath(exists=True, file_okay=False, path_type=Path)
 
 
 @click.command()
@@ -113,7 +113,8 @@ def inspect(directories: tuple[Path, ...], check: bool, output: str) -> None:
     This command is read-only and also works on copies. LAST is the last log entry. APPLIED is the last entry
     in the state file; compare REVISION and DIGEST only at equal APPLIED. Given several directories, it names
     the most up-to-date one, and what a recovery would lose. Include damaged nodes, because their logs count.
-    Damage is reported with the exit code that `kvraft serve` would return.
+    Damage is reported with the exit code that `kvraft serve` would return. Code 5 means that the check could
+    not finish, and says nothing about the data.
 
     \b
     kvraft inspect /var/lib/kvraft
@@ -180,7 +181,7 @@ def recover(
 
 
 @click.command()
-@click.argument("backup", type=click.Path(exists=True, path_type=Path), required=False, metavar="[FILE]")
+@click.argument("backup", type=UserPath(exists=True, path_type=Path), required=False, metavar="[FILE]")
 @click.option(
     "--until",
     metavar="TIME|latest",
@@ -189,12 +190,12 @@ def recover(
 @click.option(
     "--encryption-key",
     "key_file",
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=EXISTING_FILE,
     help="File with the key that encrypted the backup (default with --until: `backup_key_file`).",
 )
 @click.option(
     "--erasures",
-    type=click.Path(exists=True, path_type=Path),
+    type=UserPath(exists=True, path_type=Path),
     multiple=True,
     help="Latest output of `kvctl audit export`, an erasure list, or the `backup_directory` with all lists. "
     "Users erased after the backup are erased again. Repeatable.",

@@ -9,22 +9,19 @@ from __future__ import annotations
 import contextlib
 import os
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
-from concurrent.futures.process import BrokenProcessPool
 from dataclasses import dataclass
-from multiprocessing import get_context
 from pathlib import Path
 
 from kvraft.machine.errors import UnknownCommandError
-from kvraft.machine.machine import read_revision
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind, Index, Standing, Term
+from kvraft.restore import state_reader
 from kvraft.storage.data_directory import FORMAT_VERSION, DataDirectory
 from kvraft.storage.errors import CorruptionError, DataDirectoryError, StorageError
 from kvraft.storage.interfaces import Applied, Identity, LogStorage, RecoveredLog
 from kvraft.storage.log import SegmentedLog
-from kvraft.storage.state import FIRST_GENERATION, examine_state
+from kvraft.storage.state import FIRST_GENERATION
 from kvraft.storage.state.generations import DAMAGED, generation_path
 from kvraft.storage.state.mismatch_file import read_mismatch
 
@@ -114,8 +111,8 @@ class Unreadable:
 
     @property
     def may_live(self) -> bool:
-        """Returns whether its node may have data that others lack: it is running, or another user can read
-        it."""
+        """Returns whether its node may have data that others lack: it is running, another user can read
+        it, or the check could not finish."""
         return self.exit_code != exit_codes.CORRUPTION
 
 
@@ -128,8 +125,12 @@ def inspect(path: Path, *, reads_all: bool = False) -> Found | Unreadable:
         return Unreadable(path=path, problem=str(error), exit_code=exit_codes.DATA_DIRECTORY_REFUSED)
     except CorruptionError as error:
         return Unreadable(path=path, problem=str(error), exit_code=exit_codes.CORRUPTION)
-    except (StorageError, OSError) as error:
-        return Unreadable(path=path, problem=str(error), exit_code=exit_codes.STORAGE_FAILURE)
+    except (StorageError, OSError, MemoryError) as error:
+        problem = (
+            f"the check could not finish: {str(error) or 'out of memory'}. This does not mean that the data "
+            "is damaged: fix the problem and run the command again"
+        )
+        return Unreadable(path=path, problem=problem, exit_code=exit_codes.STORAGE_FAILURE)
     except UnknownCommandError as error:
         return Unreadable(path=path, problem=str(error), exit_code=exit_codes.UNKNOWN_COMMAND)
 
@@ -148,7 +149,9 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found | Unreadable:
         installed = recovered.installed_snapshot
         generation = FIRST_GENERATION if installed is None else installed.generation
         try:
-            applied, revision, rows = _read_state_in_child(directory.state_directory, generation, reads_all)
+            applied, revision, rows = state_reader.read_in_child(
+                directory.state_directory, generation, reads_all=reads_all
+            )
         except CorruptionError as error:
             configuration = _configuration_after(log, recovered.base_index)
             found = Log(
@@ -187,23 +190,6 @@ def _configuration_after(log: LogStorage, index: Index) -> Configuration | None:
     """Returns the last configuration among the entries that follow `index`."""
     found = [entry.data for entry in entries_after(log, index) if entry.kind is EntryKind.CONFIGURATION]
     return Configuration.decode(found[-1]) if found else None
-
-
-def _read_state_in_child(
-    directory: Path, generation: int, reads_all: bool
-) -> tuple[Applied, int, int | None]:
-    """Reads the state in a child process, because LMDB maps its file, and a damaged one can crash the
-    reader."""
-    with ProcessPoolExecutor(max_workers=1, mp_context=get_context("spawn")) as reader:
-        try:
-            return reader.submit(_read_state, directory, generation, reads_all).result()
-        except BrokenProcessPool:
-            raise CorruptionError(f"{directory} is damaged: the process reading it crashed") from None
-
-
-def _read_state(directory: Path, generation: int, reads_all: bool) -> tuple[Applied, int, int | None]:
-    with contextlib.closing(examine_state(directory, generation)) as state:
-        return state.applied, read_revision(state), state.verify() if reads_all else None
 
 
 def _disk_bytes(directory: Path) -> int:

@@ -48,10 +48,24 @@ def restore(
     store: Store, config: ServerConfig, key: bytes, until_ms: int | None, options: Options
 ) -> Restored:
     """Like `restoring.restore`, to a time or, without one, to the end of the archive."""
-    keys = [key]
-    if config.backup_key_file is not None:  # it may be newer, and erasures are kept only under the newest
-        with contextlib.suppress(OSError):
-            keys.append(config.backup_key_file.read_bytes())
+    try:
+        # The node's key may be newer, and erasures are kept only under the newest.
+        own_keys = [] if config.backup_key_file is None else [config.backup_key_file.read_bytes()]
+    except OSError as unreadable:
+        try:
+            restored = _restore(store, config, [key], until_ms, options)
+        except AmbiguousError:
+            raise
+        except BackupError as error:  # without that key, sound files look unusable
+            raise OSError(f"backup_key_file cannot be read ({unreadable}). Without it, {error}") from error
+        warning = f"backup_key_file was not used, because it cannot be read: {unreadable}"
+        return replace(restored, warnings=[warning, *restored.warnings])
+    return _restore(store, config, [key, *own_keys], until_ms, options)
+
+
+def _restore(
+    store: Store, config: ServerConfig, keys: Sequence[bytes], until_ms: int | None, options: Options
+) -> Restored:
     for _ in range(_ATTEMPTS - 1):
         with contextlib.suppress(FileNotFoundError):
             return _Restore(Source(store, keys), config, options).run(until_ms)

@@ -3,8 +3,9 @@
     --backup FILE KEY_FILE SCRATCH
     LOCATION CLUSTER_NAME ENDPOINT REGION CELL KEY_FILE SCRATCH [HISTORY]
 
-It prints what is wrong, and then exits with 1. The node deletes the scratch directory. After a package
-upgrade, a running node of an earlier release starts this version, so the arguments must stay compatible.
+It prints what is wrong, and then exits with 1, or with 2 if the test could not finish. The node deletes the
+scratch directory. After a package upgrade, a running node of an earlier release starts this version, so the
+arguments must stay compatible.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ import contextlib
 import os
 import stat
 import sys
-import threading
+import traceback
 from pathlib import Path
 
 import structlog
 
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
+from kvraft.process import children
 from kvraft.process.descriptors import disable_core_dumps
 from kvraft.restore.replay import replay
 from kvraft.restore.restoring import check_invariants, rehearse
@@ -42,16 +44,11 @@ def _replay_archive(source: Source, key: bytes, scratch: Path, history_id: int |
         check_invariants(state, "the replayed state")
 
 
-def _exit_with_node() -> None:
-    os.read(0, 1)
-    os._exit(1)
-
-
 def _main(*arguments: str) -> int:
     os.nice(10)
     disable_core_dumps()
     if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
-        threading.Thread(target=_exit_with_node, daemon=True).start()
+        children.exit_with_parent()
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     try:
         match arguments:
@@ -64,8 +61,15 @@ def _main(*arguments: str) -> int:
                 _replay_archive(source, key, Path(scratch), int(history[0]) if history else None)
             case _:
                 raise BackupError(f"unexpected arguments: {' '.join(arguments)}")
-    except (BackupError, StorageError, OSError) as error:
+    except BackupError as error:
         sys.stdout.write(str(error))
+        return 1
+    except (StorageError, OSError, MemoryError, ImportError) as error:  # this machine has failed
+        sys.stdout.write(str(error) or "out of memory")
+        return 2
+    except Exception as error:  # noqa: BLE001 - a restore of these files would fail in the same way
+        traceback.print_exc()
+        sys.stdout.write(f"unexpected error: {type(error).__name__}")
         return 1
     return 0
 

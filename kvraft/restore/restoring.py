@@ -52,7 +52,7 @@ from kvraft.restore.new_cluster import begin_cluster, initial_members
 from kvraft.restore.options import Options
 from kvraft.restore.repairs import Repairs, users_in
 from kvraft.storage.data_directory import FORMAT_VERSION, MIGRATED_FORMATS, DataDirectory
-from kvraft.storage.errors import DataDirectoryError, StorageError
+from kvraft.storage.errors import DataDirectoryError
 from kvraft.storage.interfaces import Identity, StateReader
 from kvraft.storage.state import open_received, receive_state
 from kvraft.v1 import auth_pb2
@@ -240,15 +240,12 @@ def begin(
 
 def rehearse(file: Path, key: bytes | None, scratch: Path) -> None:
     """Restores a backup into temporary files and checks every invariant of the state. The directory `scratch`
-    is created and deleted. Raises BackupError, OSError."""
+    is created and deleted. Raises BackupError, StorageError, OSError."""
     with file.open("rb") as opened:
         backup = verify(opened, key)
     check_supported(backup)
-    try:
-        with _loaded(file, key, backup, scratch) as state:
-            check_invariants(state, str(file))
-    except StorageError as error:
-        raise BackupError(f"{file} cannot be loaded: {error}") from error
+    with _loaded(file, key, backup, scratch) as state:
+        check_invariants(state, str(file))
 
 
 def check_invariants(state: StateReader, name: str) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -20,6 +19,7 @@ from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.config.settings import ServerConfig
 from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
+from kvraft.media.settings import S3_SCHEME
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.restore import point_in_time, restoring, survivors
@@ -190,15 +190,28 @@ def restore_until(
 ) -> int:
     """Like `restore`, from the log archive in a directory or bucket. Without `until_ms`, to its end."""
     store = open_store(location, config.cluster_name, config.backup_s3_endpoint, config.backup_s3_region)
-    # The erasure lists of scheduled backups are written even while the archive is off or failing.
-    with contextlib.suppress(BackupError, OSError):
-        lists = lists_in([Path(location)] if Path(location).is_dir() else [], config.cluster_name)
-        options = replace(options, erasures=[*options.erasures, *lists])
 
     def run() -> Restored:
-        return point_in_time.restore(store, config, key_file.read_bytes(), until_ms, options)
+        lists = [*options.erasures, *_lists_beside_archive(location, config.cluster_name, options)]
+        key = key_file.read_bytes()
+        return point_in_time.restore(store, config, key, until_ms, replace(options, erasures=lists))
 
     return _report(run, str(store), config, options)
+
+
+def _lists_beside_archive(location: str, cluster_name: str, options: Options) -> list[Path]:
+    """Returns the erasure lists of scheduled backups, which are written even while the archive is off or
+    failing. Raises OSError if there may be some that cannot be found."""
+    if location.startswith(S3_SCHEME):
+        return []
+    try:
+        return lists_in([Path(location)] if Path(location).is_dir() else [], cluster_name)
+    except BackupError:  # there is none
+        return []
+    except OSError:
+        if options.accept_resurrection:
+            return []
+        raise
 
 
 def _report(run: Callable[[], Restored], source: str, config: ServerConfig, options: Options) -> int:

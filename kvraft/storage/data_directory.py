@@ -247,12 +247,12 @@ class DataDirectory:
 
 
 def is_in_use(path: Path) -> bool:
-    """Returns whether a node is running in the directory."""
+    """Returns whether a node is running in the directory. Raises OSError if that cannot be checked."""
     try:
         os.close(_lock_to_read(path))
     except DataDirectoryError:
         return True
-    except OSError:
+    except (FileNotFoundError, NotADirectoryError):
         return False
     return False
 

@@ -51,6 +51,13 @@ class _File(click.Path):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value == "":
             self.fail("the file name is empty.", param, ctx)
+        if self.exists and value != "-":
+            try:
+                os.stat(value)
+            except FileNotFoundError:
+                pass
+            except OSError as error:  # click would say that it does not exist
+                self.fail(f"{value} cannot be accessed: {error.strerror}.", param, ctx)
         return super().convert(value, param, ctx)
 
 

@@ -174,10 +174,10 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
 
     try:
         found = restore_points.find(location, s3_endpoint, s3_region)
+    except (FileNotFoundError, NotADirectoryError) as error:
+        refuse(f"cannot list {location}: {error}", "BACKUP_REFUSED")
     except OSError as error:
-        raise Failure(
-            f"cannot list {location}: {error}", exit_code=ExitCode.NOT_FOUND, reason="BACKUP_REFUSED"
-        ) from None
+        raise OSError(f"cannot list {location}: {error}") from None
     if not found:
         refuse(f"{location} holds no backups", "BACKUP_REFUSED")
     show_each(settings, found, _COLUMNS)
@@ -211,7 +211,7 @@ def verify(
     Reads the whole file and needs no cluster. Exits with code 1 if the file is corrupt, truncated, encrypted
     with a different key, or not a backup. For the directory of a sharded cluster, also verifies that every
     cell has a file and that all files belong to the same backup. Exits with code 10 if it is sound but
-    partial.
+    partial, and with code 2 if it cannot be read.
 
     FILE may also be a directory or s3://BUCKET[/PREFIX] that holds a log archive. The command then reads all
     files of the archive, lists the periods that are intact, and exits with code 1 if a file is unusable or
@@ -228,7 +228,7 @@ def verify(
     key, earlier = _read(encryption_key), [each.read_bytes() for each in old_keys]
     if not file.startswith("s3://"):
         path = PATH_THAT_EXISTS.convert(file, verify.params[0], click.get_current_context())
-        if not (path.is_dir() and (path.suffix == ".archive" or any(path.glob("*.archive")))):
+        if not (path.is_dir() and any(each.suffix == ".archive" for each in (path, *path.iterdir()))):
             _examine(settings, path, lambda each: with_any_key(partial(_verified, each), [key, *earlier]))
             return
         file = str(path)
@@ -251,6 +251,8 @@ def _verify_archives(
                 warn(f"{store}: {warning}")
             found, problems = found + periods, problems + [f"{store}/{each}" for each in faults]
     except OSError as error:
+        if not problems:  # code 1 would say that the archive is damaged
+            raise OSError(f"cannot read {location}, so it was not verified: {error}") from None
         problems.append(f"cannot read {location}: {error}")
     show_each(settings, found, _COLUMNS)
     for problem in problems[1:_PROBLEMS_SHOWN]:

@@ -12,6 +12,7 @@ from kvraft.backup.archive.histories import History
 from kvraft.backup.archive.lineage import are_related
 from kvraft.backup.archive.names import File, Kind, format_time
 from kvraft.backup.archive.reader import Downloads, concurrently
+from kvraft.backup.archive.store import Store
 from kvraft.backup.errors import BackupError, WrongKeyError
 from kvraft.backup.frames import FrameReader, with_any_key
 from kvraft.backup.parts import Backup, verify
@@ -43,16 +44,29 @@ def verify_history(
     history: History, downloads: Downloads, keys: Sequence[bytes], tell: Callable[[int], None]
 ) -> Verified:
     """`tell` receives the size of each file that has been read. Raises OSError."""
-    intact, problems, undecrypted = [], [], []
+    intact, problems, undecrypted, vanished = [], [], [], []
     for file, problem in concurrently(partial(_problem, downloads, keys), history.files):
         tell(file.size_bytes)
         if problem is None:
             intact.append(file)
+        elif isinstance(problem, FileNotFoundError):
+            vanished.append(file)
         elif isinstance(problem, WrongKeyError):
             undecrypted.append(file)
         else:
             problems.append(f"{file.name} is unusable: {problem}")
-    return Verified(intact, [*problems, *_gaps(history)], undecrypted)
+    if vanished:
+        _check_deleted(downloads.store, vanished)
+    return Verified([*intact, *vanished], [*problems, *_gaps(history)], undecrypted)
+
+
+def _check_deleted(store: Store, vanished: Sequence[File]) -> None:
+    """Raises OSError unless a node has deleted these files, because they had expired or were replaced."""
+    listing = store.listing()
+    if not listing:
+        raise OSError("the archive disappeared while it was being read")
+    if unread := [each.name for each in vanished if each.name in listing]:
+        raise OSError(f"{unread[0]} is listed, but could not be opened or downloaded")
 
 
 def unrelated(every: Sequence[History], results: Mapping[History, Verified]) -> list[History]:
@@ -105,7 +119,9 @@ def missing_cells(histories: Sequence[History]) -> Iterator[str]:
                 yield f"cell{cell_id} has no history that is known to belong to {home.folder}"
 
 
-def _problem(downloads: Downloads, keys: Sequence[bytes], file: File) -> BackupError | None:
+def _problem(
+    downloads: Downloads, keys: Sequence[bytes], file: File
+) -> BackupError | FileNotFoundError | None:
     try:
         try:
             with_any_key(partial(_read, downloads, file), keys)
@@ -116,8 +132,8 @@ def _problem(downloads: Downloads, keys: Sequence[bytes], file: File) -> BackupE
             return WrongKeyError(str(error))
     except BackupError as error:
         return BackupError(str(error))
-    except FileNotFoundError:
-        pass  # it has just expired, or another file has replaced it
+    except FileNotFoundError as error:
+        return error
     finally:
         downloads.discard(file)
     return None

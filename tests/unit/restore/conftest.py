@@ -1,24 +1,16 @@
 from __future__ import annotations
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 
-from kvraft.restore import inspection
+from kvraft.restore import state_reader
 from tests.unit.restore.sites import world  # noqa: F401 - a fixture
-
-
-class InThisProcess(ThreadPoolExecutor):
-    """Reads sound states without the half second that a new process takes."""
-
-    def __init__(self, **_: object) -> None:
-        super().__init__(max_workers=1)
 
 
 @pytest.fixture(autouse=True)
 def _reads_here(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Reads sound states without the half second that a new process takes."""
     if "reads_apart" not in request.fixturenames:
-        monkeypatch.setattr(inspection, "ProcessPoolExecutor", InThisProcess)
+        monkeypatch.setattr(state_reader, "read_in_child", state_reader.read)
 
 
 @pytest.fixture

@@ -3,7 +3,15 @@
 # pods cannot bootstrap an empty cluster after a restore that has failed.
 set -eu
 staging=$KVRAFT_DATA_DIR/unfinished-restore
-if [ -e "$KVRAFT_DATA_DIR/FORMAT" ]; then
+mkdir -p "$KVRAFT_DATA_DIR"
+# A listing fails on an I/O error, whereas `test -e` would report that the file is absent.
+listing=$(ls -A "$KVRAFT_DATA_DIR")
+names=$(echo "$listing" | tr '\n' /)
+has() {
+  case /$names/ in */"$1"/*) true ;; *) false ;; esac
+}
+# Only an interrupted restore leaves a log or a state that may be deleted.
+if has FORMAT || { ! has unfinished-restore && { has log || has state; }; }; then
   echo "this volume already holds a node: delete the cell's claims first (docs/operating/recovery.md)" >&2
   exit 4
 fi
