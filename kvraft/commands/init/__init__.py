@@ -6,6 +6,7 @@ Modules:
     deployment    the addresses and paths of nodes and gateways
     secrets       tokens, the backup and signing keys, and the contents of `initial_auth_file`
     files         writes the directories
+    unit_storage  lets a node's unit write to storage inside a system directory
     additions     reads an existing deployment, and adds a cell, node, gateway or push worker
     env_files     updates the endpoints in the env files
     shell_file    finds the assignments in such a file
