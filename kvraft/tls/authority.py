@@ -10,6 +10,7 @@ import ipaddress
 import os
 import re
 import shutil
+import stat
 import tempfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -164,7 +165,7 @@ class Authorities:
         results = {}
         for path, old in files.items():
             if (new := list(map(renewed, old))) != old:
-                replace_file(path, _with_certificates(path, new))
+                edit_file(path, _with_certificates(path, new))
             if new != old or path.name in _LEAF_FILES:
                 results[path] = new != old
         self._callers, self._peers = authorities
@@ -362,13 +363,34 @@ def _make_directory(path: Path) -> None:
 
 
 def replace_file(path: Path, data: bytes) -> None:
-    """Writes a file with mode 0600. The replacement is atomic, because a node may reload it at any time."""
+    """Writes a file atomically, because a node may reload it at any time. A new one has the mode 0600. An
+    existing one keeps its mode and owner, so that its process can still read it. Raises TlsError."""
     new = path.with_suffix(".new")
     try:
-        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        new.unlink(missing_ok=True)
+        with open(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
             file.write(data)
-            if os.geteuid() == 0 and path.exists():  # its process must still be able to read it
-                os.fchown(file.fileno(), path.stat().st_uid, path.stat().st_gid)
+            file.flush()
+            if path.exists() and not path.is_symlink():
+                _copy_permissions(path, file.fileno())
+            os.fsync(file.fileno())
         new.rename(path)
     except OSError as error:
         raise TlsError(f"{path} cannot be written: {error.strerror}") from None
+
+
+def edit_file(path: Path, data: bytes) -> None:
+    """Like `replace_file`, for a new version of the same contents: a symbolic link leads to it too."""
+    replace_file(path.resolve() if path.is_symlink() else path, data)
+
+
+def _copy_permissions(path: Path, descriptor: int) -> None:
+    present = path.stat()
+    mode = stat.S_IMODE(present.st_mode)
+    if path.name.endswith("-key.pem"):
+        mode &= ~stat.S_IRWXO
+    try:
+        os.fchown(descriptor, present.st_uid if os.geteuid() == 0 else -1, present.st_gid)
+    except PermissionError:  # the file gets this user's group, which had no access
+        mode &= ~stat.S_IRWXG
+    os.fchmod(descriptor, mode)

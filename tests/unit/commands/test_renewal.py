@@ -105,3 +105,14 @@ def test_the_script_installs_only_on_the_right_machine(
         for name in names
     }
     assert (tmp_path / "a/restarted").read_text() == "kvraft-gateway.service\n"
+
+
+def test_renewal_keeps_links_and_modes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    deploy(directory := tmp_path / "chat", monkeypatch, 360)
+    link, shared = directory / "service/client.pem", directory / "admin/client.pem"
+    link.symlink_to(target := link.rename(tmp_path / "client.pem"))
+    shared.chmod(0o640)
+    before = target.read_bytes(), shared.read_bytes()
+    assert renew(directory).exit_code == 0
+    assert (target.read_bytes() != before[0], shared.read_bytes() != before[1]) == (True, True)
+    assert (link.is_symlink(), shared.stat().st_mode & 0o777) == (True, 0o640)
