@@ -6,4 +6,5 @@ Modules:
     dev    runs a development cluster
     certs  `kvraft certs`
     init   `kvraft init`
+    apply  `kvraft apply`
 """

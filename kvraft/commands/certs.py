@@ -152,7 +152,9 @@ def renew(directory: Path, days: int) -> None:
         click.echo(f"renewed {path}" if is_renewed else f"skipped {path}, which is from another CA")
     click.echo(f"\nProcesses that run from {directory} reload their files. Give the others the new ones.")
     if scripts:
-        click.echo("With systemd, run this for each machine:")
+        click.echo(
+            f"With systemd, run `kvraft apply {shlex.quote(str(directory))}`, or this for each machine:"
+        )
     for each in scripts:
         click.echo(f"  {shlex.quote(str(each))} root@HOST")
 

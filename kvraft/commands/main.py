@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from kvraft.api import advice, recommended
+from kvraft.commands.apply.command import apply
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
@@ -323,7 +324,7 @@ def demo(data_dir: Path | None, *, cells: bool) -> None:
     sys.exit(demonstration.main(data_dir, cells=cells))
 
 
-for command in (certs, console, etcd, gateway, init, inspect, push, recover, restore):
+for command in (apply, certs, console, etcd, gateway, init, inspect, push, recover, restore):
     main.add_command(command)
 
 

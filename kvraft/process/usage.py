@@ -29,6 +29,7 @@ class UserPath(click.Path):
 
 
 EXISTING_FILE = UserPath(exists=True, dir_okay=False, path_type=Path)
+EXISTING_DIRECTORY = UserPath(exists=True, file_okay=False, path_type=Path)
 
 
 def check_python() -> None:

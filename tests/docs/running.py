@@ -9,6 +9,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -192,6 +193,13 @@ def commands_of(code: str) -> list[tuple[str, str]]:
                 command += "\n" + next(lines).removeprefix("> ")
         found.append((command, ""))
     return found
+
+
+def without_ssh(command: str) -> str:
+    """Returns the part of a documented command that runs on a node, for the current user and PATH."""
+    if command.startswith("ssh ") and command.endswith("'"):
+        command = shlex.split(command)[-1]
+    return re.sub(r"(ssh \S+ )?sudo (-u kvraft )?|/opt/kvraft/bin/", "", command)
 
 
 def looks_like(shown: str, printed: str) -> bool:

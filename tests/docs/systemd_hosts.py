@@ -1,4 +1,4 @@
-"""Machines with SSH and systemd, emulated as directories, for the `install.sh` of `kvraft init`.
+"""Machines with SSH and systemd, emulated as directories, for the shell scripts of `kvraft init`.
 
 Run as a program, this file stands in for `ssh`: it runs the command here, and moves the system paths in the
 archive on its standard input into the machine's directory.
@@ -63,7 +63,7 @@ def _command_of(machine: Path, unit: str) -> list[str]:
     for line in text.splitlines():
         match line.partition("="):
             case "ExecStart", _, value:
-                command = value
+                command = re.sub(r"^/bin/sh -c '.*; exec (.*)'$", r"\1", value)
             case "EnvironmentFile", _, path if not path.startswith("-"):
                 lines = Path(path).read_text().splitlines()
                 variables |= dict(each.replace('"', "").split("=", 1) for each in lines)
@@ -86,7 +86,7 @@ def _write_program(path: Path, code: str) -> None:
 
 
 def _ssh(root: str, destination: str, command: str) -> int:
-    machine = Path(root, destination.removeprefix("root@"))
+    machine = Path(root, destination.rpartition("@")[2])
     (machine / "etc/systemd/system").mkdir(parents=True, exist_ok=True)
     _write_program(machine / "opt/kvraft/bin/kvraft", f'exec {shlex.quote(sys.executable)} -m kvraft "$@"')
     moved = io.BytesIO()

@@ -22,9 +22,19 @@ from tests.docs.test_tutorial import Reader, have_status, say
 from tests.launcher import relay
 
 PAGE = ROOT / "docs" / "operating" / "deploying.md"
-COMMANDS_MAX = 10
+COMMANDS_MAX = 7
 THREE_MACHINES, ONE_MACHINE = (each.code for each in blocks_of(PAGE) if each.code.startswith("kvraft init"))
 (APPLICATION,) = (each.code for each in blocks_of(PAGE) if each.code.startswith("sed"))
+(FIRST_MESSAGE,) = (each.code for each in blocks_of(PAGE) if each.code.startswith("python - <<"))
+INSTALL_SCRIPTS = """\
+chat/node1/install.sh root@127.0.0.11
+chat/node2/install.sh root@127.0.0.12
+chat/node3/install.sh root@127.0.0.13
+chat/gateway/install.sh root@localhost
+. chat/admin/env
+kvctl health --wait --timeout 60
+"""
+"""They take the place of `kvraft apply`, which tests/machines runs."""
 pytestmark = [*NEEDS_CHROMIUM]
 
 
@@ -59,8 +69,6 @@ class Workstation:
 
 def localized(text: str, ports: dict[str, int]) -> str:
     """Replaces the page's addresses with loopback addresses and free ports."""
-    text = re.sub(r"root@10\.0\.0\.(\d)", r"root@127.0.0.1\1", text)
-    text = text.replace("root@chat.example.org", "root@localhost")
     text = re.sub(r"10\.0\.0\.(\d)(:7001)?", rf"127.0.0.1\1:{ports['7001']}", text)
     text = text.replace("--gateway chat.example.org", "--systemd --gateway chat.example.org")
     text = text.replace("chat.example.org", "localhost:7007").replace("chat localhost", "chat localhost:7001")
@@ -69,18 +77,15 @@ def localized(text: str, ports: dict[str, int]) -> str:
 
 async def deploy(workstation: Workstation, block: str) -> None:
     init, *others = block.splitlines()
-    assert (
-        len(others) + len(["kvraft init", "sed", "python server.py", "kvraft init --add push"])
-        <= COMMANDS_MAX
-    )
     code, printed = await workstation.run(f"{init} --metrics-port {free_ports(4)[0]}")
     assert code == 0, printed
-    assert [each.strip() for each in printed.splitlines()[-len(others) :]] == others
-    for line in others:
+    assert "".join(f"  {each}\n" for each in others) in printed
+    uses_systemd = others[0].startswith("kvraft apply")
+    for line in INSTALL_SCRIPTS.splitlines() if uses_systemd else others:
         code, printed = await workstation.run(line)
         assert code == 0, f"{line}\n{printed}"
-    if "install.sh" in others[0]:
-        code, printed = await workstation.run(others[0])
+    if uses_systemd:
+        code, printed = await workstation.run(INSTALL_SCRIPTS.splitlines()[0])
         assert (code, "nothing was installed" in printed) == (1, True), printed
 
 
@@ -110,10 +115,21 @@ async def chat(reader: Reader, browser: Browser, workstation: Workstation, *, is
     (port,) = free_ports(1)
     code, printed = await workstation.run(f"kvraft init chat --add push 127.0.0.1 --metrics-port {port}")
     assert code == 0, printed
-    assert await succeeds(printed.splitlines()[-1].strip())
+    assert await succeeds(
+        printed.splitlines()[-1].strip() if is_local else "chat/push/install.sh root@127.0.0.1"
+    )
     ready = f"curl -s --noproxy 127.0.0.1 --fail http://127.0.0.1:{port}/readyz"
     await eventually(lambda: succeeds(ready), "the push worker leases with its own token")
     assert browser.faults == []
+    if not is_local:
+        assert await succeeds(localized(FIRST_MESSAGE, reader.ports), "ann: Hello, Bob")
+
+
+def test_few_commands_lead_to_a_first_message() -> None:
+    codes = [each.code for each in blocks_of(PAGE)]
+    before = "".join(codes[: codes.index(FIRST_MESSAGE)])
+    assert not re.search(r"[;|&]", before)
+    assert len([*before.splitlines(), FIRST_MESSAGE]) <= COMMANDS_MAX
 
 
 @pytest.mark.sampled

@@ -57,7 +57,7 @@ class Workstation(ExitStack):
         ran = subprocess.run(
             ["sh", "-ec", self._sourced + line],
             cwd=self.root,
-            env=os.environ | {"PATH": path},
+            env=os.environ | {"PATH": path, "USER": "operator"},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
@@ -140,8 +140,9 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
     until(lambda: not any(each.learner for each in admin.cluster.status().members), "node 2 votes")
     adding = re.sub(r" 10\.0\.1\.[23](:7002)?", "", documented("sharding.md", "--add cell"))
     adding = adding.replace("10.0.1.1:7002", f"127.0.0.13:{shell.port + 1}").replace(" 10.0.1.1", f" {other}")
-    for command, _ in commands_of(adding.replace("@10.0.1.1", "@127.0.0.13")):
-        if "10.0.1." not in command and "shard apply" not in command:  # one node and one shard suffice
+    adding = adding.replace("kvraft apply chat", "chat/cell1/node1/install.sh root@127.0.0.13")
+    for command, _ in commands_of(adding):
+        if "shard apply" not in command:  # one node and one shard suffice
             shell.run(command)
     admin.cells.move(shard_of("bob"), 1)
     until(lambda: not admin.cells.shard_map().moves, "the shard has moved")
@@ -165,7 +166,9 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
     )
     assert len(commands) <= 6
     for command, shown in commands:
-        if not command.startswith(("scp", "chat/gateway")):  # test_deploying.py installs a gateway
+        if not command.startswith(
+            ("scp", "kvraft apply chat gateway")
+        ):  # test_deploying.py installs a gateway
             printed = shell.run(command.replace("0,1,2", "0,1"))
             assert looks_like(shown, printed), printed
 

@@ -47,6 +47,7 @@ _GUIDES = {
 }
 _COMMANDS = {
     "init": "operating/deploying.md",
+    "apply": "operating/deploying.md",
     "gateway": "clients/rest.md",
     "etcd": "clients/etcd.md",
     "console": "operating/console.md",

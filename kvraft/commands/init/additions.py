@@ -11,7 +11,7 @@ import re
 import shlex
 import shutil
 import tomllib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import replace
 from itertools import count
@@ -37,7 +37,7 @@ from kvraft.commands.init.deployment import (
     endpoints_of,
 )
 from kvraft.config.values import FORMER_KEYS
-from kvraft.tls.authority import Authorities, hosts_of, node_directory, replace_file
+from kvraft.tls.authority import Authorities, edit_file, hosts_of, node_directory
 from kvraft.tls.files import TlsFiles
 
 _TIMEOUT_S = 30.0
@@ -53,7 +53,7 @@ class Existing:
     def __init__(self, directory: Path, metrics_port: int | None, planned: Sequence[Address] = ()) -> None:
         """`metrics_port` is the first one for new processes; None: as for the existing nodes. For
         `planned`, see `Ports`."""
-        self._directory = directory
+        self.directory = directory
         found = _find(directory, r"(cell\d+/)?node\d+/kvraft\.toml")
         self.nodes = sorted(map(_read_node, found), key=lambda each: (each.cell, each.id))
         if not self.nodes:
@@ -63,8 +63,9 @@ class Existing:
         self.gateways = [_read_gateway(each) for each in _find(directory, r"gateway\d*/gateway\.toml")]
         self._authorities = Authorities(directory)
         self._uses_systemd = self.nodes[0].uses_systemd
-        self._push_files = _find(directory, r"push\d*/push\.toml")
-        reserved = [_port(_read_toml(each).get("metrics_address")) for each in self._push_files]
+        self.push_workers = [_read_push_worker(each) for each in _find(directory, r"push\d*/push\.toml")]
+        self.env_files = [directory / role / "env" for role in ("admin", "service")]
+        reserved = [each.metrics_port for each in self.push_workers]
         self._ports = Ports(
             uses_systemd=self._uses_systemd,
             nodes=self.nodes,
@@ -77,7 +78,7 @@ class Existing:
 
     def add_cell(self, hosts: Sequence[Address], cell: int | None) -> list[Node]:
         """Writes the founders of a cell. By default its ID follows all others, such as that of cell1.old."""
-        names = (re.match(r"cell(\d+)\b", each.name) for each in self._directory.iterdir() if each.is_dir())
+        names = (re.match(r"cell(\d+)\b", each.name) for each in self.directory.iterdir() if each.is_dir())
         used = {0, *(int(each[1]) for each in names if each), *(each.cell for each in self.nodes)}
         cell = max(used) + 1 if cell is None else cell
         if cell in used or not 0 < cell <= CELL_ID_MAX:
@@ -94,28 +95,41 @@ class Existing:
     def add_node(self, host: Address, cell: int) -> Node:
         """Adds a member to the running cell, which assigns its ID, and writes its directory."""
         if not (members := self._of_cell(cell)):
-            raise ValueError(f"{self._directory} has no node of cell {cell}")
+            raise ValueError(f"{self.directory} has no node of cell {cell}")
         (address,) = self._ports.for_nodes([host])
         return asyncio.run(self._invite(self._node(0, address, cell), members))
 
     def update_endpoints(self, added: Node) -> Iterator[str]:
         """Lists cell 0's nodes in the env files, and drops the nodes that have no subdirectory any more.
         Yields a report for each file."""
-        record, current = self._directory / _NODE_ADDRESSES, [str(each.address) for each in self.nodes]
-        founders = (each for node in self.nodes for each in settings_of(node).get("initial_members", ()))
-        ever = {*current, str(added.address), *(each["client_address"] for each in founders)}
-        ever.update(text_files.read_text(record).split() if record.exists() else ())
-        replace_file(record, "".join(f"{each}\n" for each in sorted(ever)).encode())
+        self.remember_addresses(known := {*self.known_addresses(), str(added.address)})
+        current = [str(each.address) for each in self.nodes]
         wanted = [str(each.address) for each in (*self.nodes, added) if not each.cell]
-        for role in ("admin", "service"):
-            yield env_files.update(self._directory / role / "env", current, wanted, ever)
+        for file in self.env_files:
+            yield env_files.update(file, current, wanted, known)
+
+    def known_addresses(self) -> set[str]:
+        """Returns the client addresses of all current and former nodes."""
+        record = self.directory / _NODE_ADDRESSES
+        founders = (each for node in self.nodes for each in settings_of(node).get("initial_members", ()))
+        return {
+            *(str(each.address) for each in self.nodes),
+            *(each["client_address"] for each in founders),
+            *(text_files.read_text(record).split() if record.exists() else ()),
+        }
+
+    def remember_addresses(self, addresses: Set[str]) -> None:
+        """Makes them `known_addresses` for good."""
+        record, text = self.directory / _NODE_ADDRESSES, "".join(f"{each}\n" for each in sorted(addresses))
+        if not record.exists() or text_files.read_text(record) != text:
+            edit_file(record, text.encode())
 
     def add_gateway(self, host: Address) -> Gateway:
         """Writes a gateway."""
         if not self.gateways:
-            raise ValueError(f"{self._directory} has no gateway/gateway.toml to copy")
+            raise ValueError(f"{self.directory} has no gateway/gateway.toml to copy")
         model = self.gateways[0]
-        directories = (self._directory / f"gateway{number}" for number in count(2))
+        directories = (self.directory / f"gateway{number}" for number in count(2))
         gateway = Gateway(
             directory=next(each for each in directories if not each.exists()),
             address=self._ports.for_gateway(host),
@@ -133,14 +147,14 @@ class Existing:
         """Writes a push worker, with a new token from the running cluster."""
         if host.port:
             raise ValueError("a push worker serves only metrics; set their port with --metrics-port")
-        directories = (self._directory / f"push{number if number > 1 else ''}" for number in count(1))
+        directories = (self.directory / f"push{number if number > 1 else ''}" for number in count(1))
         worker = PushWorker(
             directory=next(each for each in directories if not each.exists()),
             address=host,
             metrics_port=self._ports.for_metrics(self._metrics_port),
             uses_systemd=self._uses_systemd,
         )
-        model = self._push_files[0].parent if self._push_files else None
+        model = self.push_workers[0].directory if self.push_workers else None
         contact = f"https://{(self.gateways[0] if self.gateways else worker).address}".rpartition(":")[0]
         defaults = settings_of(self.nodes[0]).get("defaults")
         with _creating(worker.directory):
@@ -162,7 +176,7 @@ class Existing:
                 note = f"kvraft init: {worker.directory.name}"
                 return (await client.auth.create_token(PUSH_PRINCIPAL, days=days, note=note)).token
             except KvraftError as error:
-                admin = self._directory / "admin"
+                admin = self.directory / "admin"
                 raise ValueError(f"cannot create a token with the credentials in {admin}: {error}") from None
 
     def _endpoints(self) -> str:
@@ -171,14 +185,14 @@ class Existing:
         return endpoints_of([each for each in self.nodes if each.cell in cells])
 
     def _admin(self, members: Sequence[Node]) -> Client:
-        admin = self._directory / "admin"
+        admin = self.directory / "admin"
         tls = TlsFiles(
             ca_file=admin / "ca.pem", cert_file=admin / "client.pem", key_file=admin / "client-key.pem"
         )
         return Client(endpoints_of(members), tls=tls, token=admin / "token", timeout_s=_TIMEOUT_S)
 
     async def _invite(self, node: Node, members: Sequence[Node]) -> Node:
-        admin = self._directory / "admin"
+        admin = self.directory / "admin"
         settings, copies = _inherited(members[0])
         async with self._admin(members) as client:
             try:
@@ -189,9 +203,7 @@ class Existing:
                     "shows it, remove it before you retry"
                 ) from None
             member_id = added.member.id
-            node = replace(
-                node, id=member_id, directory=node_directory(self._directory, member_id, node.cell)
-            )
+            node = replace(node, id=member_id, directory=node_directory(self.directory, member_id, node.cell))
             try:
                 with _creating(node.directory):
                     files.write_node(self._authorities, node, settings, copies, invitation=added.invitation)
@@ -208,7 +220,7 @@ class Existing:
 
     def _node(self, node_id: int, address: Address, cell: int) -> Node:
         return Node(
-            directory=node_directory(self._directory, node_id, cell),
+            directory=node_directory(self.directory, node_id, cell),
             address=address,
             metrics_port=self._ports.for_metrics(self._metrics_port, address),
             uses_systemd=self._uses_systemd,
@@ -236,7 +248,7 @@ def _find(directory: Path, pattern: str) -> list[Path]:
 
 def settings_of(process: Node | Gateway) -> dict[str, Any]:
     """Reads its configuration file. Raises ValueError, OSError."""
-    return _read_toml(process.directory / ("kvraft.toml" if isinstance(process, Node) else "gateway.toml"))
+    return read_toml(process.directory / ("kvraft.toml" if isinstance(process, Node) else "gateway.toml"))
 
 
 def _inherited(model: Node | Gateway) -> tuple[dict[str, Any], dict[str, bytes]]:
@@ -264,18 +276,30 @@ def _reading(file: Path) -> Iterator[None]:
         raise ValueError(f"{file}: {error}") from None
 
 
-def _read_toml(file: Path) -> dict[str, Any]:
+def read_toml(file: Path) -> dict[str, Any]:
+    """Returns a configuration, with the current names of its keys. Raises ValueError, OSError."""
     with _reading(file):
         table = tomllib.loads(text_files.read_text(file))
     return {FORMER_KEYS.get(key.lower(), key.lower()): value for key, value in table.items()}
 
 
-def _read_node(file: Path) -> Node:
-    settings, variables = _read_toml(file), file.with_name("node.env")
+def read_variables(file: Path) -> dict[str, str]:
+    """Reads an environment file of systemd. Raises ValueError, OSError."""
+    variables = {}
     with _reading(file):
-        for word in shlex.split(text_files.read_text(variables), comments=True) if variables.exists() else ():
-            name, _, value = word.partition("=")
-            settings[name.removeprefix("KVRAFT_").lower()] = value
+        for line in text_files.read_text(file).splitlines():
+            name, sign, value = line.strip().partition("=")
+            if sign and not name.startswith(("#", ";")):
+                variables[name.strip()] = " ".join(shlex.split(value, comments=True))
+    return variables
+
+
+def _read_node(file: Path) -> Node:
+    settings, variables = read_toml(file), file.with_name("node.env")
+    with _reading(file):
+        for name, value in read_variables(variables).items() if variables.exists() else ():
+            if name != "KVRAFT_INITIAL_MEMBERS":  # a restore writes the same list to both files
+                settings[name.removeprefix("KVRAFT_").lower()] = value
         if "join" in settings:
             invitation = Invitation.decode(str(settings["join"]))
             node_id, address = invitation.node_id, invitation.client_address
@@ -295,7 +319,7 @@ def _read_node(file: Path) -> Node:
 
 
 def _read_gateway(file: Path) -> Gateway:
-    settings = _read_toml(file)
+    settings = read_toml(file)
     with _reading(file):
         host, port = parse_address(settings["listen"])
         if host in ("::", "0.0.0.0"):  # noqa: S104 - only its certificate has its name
@@ -306,6 +330,19 @@ def _read_gateway(file: Path) -> Gateway:
             metrics_port=_port(settings.get("metrics_address")),
             uses_systemd=file.with_name("gateway.env").exists(),
         )
+
+
+def _read_push_worker(file: Path) -> PushWorker:
+    """Its host is empty or a wildcard, unless it serves metrics at an IP address."""
+    address = read_toml(file).get("metrics_address")
+    with _reading(file):
+        host, port = ("", 0) if address is None else parse_address(address)
+    return PushWorker(
+        directory=file.parent,
+        address=Address(host, 0),
+        metrics_port=port,
+        uses_systemd=file.with_name("install.sh").exists(),
+    )
 
 
 def _port(address: str | None) -> int:

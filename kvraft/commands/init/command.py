@@ -28,11 +28,11 @@ from kvraft.commands.init.deployment import (
 )
 from kvraft.config.settings import flag
 from kvraft.config.values import KEYS, read_directory
-from kvraft.process.usage import EXISTING_FILE, refuse
+from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
 _ISSUER = recommended.values("issuer", recommended.LATEST)
-_SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region"}
+_SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region", "wheels"}
 _RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
 _SITE_FLAGS = {
     "cluster_name",
@@ -78,6 +78,11 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @click.option("--encryption-key", type=EXISTING_FILE, help="With --from: the key of that archive.")
 @click.option("--s3-endpoint", metavar="URL", help="With --from: its server, unless that is Amazon S3.")
 @click.option("--s3-region", metavar="REGION", help="With --from: the region of its bucket.")
+@click.option(
+    "--wheels",
+    type=EXISTING_DIRECTORY,
+    help="With --from: first install the wheels in this directory on the nodes, as `kvraft apply` does.",
+)
 @click.option(
     "--history",
     metavar="ID",
@@ -188,7 +193,7 @@ def init(*, directory: str, add: str | None, restore: str | None, **flags: Any) 
 
     Writes certificates for mTLS, the configuration of each node and a gateway, and admin and service tokens.
     The cluster requires authentication from its first request, and writes encrypted backups. Prints the
-    commands that start it.
+    commands that start it: with systemd, `kvraft apply`.
 
     Each HOST is the DNS name or IP address of one node, with an optional client port (default: 7001). The
     peer port is the next one.
@@ -343,6 +348,8 @@ def _restore_from(
         original.check_apart(existing.nodes, [str(each) for each in stores if each])
         if existing.nodes[0].uses_systemd:
             undo.pop_all()  # the machines get its certificates, so another attempt needs the same directory
+        if flags["wheels"] is not None:
+            _install(existing.nodes, path, flags)
         arguments, is_dry_run = [*original.flags(existing.nodes), *passed], flags["dry_run"]
         restoring.restore(path, existing.nodes, arguments, None, flags["ssh_user"], is_dry_run=is_dry_run)
         if is_dry_run:
@@ -350,6 +357,20 @@ def _restore_from(
         undo.pop_all()
     (path / _UNFINISHED).unlink(missing_ok=True)
     return Instructions(shown).for_new_site(existing.nodes, existing.gateways)
+
+
+def _install(nodes: Sequence[Node], directory: Path, flags: dict[str, Any]) -> None:
+    """Prepares new machines for a restore. Raises ValueError, OSError."""
+    from kvraft.commands.apply import applying
+    from kvraft.commands.apply.report import Report
+    from kvraft.commands.apply.site import FailedError, RefusedError
+
+    names = [str(each.directory) for each in nodes]
+    request = applying.Request(directory=directory, names=names, ssh_user=flags["ssh_user"])
+    try:
+        applying.install(request, Report(is_dry_run=flags["dry_run"]), flags["wheels"], timeout_s=None)
+    except (FailedError, RefusedError) as error:
+        raise ValueError(f"{error}\nCorrect the cause, and repeat this command without the hosts") from None
 
 
 def _check_unused(names: Set[str], mode: str) -> None:

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvraft.api import text_files
 from kvraft.api.addresses import is_loopback, parse_address
 from kvraft.config.values import SOCKET_PATH_BYTES_MAX
 
 BACKUP_KEY = "backup.key"
 HOOK_SECRET = "hook.secret"  # noqa: S105 - a file name
+HOST = "host"
+"""The file with the SSH destination of a process. A node needs none, because it has an address."""
 POLICY = "policy.toml"
+WHEELS = "wheels"
+"""The subdirectory with the software that `kvraft apply` installs."""
 ETC = Path("/etc/kvraft")
 CLIENT_PORT = 7001
 HTTPS_PORT = 443
@@ -159,6 +165,17 @@ class Deployment:
 def endpoints_of(nodes: Sequence[Node]) -> str:
     """Returns the value of KVRAFT_ENDPOINTS."""
     return ",".join(str(each.address) for each in nodes)
+
+
+def destination_of(directory: Path, host: str, ssh_user: str | None) -> str:
+    """Returns the SSH destination of a process: that in its `HOST` file, or else `host`. Raises ValueError,
+    OSError."""
+    file = directory / HOST
+    if file.exists():
+        host = text_files.read_text(file).strip()
+    if not re.fullmatch(r"\w[^\s*]*", host) or host == "0.0.0.0":  # noqa: S104
+        raise ValueError(f"the machine of {directory.name} is unknown: write its [USER@]HOST to {file}")
+    return host if ssh_user is None or "@" in host else f"{ssh_user}@{host}"
 
 
 def is_one_machine(nodes: Sequence[Address]) -> bool:

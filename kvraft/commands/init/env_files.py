@@ -1,4 +1,4 @@
-"""`--update-env`: edits `KVRAFT_ENDPOINTS` in a shell file that an operator may have changed."""
+"""Edits `KVRAFT_ENDPOINTS` in a shell file that an operator may have changed."""
 
 from __future__ import annotations
 
@@ -9,14 +9,25 @@ from pathlib import Path
 
 from kvraft.api import text_files
 from kvraft.commands.init import shell_file
-from kvraft.tls.authority import replace_file
+from kvraft.tls.authority import edit_file
 
 _LITERAL = re.compile(r"""'[^']*'|"[^"$`\\]*"|[\w.:,/\[\]%-]*""")
 
 
 def update(file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]) -> str:
+    """Writes the result of `edited`, and returns its report. Raises ValueError, OSError."""
+    text, report = edited(file, current, wanted, former)
+    if text is not None:
+        edit_file(file, text.encode())
+    return report
+
+
+def edited(
+    file: Path, current: Collection[str], wanted: Sequence[str], former: Collection[str]
+) -> tuple[str | None, str]:
     """Adds the `wanted` addresses and drops the `former` ones, if the file lists one of the `current` nodes.
-    Other entries, such as a load balancer, stay. Returns a report. Raises ValueError, OSError."""
+    Other entries, such as a load balancer, stay. Returns the new text, if it differs, and a report. Raises
+    ValueError, OSError."""
     text, known = text_files.read_text(file) if file.exists() else "", {*current, *former}
     unedited = _unedited_lines(text, known)
     skipped = f"Skipped {file}.{unedited}" if unedited else f"Skipped {file}: it lists no known node."
@@ -25,20 +36,20 @@ def update(file: Path, current: Collection[str], wanted: Sequence[str], former: 
     if not is_plain or len({each.value for each in found}) != 1:
         if found and _names_any(text, current):
             raise ValueError(f"{file} does not set KVRAFT_ENDPOINTS once and to plain text; edit it by hand")
-        return skipped
-    listed = {_address(each): each for each in text_files.split_list(found[0].value.strip("'\""))}
-    nodes, dropped = set(map(_address, current)), set(map(_address, former))
+        return None, skipped
+    listed = {address_of(each): each for each in text_files.split_list(found[0].value.strip("'\""))}
+    nodes, dropped = set(map(address_of, current)), set(map(address_of, former))
     if nodes.isdisjoint(listed):
-        return skipped
-    nodes |= set(map(_address, wanted))
+        return None, skipped
+    nodes |= set(map(address_of, wanted))
     kept = {address: each for address, each in listed.items() if address in nodes or address not in dropped}
-    endpoints = ",".join([*kept.values(), *(each for each in wanted if _address(each) not in kept)])
+    endpoints = ",".join([*kept.values(), *(each for each in wanted if address_of(each) not in kept)])
     for each in reversed(found):
         text = text[: each.start] + shlex.quote(endpoints) + text[each.start + len(each.value) :]
-    replace_file(file, text.encode())
     others = ", ".join(each for address, each in kept.items() if address not in nodes)
     advice = f" It still lists {others}; delete any that is a former node." if others else ""
-    return f"Updated {file}.{advice}{_unedited_lines(text.replace(endpoints, ''), known)}"
+    report = f"Updated {file}.{advice}{_unedited_lines(text.replace(endpoints, ''), known)}"
+    return None if endpoints == ",".join(listed.values()) else text, report
 
 
 def _unedited_lines(text: str, nodes: Collection[str]) -> str:
@@ -63,5 +74,6 @@ def _own_assignments(text: str, nodes: Collection[str]) -> list[shell_file.Assig
     return [each for each in surest if len(surest) == 1 or _names_any(each.value, nodes)]
 
 
-def _address(endpoint: str) -> str:
+def address_of(endpoint: str) -> str:
+    """Returns the form in which endpoints are compared."""
     return endpoint.removeprefix("https://").removesuffix("/").lower()

@@ -17,6 +17,7 @@ from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
     HOOK_SECRET,
+    HOST,
     POLICY,
     Deployment,
     Gateway,
@@ -194,6 +195,7 @@ def write_gateway(
         _write(directory / name, data)
     if installed:
         _write(directory / "gateway.env", f"FLAGS=--config {ETC}/gateway.toml\n")
+        _write(directory / HOST, f"{gateway.address.host}\n")
         _copy_installer(directory, "kvraft-gateway.service", {})
 
 
@@ -221,7 +223,7 @@ def write_push_worker(
         create_p256(directory / "vapid.pem")
     else:
         text = text_files.read_text(model / "push.toml")
-        own = ("push.toml", "install.sh", "kvraft-push.service", *_PUSH_CREDENTIALS.values())
+        own = ("push.toml", "install.sh", "kvraft-push.service", HOST, *_PUSH_CREDENTIALS.values())
         shutil.copytree(model, directory, ignore=shutil.ignore_patterns(*own), dirs_exist_ok=True)
     settings = tomlkit.parse(text)
     settings.update(_PUSH_CREDENTIALS, endpoints=endpoints, metrics_address=worker.metrics.listen_http)
@@ -230,6 +232,7 @@ def write_push_worker(
     authorities.certify_caller(directory.name)
     _write(directory / "push.toml", tomlkit.dumps(settings))
     if worker.uses_systemd:
+        _write(directory / HOST, f"{worker.address.host}\n")
         _copy_installer(directory, "kvraft-push.service", {})
 
 

@@ -10,6 +10,7 @@ from kvraft.commands.init.additions import PUSH_PRINCIPAL, settings_of
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     POLICY,
+    WHEELS,
     Deployment,
     Gateway,
     Node,
@@ -61,7 +62,9 @@ class Instructions:
             *_prerequisites(node),
             "It votes once it has caught up.",
         ]
-        if not node.cell:
+        if not node.cell and node.uses_systemd:
+            summary.append("Then add it to the endpoints of your own services.")
+        elif not node.cell:
             rest = "any other env files" if updated_env else "the env files"
             summary.append(f"Then add it to the endpoints of your services and gateways, and in {rest}.")
         check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
@@ -167,8 +170,8 @@ class Instructions:
             return shlex.quote(str(self._path(process.directory) / name))
 
         if processes[0].uses_systemd:
-            yield "Install kvraft in /opt/kvraft on each machine, then run:"
-            yield from (f"  {path(each, 'install.sh')} root@{each.address.host}" for each in processes)
+            yield "To install it on the machines over SSH, run:"
+            yield f"  {self._apply()}"
             return
         hosts = [each.address for each in processes if isinstance(each, Node)] or [processes[0].address]
         yield f"Start each process{'' if is_one_machine(hosts) else ' on its host, from the same path'}:"
@@ -179,6 +182,10 @@ class Instructions:
                 yield f"  kvraft push --config {path(each, 'push.toml')} &"
             else:
                 yield f"  kvraft gateway --config {path(each, 'gateway.toml')} &"
+
+    def _apply(self) -> str:
+        flags = "" if (self._shown / WHEELS).exists() else " --wheels dist"
+        return f"kvraft apply {shlex.quote(str(self._shown))}{flags}"
 
     def _kvctl(self, *commands: str) -> list[str]:
         return [

@@ -29,10 +29,11 @@ import tomlkit
 from kvraft.api import text_files
 from kvraft.api.authorization import new_token
 from kvraft.commands.init.additions import settings_of
-from kvraft.commands.init.deployment import Node, is_one_machine
+from kvraft.commands.init.deployment import Node, destination_of, is_one_machine
 from kvraft.commands.init.secrets import PRINCIPALS
 from kvraft.config.values import FORMER_KEYS
-from kvraft.storage.data_directory import is_in_use, write_atomically
+from kvraft.storage.data_directory import is_in_use
+from kvraft.tls.authority import edit_file
 
 _SCRIPTS = ("install.sh", "restore.sh")
 _UNPACK = 'd=$(mktemp -d) && trap "rm -r \\"\\$d\\"" EXIT && mkdir "$d/in" && tar -xf - -C "$d/in"'
@@ -81,7 +82,7 @@ def restore(
     except ValueError as error:
         raise ValueError(f"{error}\nNo data was replaced") from None
     for role, token in tokens.items():
-        write_atomically(directory / role / "token", token.encode())
+        edit_file(directory / role / "token", token.encode())
     try:
         _replace(machines, cells, configs)
     except ValueError as error:
@@ -95,13 +96,22 @@ def _replace(machines: _Machines, cells: _Cells, configs: dict[Node, str]) -> No
         if tomllib.loads(text) == tomllib.loads(text_files.read_text(file)):
             machines.run(node, "swap", replaced)
             continue
-        machines.run(node, "swap", replaced, str(node.id), " ".join(_members(cells[node.cell])))
-        write_atomically(file, text.encode())
+        members = " ".join(_members(cells[node.cell]))
+        machines.run(node, "swap", replaced, str(node.id), members)
+        edit_file(file, text.encode())
         if node.uses_systemd:
-            text = text_files.read_text(file := node.directory / "node.env")  # noqa: PLW2901
-            write_atomically(file, re.sub("(?m)^KVRAFT_JOIN=.*", f"KVRAFT_NODE_ID={node.id}", text).encode())
+            _set_founder_variables(node, members)
     for node in (each for each in configs if each.uses_systemd):
         machines.run(node, "start")
+
+
+def _set_founder_variables(node: Node, members: str) -> None:
+    """Edits node.env as the step `swap` does on the machine, so that `kvraft apply` finds them equal."""
+    file = node.directory / "node.env"
+    lines = text_files.read_text(file).rstrip("\n").splitlines()
+    kept = [each for each in lines if not re.match("KVRAFT_(JOIN|NODE_ID|INITIAL_MEMBERS)=", each)]
+    own = [f"KVRAFT_NODE_ID={node.id}", f'KVRAFT_INITIAL_MEMBERS="{members}"']
+    edit_file(file, "".join(f"{each}\n" for each in (*kept, *own)).encode())
 
 
 def _members(nodes: Sequence[Node]) -> list[str]:
@@ -171,7 +181,7 @@ class _Machines:
         """Runs a step, and returns its output. Its errors go to stderr."""
         if node.uses_systemd:
             script = f'{_UNPACK} && sh "$d/in/restore.sh" {shlex.join(words)}'
-            command = ["ssh", f"{self._ssh_user}@{node.address.host}", script]
+            command = ["ssh", destination_of(node.directory, node.address.host, self._ssh_user), script]
             given, variables = self._tar(node), {}
         else:
             command, given = ["sh", "-s", *words], self._scripts["restore.sh"]

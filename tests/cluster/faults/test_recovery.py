@@ -189,10 +189,11 @@ def test_diverged_node_neither_leads_nor_serves(tmp_path: Path, *, is_leader: bo
             async with cluster.client() as client:  # of all nodes: the others answer
                 await client.kv.put(b"the others", b"go on")
                 assert (await client.kv.get(b"the others")).kv is not None
+            await follow(cluster, victim, "replaced-old", {})
             await follow(
                 cluster,
                 victim,
-                "kvraft.diverged",
+                "member reseed",
                 {"reseed 2": f"reseed {victim}", "node 2": f"node {victim}"},
             )
             async with cluster.client(victim) as client:

@@ -58,6 +58,7 @@ def test_lost_tokens_runbook_works(secured: Machines) -> None:
     token = secured.root / "root.token"
     token.unlink()  # KVRAFT_TOKEN_FILE still names it
     secured.follow(documented("recovery.md", "KVRAFT_LOCAL_SOCKET"))
+    secured.follow(documented("recovery.md", "token add root"))
     assert token.stat().st_mode & 0o777 == 0o600
 
 
@@ -79,7 +80,13 @@ def test_a_wrong_address_for_the_leader_can_be_corrected(machines: Machines) -> 
 
 
 def test_member_reseed_runbook_works(machines: Machines) -> None:
-    machines.follow(documented("recovery.md", "kvraft.diverged"), 2)
+    data = machines.root / "2/var"
+    (data / "lost+found").mkdir()
+    mount_point = data.stat().st_ino
+    machines.follow(documented("recovery.md", "replaced-old"), 2)
+    machines.follow(documented("recovery.md", "member reseed"), 2)
+    assert data.stat().st_ino == mount_point
+    machines.run("kvraft inspect /var/lib/kvraft/replaced-old", 2)
     assert_serves(machines, 2, voters=[1, 2, 3])
 
 
@@ -91,6 +98,7 @@ def test_backup_and_restore_runbook_works(machines: Machines) -> None:
     machines.follow(documented("recovery.md", "kvraft restore"))
     assert "CREDENTIALS_INVALID" in machines.run("! kvctl token list")
     machines.follow(documented("recovery.md", "KVRAFT_LOCAL_SOCKET"))
+    machines.follow(documented("recovery.md", "token add root"))
     machines.run("kvctl token add chat-1 > chat.token")
     for machine in (2, 3):
         machines.start(machine)

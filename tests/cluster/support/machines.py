@@ -19,7 +19,7 @@ from kvraft.local.child_nodes import loopback_members
 from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.running import commands_of, looks_like
+from tests.docs.running import commands_of, looks_like, without_ssh
 from tests.launcher import relay
 
 
@@ -90,7 +90,7 @@ class Machines:
 
     def run(self, command: str, machine: int = 1) -> str:
         """Runs one command, which must succeed, and returns its output."""
-        command = self._localize(command, machine)
+        command = self._localize(without_ssh(command), machine)
         match command.split():
             case ["export", *_]:
                 self._exports.append(command)
@@ -134,4 +134,4 @@ class Machines:
         text = re.sub(r"10\.0\.0\.(\d+|\$i)", "127.0.0.1", text)
         text = re.sub(r"/(etc|run|var)(?:/lib)?/kvraft", rf"{self.root}/{machine}/\1", text)
         text = re.sub(r"(chown|-o) kvraft\b", rf"\1 {os.getuid()}", text)
-        return text.replace("/mnt/backups", str(self.root)).removeprefix("sudo -u kvraft ")
+        return text.replace("/mnt/backups", str(self.root))

@@ -10,7 +10,7 @@ from kvraft.process import exit_codes
 from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, Cluster
 from tests.docs.blocks import ROOT, blocks_of
-from tests.docs.running import commands_of, looks_like
+from tests.docs.running import commands_of, looks_like, without_ssh
 from tests.launcher import relay
 
 
@@ -24,7 +24,7 @@ async def follow(
     for name, meant in {"/var/lib/kvraft": str(cluster.data_directory(node_id)), **shown}.items():
         code = code.replace(name, meant)
     for command, output in commands_of(code):
-        match command:
+        match without_ssh(command):
             case "systemctl stop kvraft":
                 cluster.signal(node_id, signal.SIGTERM)
                 assert await cluster.ended(node_id) == exit_codes.OK
@@ -38,7 +38,7 @@ async def follow(
 async def _typed(command: str, endpoints: str) -> str:
     """What a command prints, which has to succeed."""
     process = await asyncio.create_subprocess_exec(
-        *("bash", "-euc", command.removeprefix("sudo -u kvraft ")),
+        *("bash", "-euc", without_ssh(command)),
         env={
             "PATH": relay.path(),
             "LANG": "C.UTF-8",

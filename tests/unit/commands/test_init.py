@@ -59,6 +59,15 @@ def after_loss(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return directory
 
 
+def test_update_env_keeps_a_link_and_its_mode(after_loss: Path, tmp_path: Path) -> None:
+    link = after_loss / "service/env"
+    link.symlink_to(target := link.rename(tmp_path / "env"))
+    target.chmod(0o640)
+    assert init(after_loss, "--add=node", "localhost:7101", "--update-env").exit_code == 0
+    assert "localhost:7101" in target.read_text()
+    assert (link.is_symlink(), stat.S_IMODE(target.stat().st_mode)) == (True, 0o640)
+
+
 def test_adding_a_node_changes_no_existing_file_by_default(after_loss: Path) -> None:
     before = contents(after_loss)
     assert init(after_loss, "--add=node", "localhost:7101").exit_code == 0
@@ -502,11 +511,9 @@ def test_an_added_cell_and_gateway_can_be_installed(tmp_path_factory: pytest.Tem
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1")
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    for kind, host in (("cell", "10.0.1.1"), ("gateway", "10.0.2.2")):
-        (line,) = (
-            each for each in init(directory, "--add", kind, host).output.splitlines() if "root@" in each
-        )
-        subprocess.run(line.split(), env=environment, check=True)
+    for kind, added, host in (("cell", "cell1/node1", "10.0.1.1"), ("gateway", "gateway2", "10.0.2.2")):
+        assert f"  kvraft apply {directory} --wheels dist\n" in init(directory, "--add", kind, host).output
+        subprocess.run([directory / added / "install.sh", f"root@{host}"], env=environment, check=True)
     etc = tmp_path / "hosts/10.0.1.1/etc/kvraft"
     variables = dict(each.split("=") for each in (etc / "node.env").read_text().split())
     config, _ = load_config(file=etc / "kvraft.toml", environment=variables, flags={})
@@ -529,9 +536,10 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")
-    line = init(directory, "--add=push", "10.0.3.2", "--token-days=7").output.splitlines()[-1]
+    assert init(directory, "--add=push", "10.0.3.2", "--token-days=7").exit_code == 0
+    script = [directory / "push2/install.sh", "root@10.0.3.2"]
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    assert [subprocess.call(line.split(), env=environment) for _ in range(2)] == [0, 1]
+    assert [subprocess.call(script, env=environment) for _ in range(2)] == [0, 1]
     ((*_, command, _, file),) = hosts.started()
     first, second = push_config.read(directory / "push/push.toml"), push_config.read(Path(file))
     assert (command, second.endpoints, second.token_file.read_text()) == ("push", "10.0.0.1:7001", "push2-7")

@@ -1,0 +1,121 @@
+"""A systemd unit."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from http import HTTPStatus
+from typing import TypedDict
+
+from kvraft.commands.apply.agent import node_status, software
+from kvraft.commands.apply.agent.system import MachineError, System
+
+UNITS = "/etc/systemd/system"
+_SYSTEMD_MIN = 247
+"""For LoadCredential."""
+_LOG_LINES = 10
+
+
+class State(TypedDict):
+    """The state of a unit."""
+
+    is_running: bool
+    """It may still be starting."""
+    is_started: bool
+    has_failed: bool
+    """Also if systemd is about to try again."""
+    is_enabled: bool
+
+
+def claim(system: System, unit: str) -> None:
+    """Checks that the machine can run the unit, and excludes other connections for it."""
+    if not system.path("/run/systemd/system").is_dir():
+        raise MachineError("the machine does not run systemd")
+    version = re.search(r"\d+", system.output("systemctl", "--version"))
+    if version is None or int(version[0]) < _SYSTEMD_MIN:
+        raise MachineError(f"the machine needs systemd {_SYSTEMD_MIN} or newer")
+    try:
+        system.locks.enter_context(system.lock(unit, waits=False))
+    except BlockingIOError:
+        raise MachineError(
+            f"another `kvraft apply` is working on {unit}, or two subdirectories name this machine. In that "
+            "case, write the right SSH destination to a file named `host` in each"
+        ) from None
+
+
+def state(system: System, unit: str) -> State:
+    """A unit that is not installed is stopped."""
+    printed = system.output("systemctl", "show", "--property=ActiveState,SubState,UnitFileState", unit)
+    values = dict(line.split("=", 1) for line in printed.splitlines() if "=" in line)
+    has_failed = values["ActiveState"] == "failed" or values["SubState"].startswith("auto-restart")
+    is_started = values["ActiveState"] in ("active", "reloading")
+    return State(
+        is_running=is_started or (values["ActiveState"] == "activating" and not has_failed),
+        is_started=is_started,
+        has_failed=has_failed,
+        is_enabled=values.get("UnitFileState") == "enabled",
+    )
+
+
+def add_user(system: System, user: str) -> None:
+    """Keeps an existing one."""
+    if system.run(["id", user])[0]:
+        system.output("useradd", "--system", "--home-dir", "/var/lib/kvraft", user)
+
+
+def reload_units(system: System) -> None:
+    """Makes systemd read the unit files again."""
+    system.output("systemctl", "daemon-reload")
+
+
+def enable(system: System, unit: str) -> None:
+    """Makes it start at boot."""
+    system.output("systemctl", "enable", unit)
+
+
+def restart(system: System, unit: str, build: str) -> str | None:
+    """Stops the unit, and begins to start it with a build. Returns the result of `software.switch`.
+
+    It is one call, so that a lost connection does not leave the unit stopped.
+    """
+    system.output("systemctl", "stop", unit)
+    try:
+        return software.switch(system, build)
+    finally:
+        system.run(["systemctl", "reset-failed", unit])  # fails for a unit that is not loaded
+        system.output("systemctl", "start", "--no-block", unit)
+
+
+def disable(system: System, unit: str) -> None:
+    """Also stops it."""
+    system.output("systemctl", "disable", "--now", unit)
+    system.run(["systemctl", "reset-failed", unit])
+
+
+def installed_units(system: System) -> list[str]:
+    """Returns all services of kvraft, including those that were installed by hand."""
+    return sorted(each.name for each in system.path(UNITS).glob("kvraft*.service"))
+
+
+def log(system: System, unit: str) -> str:
+    """Returns the last lines of its journal."""
+    return system.output("journalctl", "--unit", unit, f"--lines={_LOG_LINES}", "--output=cat", "--no-pager")
+
+
+def status(system: System, socket: str) -> node_status.Status:
+    """Queries a node, with the client library of its own installation."""
+    python = system.path(f"{software.CURRENT}/bin/python")
+    code, printed = system.run([python, "-I", "-c", inspect.getsource(node_status), system.path(socket)])
+    last_line = printed.rpartition("\n")[2]
+    if code:
+        raise MachineError(f"the node does not respond at {socket}: {last_line}")
+    result: node_status.Status = json.loads(next(each for each in printed.splitlines() if each[:1] == "{"))
+    return result
+
+
+def check_ready(system: System, host: str, port: int, *, uses_tls: bool) -> None:
+    """Raises MachineError unless a gateway or a push worker on this machine passes /readyz."""
+    code, body = system.get(host, port, "/readyz", uses_tls=uses_tls)
+    if code != HTTPStatus.OK:
+        raise MachineError(f"/readyz returns {code}: {body}")

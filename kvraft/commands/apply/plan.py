@@ -1,0 +1,98 @@
+"""Compares a process's machine with the directory."""
+
+from __future__ import annotations
+
+import base64
+import difflib
+from collections.abc import Iterator
+
+from kvraft.commands.apply.agent import files, service, software, storage
+from kvraft.commands.apply.agent.files import digest_of
+from kvraft.commands.apply.connection import Connection
+from kvraft.commands.apply.targets import NODE, Target
+
+
+class Plan:
+    """A process's machine as it was found, and the changes that it needs."""
+
+    def __init__(self, target: Target, connection: Connection) -> None:
+        """Changes nothing. Raises MachineError."""
+        self.target, self.call = target, connection.call
+        self.call(service.claim, target.kind.unit)
+        self.state = self.call(service.state, target.kind.unit)
+        self.software = self.call(software.inspect)
+        self.has_data = target.kind is NODE and self.call(storage.has_data, target.data_directory)
+        record = self.call(files.read_record, target.kind.unit)
+        is_own = record is not None and record["identity"] == target.identity
+        self.record = record if is_own else None
+        self.other_identity = None if record is None or is_own else record["identity"]
+        """The process that `kvraft apply` has installed here instead."""
+        self._recorded = self.record["digests"] if self.record else {}
+        self.found = self.call(files.find, sorted({*target.files, *self._recorded}))
+        self.digests = {path: digest_of(file.wanted) for path, file in target.files.items()}
+
+    def refresh_state(self) -> None:
+        """A unit may have started or stopped since the inspection. Raises MachineError."""
+        self.state = self.call(service.state, self.target.kind.unit)
+
+    @property
+    def writes(self) -> list[str]:
+        """The paths that are missing or differ."""
+        return [path for path, digest in self.digests.items() if self._digest_found(path) != digest]
+
+    @property
+    def removals(self) -> list[str]:
+        """The installed files that have left the directory. Edited ones now belong to the machine."""
+        return [path for path in self.found if path not in self.digests and not self.is_edited(path)]
+
+    def is_edited(self, path: str) -> bool:
+        """Returns whether the machine has a file that came from somewhere else than the directory."""
+        if path not in self.found:
+            return False
+        known = {self._recorded.get(path), self.digests.get(path)}
+        if path in self.target.files and (stored := self.target.files[path].stored) is not None:
+            known.add(digest_of(stored))
+        return self.found[path]["is_link"] or self.found[path]["digest"] not in known
+
+    @property
+    def is_installed(self) -> bool:
+        """Whether the machine has had this node, even if only from install.sh."""
+        key = f"{files.ETC}/tls/peer-key.pem"
+        return self.record is not None or (key in self.found and key not in self.writes)
+
+    def fingerprint(self, build: str) -> str:
+        """Returns a digest of everything that the process reads only at its start."""
+        read_once = [
+            f"{path} {self.digests[path]}" for path in sorted(self.digests) if self._is_read_once(path)
+        ]
+        return digest_of("\n".join([build, *read_once]).encode())
+
+    def needs_restart(self, build: str) -> bool:
+        """Also true if an earlier run was interrupted before the restart."""
+        if self.record is None or self.record["running"] != self.fingerprint(build):
+            return True
+        return any(map(self._is_read_once, self.writes))
+
+    def encoded(self, path: str) -> str:
+        """Returns the wanted contents in base64."""
+        return base64.b64encode(self.target.files[path].wanted).decode()
+
+    def describe_edits(self, paths: list[str]) -> Iterator[str]:
+        """Yields a text for each edited one of these files. It shows no secret."""
+        for path in filter(self.is_edited, paths):
+            found, file = self.found[path], self.target.files.get(path)
+            if found["is_link"]:
+                yield f"{path} is a symbolic link"
+                continue
+            lines = [f"{path} was edited on the machine" if path in self._recorded else f"{path} differs"]
+            if found["text"] is not None and file is not None:
+                wanted = file.wanted.decode(errors="replace").splitlines()
+                names = "machine", str(file.source)
+                lines += difflib.unified_diff(found["text"].splitlines(), wanted, *names, n=0, lineterm="")
+            yield "\n".join(lines)
+
+    def _digest_found(self, path: str) -> str | None:
+        return self.found[path]["digest"] if path in self.found else None
+
+    def _is_read_once(self, path: str) -> bool:
+        return self.target.files[path].needs_restart

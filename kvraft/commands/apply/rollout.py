@@ -1,0 +1,162 @@
+"""Installs and restarts the processes in an order that keeps the cluster serving."""
+
+from __future__ import annotations
+
+from kvraft.commands.apply import readiness
+from kvraft.commands.apply.agent import files, service, software, storage
+from kvraft.commands.apply.agent.node_status import Status
+from kvraft.commands.apply.cell import Cell, id_of, is_serving
+from kvraft.commands.apply.plan import Plan
+from kvraft.commands.apply.report import Report
+from kvraft.commands.apply.site import Site, changing
+from kvraft.commands.apply.targets import NODE
+from kvraft.tls.authority import edit_file
+
+
+class Rollout:
+    """Its methods raise FailedError at the first process that fails, and leave the others as they are."""
+
+    def __init__(self, site: Site, build: str, report: Report, timeout_s: float) -> None:
+        self._site, self._build, self._report, self._timeout_s = site, build, report, timeout_s
+
+    def install(self) -> None:
+        """Starts and restarts nothing."""
+        for plan in self._site.plans:
+            with changing(plan.target):
+                self._write_files(plan)
+                self._switch(plan)
+                if not plan.state["is_running"]:
+                    self._record(plan, plan.fingerprint(self._build))
+
+    def run(self) -> None:
+        """Updates the cells, and then the gateways and push workers."""
+        for cell in self._site.cells:
+            self._update_cell(cell)
+        for plan in self._site.plans:
+            if plan.target.kind is not NODE:
+                with changing(plan.target):
+                    self._update(plan)
+                    if not self._report.is_dry_run:
+                        readiness.wait_for_client(plan, self._timeout_s)
+        for plan in () if self._report.is_dry_run else self._site.plans:
+            with changing(plan.target):
+                plan.call(software.remove_unused)
+        for cell in self._site.cells:
+            leader = cell.leader()
+            for alarm in leader["alarms"] if leader else ():
+                self._report.warn("cluster", alarm)
+
+    def _update_cell(self, cell: Cell) -> None:
+        """Nodes that are not serving go first, and together, because they may need each other for a majority.
+        The others follow one at a time. The leader is last, so that leadership moves once."""
+        selected = [each for each in cell.plans if each in self._site.plans]
+        for plan in selected:
+            with changing(plan.target):
+                plan.refresh_state()
+        leader = cell.leader_after_election()
+        down = [each for each in cell.idle(leader) if each in selected]
+        for plan in down:
+            with changing(plan.target):
+                self._update(plan)
+        for plan in down:
+            self._wait_for_node(plan, cell)
+        serving = [each for each in selected if each not in down]
+        for plan in sorted(serving, key=lambda each: leader is not None and id_of(each) == leader["id"]):
+            restarts = plan.needs_restart(self._build)
+            with changing(plan.target):
+                if restarts and not self._report.is_dry_run:
+                    readiness.wait_until_dispensable(plan, cell, self._timeout_s)
+                self._update(plan)
+            self._wait_for_node(plan, cell, None if restarts else leader)
+
+    def _wait_for_node(self, plan: Plan, cell: Cell, leader: Status | None = None) -> None:
+        """The status of the `leader` saves a query, if it still applies to the node."""
+        if self._report.is_dry_run:
+            return
+        with changing(plan.target):
+            if leader is None or not is_serving(leader, id_of(plan)):
+                readiness.wait_for_node(plan, cell, self._timeout_s)
+            if not plan.target.started_marker.exists():
+                plan.target.started_marker.touch(mode=0o600)
+
+    def _update(self, plan: Plan) -> None:
+        target, unit, is_dry_run = plan.target, plan.target.kind.unit, self._report.is_dry_run
+        self._write_files(plan)
+        if not plan.state["is_enabled"]:
+            if not is_dry_run:
+                plan.call(service.enable, unit)
+            self._report.change(target, "enable", unit)
+        if plan.state["is_running"] and not plan.needs_restart(self._build):
+            self._switch(plan)
+            return
+        self._report_switch(plan, None if is_dry_run else plan.call(service.restart, unit, self._build))
+        self._record(plan, plan.fingerprint(self._build))
+        self._report.change(target, "restart" if plan.state["is_running"] else "start", unit)
+
+    def _write_files(self, plan: Plan) -> None:
+        target, is_dry_run, is_due = plan.target, self._report.is_dry_run, plan.needs_restart(self._build)
+        self._site.save_edits(plan, [*plan.writes, *plan.removals])
+        if not is_dry_run and (is_due or plan.writes or plan.removals):
+            plan.call(service.add_user, target.kind.owner)
+            if is_due and plan.record is not None:  # in case this run ends before the restart
+                plan.call(files.write_record, target.kind.unit, {**plan.record, "running": ""})
+            uploads = {
+                path: files.Upload(base64=plan.encoded(path), mode=file.mode, owner=file.owner)
+                for path, file in target.files.items()
+                if path in plan.writes
+            }
+            plan.call(files.install, uploads)
+            plan.call(files.remove, plan.removals)
+            if is_due:
+                plan.call(service.reload_units)
+                self._prepare_backups(plan)
+        self._record(plan, "" if is_due else plan.fingerprint(self._build))
+        for verb, paths in (("write", plan.writes), ("delete", plan.removals)):
+            if paths:
+                self._report.change(target, verb, _listed(paths))
+        # Only now, because the earlier contents show that a machine without a record was not edited.
+        for file in target.files.values():
+            if file.wanted != file.stored:
+                if not is_dry_run:
+                    edit_file(file.source, file.wanted)
+                self._report.change(target, "update", str(file.source))
+
+    def _prepare_backups(self, plan: Plan) -> None:
+        """Only a new directory is created. An earlier one that is missing belongs to an unmounted volume."""
+        directory = str(plan.target.settings.get("backup_directory", ""))
+        earlier = plan.found.get(f"{files.ETC}/{NODE.config}")
+        if not directory or (earlier is not None and f'"{directory}"' in str(earlier["text"])):
+            return
+        if warning := plan.call(storage.prepare_backups, directory, NODE.owner):
+            self._report.warn(plan.target, warning)
+
+    def _switch(self, plan: Plan) -> None:
+        if plan.software["build"] != self._build:
+            self._report_switch(
+                plan, None if self._report.is_dry_run else plan.call(software.switch, self._build)
+            )
+
+    def _report_switch(self, plan: Plan, moved_to: str | None) -> None:
+        if moved_to:
+            self._report.change(plan.target, "move", f"the earlier installation to {moved_to}")
+        if plan.software["build"] != self._build:
+            self._report.change(plan.target, "link", f"{software.CURRENT} to {self._build}")
+            if "kvraft@.service" in plan.call(service.installed_units):
+                self._report.warn(
+                    plan.target, "restart the machine's kvraft@ units, which were set up by hand"
+                )
+
+    def _record(self, plan: Plan, running: str) -> None:
+        record = files.Record(identity=plan.target.identity, digests=plan.digests, running=running)
+        unit = plan.target.kind.unit
+        if not self._report.is_dry_run and plan.call(files.read_record, unit) != record:
+            plan.call(files.write_record, unit, record)
+
+
+def _listed(paths: list[str]) -> str:
+    """Names /etc/kvraft once."""
+    inside = [each.removeprefix(f"{files.ETC}/") for each in paths if each.startswith(f"{files.ETC}/")]
+    others = [each for each in paths if not each.startswith(f"{files.ETC}/")]
+    if len(inside) > 1:
+        return " and ".join([f"{files.ETC}/{{{','.join(inside)}}}", *others])
+    return " and ".join(paths)

@@ -1,0 +1,217 @@
+"""Reads a deployment's directory: each process, its machine, and the files that belong there."""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from kvraft.api import text_files
+from kvraft.commands.apply import endpoints, units
+from kvraft.commands.apply.agent.checks import GATEWAY_TLS
+from kvraft.commands.apply.agent.files import ETC
+from kvraft.commands.apply.agent.service import UNITS
+from kvraft.commands.apply.wheels import Wheels
+from kvraft.commands.init.additions import Existing, read_toml, read_variables
+from kvraft.commands.init.deployment import BACKUP_KEY, HOOK_SECRET, HOST, POLICY, Node, destination_of
+from kvraft.tls import validation
+
+_PUSH = f"{ETC}/push"
+_NOT_FOR_PUSH = {"install.sh", "renew.sh", "kvraft-push.service", HOST}
+_RELOADED_BY_PUSH = {"ca.pem", "client.pem", "client-key.pem", "token"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Kind:
+    """What nodes, gateways and push workers differ in."""
+
+    unit: str
+    owner: str
+    """Of its files."""
+    config: str
+    """The name of its configuration file."""
+    environment: str | None = None
+    """That of the file with its variables."""
+
+
+NODE = Kind(unit="kvraft.service", owner="kvraft", config="kvraft.toml", environment="node.env")
+GATEWAY = Kind(unit="kvraft-gateway.service", owner="root", config="gateway.toml", environment="gateway.env")
+PUSH = Kind(unit="kvraft-push.service", owner="kvraft-push", config="push.toml")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class File:
+    """A file that belongs on a machine."""
+
+    source: Path
+    stored: bytes | None
+    """The contents of `source`."""
+    wanted: bytes
+    """The same, except for an outdated unit or list of endpoints."""
+    owner: str
+    mode: int
+    needs_restart: bool
+    """False if the process reloads it."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True, eq=False)
+class Target:
+    """A process, as the directory describes it."""
+
+    name: str
+    """Its subdirectory, such as cell1/node2."""
+    kind: Kind
+    directory: Path
+    destination: str
+    """For ssh."""
+    identity: str
+    """Distinguishes it from the processes of all deployments."""
+    files: dict[str, File]
+    """By their path on the machine."""
+    variables: dict[str, str]
+    settings: dict[str, Any]
+    """With a node's variables applied."""
+    node: Node | None
+    has_edited_unit: bool
+
+    def __str__(self) -> str:
+        return f"{self.name} ({self.destination})"
+
+    @property
+    def extras(self) -> list[str]:
+        """The optional dependencies that it needs."""
+        of_kind = {NODE: [], GATEWAY: ["gateway"], PUSH: ["push"]}[self.kind]
+        return [*of_kind, *(["tracing"] if self.settings.get("tracing_endpoint") else [])]
+
+    @property
+    def check_arguments(self) -> list[str]:
+        """Those with which `kvraft` validates its configuration."""
+        if self.kind is NODE:
+            return ["config", "check", "--config", f"{ETC}/{NODE.config}"]
+        if self.kind is PUSH:
+            return ["push", "check", "--config", f"{_PUSH}/{PUSH.config}"]
+        return ["gateway", *shlex.split(self.variables.get("FLAGS", "")), "--check"]
+
+    @property
+    def data_directory(self) -> str:
+        """Of a node."""
+        return str(self.settings.get("data_dir", "/var/lib/kvraft"))
+
+    @property
+    def started_marker(self) -> Path:
+        """A file that exists if a node has had data, so that its loss is not taken for a first start."""
+        return self.directory / "started"
+
+
+class Reader:
+    """Reads the targets of a deployment. All methods raise ValueError and OSError."""
+
+    def __init__(self, existing: Existing, ssh_user: str | None, wheels: Sequence[Wheels]) -> None:
+        """The units come from the first of the `wheels`. Those of the others also count as unedited."""
+        self._existing, self._ssh_user, self._wheels = existing, ssh_user, wheels
+        self._known_addresses = existing.known_addresses()
+        authority, *_ = validation.certificates_in(text_files.read_pem(existing.directory / "client-ca.pem"))
+        key = authority.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
+        self._deployment = hashlib.sha256(key).hexdigest()[:16]  # a renewal keeps the key
+
+    def targets(self) -> list[Target]:
+        """Returns the nodes, and then the other processes."""
+        existing = self._existing
+        if not existing.nodes[0].uses_systemd:
+            raise ValueError(
+                f"the processes of {existing.directory} run from that directory, without systemd"
+            )
+        return [
+            *(self._target(NODE, each.directory, each.address.host, each) for each in existing.nodes),
+            *(self._target(GATEWAY, each.directory, each.address.host) for each in existing.gateways),
+            *(self._target(PUSH, each.directory, each.address.host) for each in existing.push_workers),
+        ]
+
+    def _target(self, kind: Kind, directory: Path, host: str, node: Node | None = None) -> Target:
+        name = directory.relative_to(self._existing.directory).as_posix()
+        settings = read_toml(directory / kind.config)
+        variables = read_variables(directory / kind.environment) if kind.environment else {}
+        if kind is NODE:
+            settings |= {key.removeprefix("KVRAFT_").lower(): value for key, value in variables.items()}
+        files = {path: self._file(kind, source) for path, source in _sources(kind, directory).items()}
+        unit = directory / kind.unit
+        stored = unit.read_bytes() if unit.exists() else None
+        is_edited = units.is_edited(unit, self._wheels)
+        if stored is not None and (is_edited or not self._wheels):
+            wanted = stored
+        else:
+            wanted = units.generate(kind.unit, self._wheels[0], settings).encode() if self._wheels else b""
+        files[f"{UNITS}/{kind.unit}"] = File(
+            source=unit, stored=stored, wanted=wanted, owner="root", mode=0o644, needs_restart=True
+        )
+        return Target(
+            name=name,
+            kind=kind,
+            directory=directory,
+            destination=destination_of(directory, host, self._ssh_user),
+            identity=f"{name} of deployment {self._deployment}",
+            files=files,
+            variables=variables,
+            settings=settings,
+            node=node,
+            has_edited_unit=is_edited,
+        )
+
+    def _file(self, kind: Kind, source: Path) -> File:
+        stored = wanted = source.read_bytes()
+        if kind is not NODE and source.name == kind.config:
+            text = text_files.read_text(source)
+            if (new := endpoints.updated(text, self._existing.nodes, self._known_addresses)) != text:
+                wanted = new.encode()
+        is_reloaded = {
+            NODE: source.suffix == ".pem",
+            GATEWAY: False,  # systemd gives it copies at its start
+            PUSH: source.name in _RELOADED_BY_PUSH,
+        }[kind]
+        # The gateway runs as a dynamic user, and its configuration contains no secret.
+        mode = 0o644 if kind is GATEWAY and source.suffix == ".toml" else 0o600
+        return File(
+            source=source,
+            stored=stored,
+            wanted=wanted,
+            owner=kind.owner,
+            mode=mode,
+            needs_restart=not is_reloaded,
+        )
+
+
+def _sources(kind: Kind, directory: Path) -> dict[str, Path]:
+    """Returns the files of a subdirectory, except for the unit, by their paths on the machine."""
+    if kind is PUSH:  # with the providers' keys, whatever their names
+        found = {each.relative_to(directory).as_posix(): each for each in sorted(directory.rglob("*"))}
+        return {
+            f"{_PUSH}/{name}": file
+            for name, file in found.items()
+            if not file.is_dir() and name not in _NOT_FOR_PUSH
+        }
+    if kind is NODE:
+        private, optional = f"{ETC}/tls", ["initial-auth.json", BACKUP_KEY, "media.env"]
+    else:
+        private, optional = GATEWAY_TLS, [POLICY]
+    names = [kind.config, str(kind.environment), *(each for each in optional if (directory / each).exists())]
+    secrets = [*sorted(directory.glob("*.pem")), *directory.glob(HOOK_SECRET)]
+    return {f"{ETC}/{each}": directory / each for each in names} | {
+        f"{private}/{each.name}": each for each in secrets
+    }
+
+
+def select(targets: Sequence[Target], names: Sequence[str], directory: Path) -> list[Target]:
+    """Returns the targets in these subdirectories, or all. A name may also be a path. Raises ValueError."""
+    chosen: set[Target] = set()
+    for name in names:
+        paths = (directory / name).resolve(), Path(name).resolve()
+        found = {each for each in targets if each.directory in paths or each.directory.parent in paths}
+        if not found or directory in paths:
+            raise ValueError(f"{name!r} is none of {', '.join(each.name for each in targets)}")
+        chosen |= found
+    return [each for each in targets if each in chosen or not names]

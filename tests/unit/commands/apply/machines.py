@@ -1,0 +1,298 @@
+"""Machines for `kvraft apply`, whose agent runs in this process. tests/machines has real ones.
+
+Files are real, below a directory for each machine, and so are the checks of configurations. systemd, pip and
+the nodes' health are imitated. A process uses only the files and the software that it had at its start, and a
+node needs time to catch up.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import threading
+import zipfile
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from kvraft.commands.apply import cell, readiness, site, wheels
+from kvraft.commands.apply.agent import server
+from kvraft.commands.apply.agent.node_status import Member, Status
+from kvraft.commands.apply.agent.system import MachineError, System
+from kvraft.commands.apply.connection import Connection
+from kvraft.commands.main import main
+from kvraft.machine import features
+from kvraft.storage.data_directory import DataDirectory
+from kvraft.storage.errors import DataDirectoryError
+
+CATCH_UP_S = 3.0
+_PACKAGES = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracing": "opentelemetry"}
+
+
+@dataclass(frozen=True)
+class Process:
+    unit: str
+    """The text that systemd had loaded."""
+    version: str
+    files: dict[str, bytes]
+    """By their path in /etc/kvraft."""
+    started_s: float
+
+
+class Network:
+    """One cell, in which the node N is on the machine 10.0.0.N. It also serves as the module `time`."""
+
+    def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+        monkeypatch.setattr(site, "Connection", self.connect)
+        monkeypatch.setattr(wheels, "own_pip", lambda: {"pip/__main__.py": ""})
+        for module in (cell, readiness):
+            monkeypatch.setattr(module, "time", self)
+        self._root, self._now_s = root, 0.0
+        self._machines: dict[str, Machine] = {}
+        self.lock = threading.Lock()
+        self.destinations: list[str] = []
+        self.unreachable: set[str] = set()
+        self.members, self.fenced, self.leader_id = {1, 2, 3}, set[int](), 1
+        self.feature_level = features.LATEST - 1
+        self.starts: list[str] = []
+        """The hosts on which a unit was started."""
+        self.fewest_healthy = len(self.members)
+        """The nodes that were left when one was stopped."""
+
+    def __getitem__(self, host: str) -> Machine:
+        if host not in self._machines:
+            self._machines[host] = Machine(self._root / host, host, self)
+        return self._machines[host]
+
+    def wipe(self, host: str) -> None:
+        shutil.rmtree(self._machines.pop(host).path("/"))
+
+    def monotonic(self) -> float:
+        return self._now_s
+
+    def sleep(self, seconds: float) -> None:
+        self._now_s += seconds
+
+    def connect(self, destination: str) -> Connection:
+        self.destinations.append(destination)
+        if (host := destination.rpartition("@")[2]) in self.unreachable:
+            raise MachineError("the SSH connection failed")
+        return _Connection(self, self[host].path("/"), host)
+
+    def healthy(self) -> set[int]:
+        nodes = {each: self[f"10.0.0.{each}"].processes.get("kvraft.service") for each in self.members}
+        return {each for each, node in nodes.items() if node and node.started_s + CATCH_UP_S <= self._now_s}
+
+    def status(self, node_id: int) -> Status:
+        healthy = self.healthy()
+        has_majority = len(healthy) > len(self.members) // 2
+        if has_majority and self.leader_id not in healthy:
+            self.leader_id = min(healthy)
+        # Only the leader knows the progress of the others.
+        known = healthy - self.fenced if node_id == self.leader_id else {node_id}
+        return Status(
+            id=node_id,
+            leader_id=self.leader_id if has_majority and node_id in self.members else 0,
+            commit_index=10,
+            applied_index=10 if node_id in healthy else 0,
+            feature_level=self.feature_level,
+            members=[
+                Member(id=each, is_voter=True, is_joining=False, is_healthy=each in known)
+                for each in sorted(self.members)
+            ],
+            alarms=[f"node {each} is fenced" for each in self.fenced],
+        )
+
+
+class _Connection(Connection):
+    def __init__(self, network: Network, root: Path, host: str) -> None:
+        self._network, self._system = network, _Session(root, network[host])
+
+    def _exchange(self, request: bytes) -> str:
+        with self._network.lock:  # CliRunner replaces the standard streams
+            return server.respond(self._system, request)
+
+    def close(self) -> None:
+        self._system.locks.close()
+
+
+class _Session(System):
+    def __init__(self, root: Path, machine: Machine) -> None:
+        super().__init__(root)
+        self._machine = machine
+
+    def run(
+        self, command: Sequence[str | Path], variables: Mapping[str, str] | None = None, timeout_s: float = 0
+    ) -> tuple[int, str]:
+        return self._machine.execute(list(map(str, command)), variables or {})
+
+    def set_owner(self, path: Path, user: str) -> None:
+        if user not in self._machine.users:
+            raise MachineError(f"no such user: {user}")
+
+    def get(self, host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
+        return self._machine.readiness(port)
+
+
+class Machine(System):
+    """A new machine with Debian 12."""
+
+    def __init__(self, root: Path, host: str, network: Network) -> None:
+        super().__init__(root)
+        for name in ("/etc/systemd/system", "/run/systemd/system", "/opt", "/usr/local/bin", "/var/lib"):
+            self.path(name).mkdir(parents=True)
+        self._host, self._network = host, network
+        self._loaded: dict[str, str] = {}
+        self.users, self.enabled, self.failed = {"root"}, set[str](), set[str]()
+        self.processes: dict[str, Process] = {}
+        self.broken: dict[str, tuple[int, str]] = {}
+        """The results of the commands that contain these texts."""
+        self.crashes = False
+
+    def execute(self, words: list[str], variables: Mapping[str, str]) -> tuple[int, str]:
+        for part, result in self.broken.items():
+            if part in " ".join(words):
+                return result
+        match words:
+            case ["systemctl", *arguments]:
+                return self._systemctl(arguments)
+            case ["journalctl", *_]:
+                return 0, "the address is in use"
+            case ["id", user]:
+                return int(user not in self.users), ""
+            case ["useradd", *_, user]:
+                self.users.add(user)
+            case ["test", "-d", path] | ["runuser", "-u", _, "--", "test", "-w", path]:
+                return int(not Path(path).is_dir()), ""
+            case ["runuser", "-u", "nobody", "--", "test", "-r", path]:
+                return int(not all(_is_public(each) for each in (Path(path), Path(path).parent))), ""
+            case ["install", "-d", *_, path]:
+                Path(path).mkdir(parents=True)
+            case ["sync", *_]:
+                pass
+            case [_, "-c", "import ensurepip"]:
+                return 1, "No module named 'ensurepip'"
+            case [_, "-m", "venv", "--without-pip", path]:
+                Path(path, "lib/python3.11/site-packages").mkdir(parents=True)
+                Path(path, "bin").mkdir()
+            case ["nice", python, "-m", "pip", *arguments]:
+                return _pip(Path(python).parents[1], arguments)
+            case [_, "-I", "-c", _, _]:
+                if "kvraft.service" not in self.processes:
+                    return 1, "connection refused"
+                return 0, json.dumps(self._network.status(int(self._host.rpartition(".")[2])))
+            case [program, *arguments] if program.endswith("/bin/kvraft") and Path(program).exists():
+                return _check(arguments, variables)
+            case _:
+                return 127, f"{words[0]}: not found"
+        return 0, ""
+
+    def readiness(self, port: int) -> tuple[int, str]:
+        """A gateway or push worker needs a node among the endpoints that it had at its start."""
+        unit, config = ("gateway", "gateway.toml") if port == 443 else ("push", "push/push.toml")
+        if (process := self.processes.get(f"kvraft-{unit}.service")) is None:
+            raise MachineError(f"port {port} does not respond")
+        listed = set(map(int, re.findall(r"10\.0\.0\.(\d):7001", process.files[config].decode())))
+        return (200, "ok") if listed & self._network.healthy() else (503, "no node is available")
+
+    def _systemctl(self, arguments: list[str]) -> tuple[int, str]:
+        unit = arguments[-1]
+        match arguments[:-1]:
+            case [] if unit == "--version":
+                return 0, "systemd 252 (252.39-1~deb12u1)"
+            case [] if unit == "daemon-reload":
+                self._loaded.clear()
+            case ["show", _]:
+                state = (
+                    "active" if unit in self.processes else "failed" if unit in self.failed else "inactive"
+                )
+                enabled = "enabled" if unit in self.enabled else ""
+                return 0, f"ActiveState={state}\nSubState=any\nUnitFileState={enabled}"
+            case _ if not self.path(f"/etc/systemd/system/{unit}").exists():
+                return 5, f"Unit {unit} not found."
+            case ["enable"]:
+                self.enabled.add(unit)
+            case ["disable", "--now"]:
+                self.enabled.discard(unit)
+                self.stop(unit)
+            case ["stop"]:
+                self.stop(unit)
+            case ["reset-failed"]:
+                self.failed.discard(unit)
+            case ["start", "--no-block"]:
+                self.start(unit)
+            case _:
+                return 1, "Unknown command verb."
+        return 0, ""
+
+    def stop(self, unit: str = "kvraft.service") -> None:
+        if self.processes.pop(unit, None) and unit == "kvraft.service":
+            network = self._network
+            network.fewest_healthy = min(network.fewest_healthy, len(network.healthy() - network.fenced))
+
+    def start(self, unit: str = "kvraft.service") -> None:
+        if unit in self.processes:
+            return
+        self._network.starts.append(self._host)
+        text = self._loaded.setdefault(unit, self.path(f"/etc/systemd/system/{unit}").read_text())
+        installed = list(self.path("/opt/kvraft").glob("lib/*/site-packages/kvraft-*.dist-info"))
+        has_user = self.users.issuperset(re.findall("(?m)^User=(.*)", text))
+        if (
+            self.crashes
+            or not installed
+            or not has_user
+            or (unit == "kvraft.service" and not self._open_data())
+        ):
+            self.failed.add(unit)
+            return
+        etc = self.path("/etc/kvraft")
+        files = {str(each.relative_to(etc)): each.read_bytes() for each in etc.rglob("*") if each.is_file()}
+        version = installed[0].stem.removeprefix("kvraft-")
+        self.processes[unit] = Process(text, version, files, self._network.monotonic())
+
+    def _open_data(self) -> bool:
+        try:
+            DataDirectory.open(self.path("/var/lib/kvraft")).close()
+        except DataDirectoryError:
+            return False
+        self.path("/var/lib/kvraft/log/0000000000000001.log").touch()
+        return True
+
+
+def _check(arguments: list[str], variables: Mapping[str, str]) -> tuple[int, str]:
+    if arguments[0] == "config":
+        checked = CliRunner().invoke(main, arguments, env=variables)
+        return checked.exit_code, checked.output
+    # The others start threads that last as long as their process.
+    command = [sys.executable, "-m", "kvraft", *arguments]
+    ran = subprocess.run(
+        command, env={**os.environ, **variables}, capture_output=True, text=True, check=False
+    )
+    return ran.returncode, ran.stdout + ran.stderr
+
+
+def _is_public(path: Path) -> bool:
+    return path.exists() and bool(path.stat().st_mode & 0o004)
+
+
+def _pip(environment: Path, arguments: list[str]) -> tuple[int, str]:
+    packages = environment / "lib/python3.11/site-packages"
+    if not (packages / "pip/__main__.py").exists():
+        return 1, "No module named pip"
+    if "--no-index" in arguments:
+        (wheel,) = Path(arguments[arguments.index("--find-links") + 1]).glob("*.whl")
+        assert zipfile.is_zipfile(wheel)
+        (packages / f"kvraft-{wheel.name.split('-')[1]}.dist-info").mkdir()
+        (environment / "bin/kvraft").touch()
+    else:
+        assert any(packages.glob("kvraft-*")), "pip would download another package of this name"
+        for extra in re.findall(r"\w+", arguments[-1])[1:]:
+            (packages / _PACKAGES[extra]).mkdir(exist_ok=True)
+    return 0, ""

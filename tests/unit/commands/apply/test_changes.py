@@ -1,0 +1,235 @@
+"""`kvraft apply` installs, and then changes only what differs."""
+
+from __future__ import annotations
+
+import shutil
+import stat
+from pathlib import Path
+from unittest.mock import AsyncMock
+
+import pytest
+
+from kvraft.api.invitation import Invitation
+from kvraft.commands.init import files
+from kvraft.commands.init.additions import Existing, settings_of
+from kvraft.commands.init.deployment import Address, Node
+from kvraft.tls.authority import Authorities
+from kvraft.version import __version__
+from tests.unit.commands.apply.machines import Network
+from tests.unit.commands.apply.workstation import GATEWAY, NODES, Workstation, kvraft
+
+QUIET = 'log_level = "warning"'
+SECRET = "whsec_" + "A" * 43 + "="
+HOOK = 'hook_url = "http://127.0.0.1:9000/authorize"\nhook_secret_file = "{}/hook.secret"'
+CREDENTIALS = "/run/credentials/kvraft-gateway.service"
+
+
+def add_push_worker(station: Workstation, host: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Existing, "_push_token", AsyncMock(return_value="first"))
+    kvraft("init", station.chat, "--add=push", host)
+
+
+def test_bare_machines_are_installed_and_a_second_run_changes_nothing(
+    new: Workstation, network: Network
+) -> None:
+    network[NODES[1]].path("/var/lib/kvraft/lost+found").mkdir(parents=True)
+    output = new.apply("--wheels", new.wheels(), "--ssh-user=op")
+    assert network.destinations == [f"op@{each}" for each in (*NODES, GATEWAY)]
+    assert (network.healthy(), network[GATEWAY].readiness(443)[0]) == ({1, 2, 3}, 200)
+    assert "node2 (op@10.0.0.2): started kvraft.service" in output
+    node = network[NODES[0]]
+    assert node.enabled == {"kvraft.service"}
+    assert node.path("/mnt/backups").is_dir()
+    assert node.path("/usr/local/bin/kvctl").is_symlink()
+    modes = {
+        stat.S_IMODE(machine.path(f"/etc/kvraft/{name}").stat().st_mode): name
+        for machine, name in ((node, "tls"), (node, "backup.key"), (network[GATEWAY], "gateway.toml"))
+    }
+    assert modes == {0o700: "tls", 0o600: "backup.key", 0o644: "gateway.toml"}
+
+    before, starts = new.snapshot(), list(network.starts)
+    assert [new.apply(), new.apply("--wheels", new.wheels())] == ["Nothing to change.\n"] * 2
+    assert (new.snapshot(), network.starts) == (before, starts)
+
+
+def test_a_dry_run_names_the_same_changes_and_makes_none(new: Workstation, network: Network) -> None:
+    def changes(output: str) -> list[list[str]]:
+        lines = output.replace(": would ", ": ").splitlines()[:-1]
+        return sorted([*each.split()[:2], each.split()[-1]] for each in lines if "): " in each)
+
+    def compare(*words: str | Path) -> None:
+        before, starts = new.snapshot(), list(network.starts)
+        planned = new.apply(*words, "--dry-run")
+        assert (new.snapshot(), network.starts) == (before, starts)
+        assert changes(planned) == changes(new.apply(*words)) != []
+
+    compare("--wheels", new.wheels())
+    new.append("node1/kvraft.toml", QUIET)
+    compare()
+    compare("--uninstall", "--delete-data")
+
+
+def test_nodes_restart_one_at_a_time_and_the_leader_last(installed: Workstation, network: Network) -> None:
+    network.leader_id = 2
+    installed.append("node*/kvraft.toml", QUIET)
+    installed.apply()
+    assert (network.starts, network.fewest_healthy) == (["10.0.0.1", "10.0.0.3", "10.0.0.2"], 2)
+    assert network.healthy() == {1, 2, 3}
+    for host in NODES:
+        assert QUIET.encode() in network[host].processes["kvraft.service"].files["kvraft.toml"]
+
+
+def test_a_hook_reaches_a_running_gateway(installed: Workstation, network: Network) -> None:
+    installed.append("gateway/gateway.toml", HOOK.format(CREDENTIALS))
+    assert "hook.secret' does not exist" in installed.refused()
+    for secret in (SECRET, SECRET.replace("AAA", "BBB")):
+        (installed.chat / "gateway/hook.secret").write_text(secret)
+        assert secret not in installed.apply()
+        used = network[GATEWAY].processes["kvraft-gateway.service"].files
+        assert (b"hook_url" in used["gateway.toml"], used["gateway-tls/hook.secret"]) == (
+            True,
+            secret.encode(),
+        )
+    assert network.starts == [GATEWAY] * 2
+
+
+def test_a_secret_that_only_root_can_read_is_refused(installed: Workstation) -> None:
+    (installed.chat / "gateway/hook.secret").write_text(SECRET)
+    installed.append("gateway/gateway.toml", HOOK.format("/etc/kvraft/gateway-tls"))
+    assert "the gateway could not read /etc/kvraft/gateway-tls/hook.secret" in installed.refused()
+
+
+def test_renewal_restarts_only_the_gateway(
+    installed: Workstation, network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_push_worker(installed, NODES[0], monkeypatch)
+    installed.apply()
+    assert set(network[NODES[0]].processes) == {"kvraft.service", "kvraft-push.service"}
+    assert any(network[NODES[0]].path("/opt/kvraft").glob("lib/*/*/http_ece"))
+    key = network[NODES[0]].path("/etc/kvraft/tls/server.pem")
+    key.chmod(0o640)
+    kvraft("certs", "renew", installed.chat, "--days=400")
+    (installed.chat / "push/token").write_text("second")
+    installed.apply()
+    assert network.starts == [NODES[0], GATEWAY]
+    assert key.read_bytes() == (installed.chat / "node1/server.pem").read_bytes()
+    assert stat.S_IMODE(key.stat().st_mode) == 0o640
+    assert network[NODES[0]].path("/etc/kvraft/push/token").read_text() == "second"
+
+
+def test_a_file_that_leaves_the_directory_leaves_the_machine(
+    installed: Workstation, network: Network
+) -> None:
+    (secrets := installed.chat / "node1/media.env").write_text("AWS_ACCESS_KEY_ID=id\n")
+    installed.apply()
+    assert "media.env" in network[NODES[0]].processes["kvraft.service"].files
+    secrets.unlink()
+    assert "deleted /etc/kvraft/media.env" in installed.apply()
+    assert "media.env" not in network[NODES[0]].processes["kvraft.service"].files
+
+
+def test_endpoints_follow_the_replacement_of_all_nodes(
+    installed: Workstation, network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def add(node_id: int, model: Node) -> None:
+        address = Address(f"10.0.0.{node_id}", 7001)
+        node = Node(
+            directory=chat / f"node{node_id}", address=address, metrics_port=0, uses_systemd=True, id=node_id
+        )
+        invitation = Invitation(
+            cluster_name="chat",
+            cluster_id=1,
+            node_id=node_id,
+            client_address=str(address),
+            peer_address=str(address.peer),
+        )
+        copies = {"backup.key": (chat / "backup.key").read_bytes()}
+        files.write_node(Authorities(chat), node, settings_of(model), copies, invitation=invitation.encode())
+
+    chat = installed.chat
+    add_push_worker(installed, "10.0.3.1", monkeypatch)
+    config = chat / "gateway/gateway.toml"
+    config.write_text(config.read_text().replace('endpoints = "', '# mine\nendpoints = "balancer:7001,'))
+    for old, added in ((1, 4), (2, 5), (3, 6)):
+        add(added, Existing(chat, None).nodes[0])
+        network.members.add(added)
+        installed.apply()
+        network.members.remove(old)
+        network.wipe(f"10.0.0.{old}")
+        shutil.rmtree(chat / f"node{old}")
+    installed.apply()
+    nodes = "10.0.0.4:7001,10.0.0.5:7001,10.0.0.6:7001"
+    used = network[GATEWAY].processes["kvraft-gateway.service"].files["gateway.toml"].decode()
+    assert f'# mine\nendpoints = "balancer:7001,{nodes}"\n' in used
+    assert used == config.read_text()
+    assert (
+        f'"{nodes}"'.encode() in network["10.0.3.1"].processes["kvraft-push.service"].files["push/push.toml"]
+    )
+    for role in ("admin", "service"):
+        assert f"KVRAFT_ENDPOINTS={nodes}\n" in (chat / role / "env").read_text()
+
+
+def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
+    new: Workstation, network: Network
+) -> None:
+    unit = "[Service]\nUser=kvraft\nReadWritePaths=-/mnt/backups\n"
+    old = new.wheels("0.8.0", {"commands/init/kvraft.service": unit, "machine/features.py": "LATEST = 7\n"})
+    config = new.chat / "node1/kvraft.toml"
+    config.write_text(config.read_text().replace("/mnt/backups", "/srv/backups"))
+    new.append("node3/kvraft.service", "# mine")
+    packaged = (new.chat / "node1/kvraft.service").read_text()
+    network.feature_level = 7
+    for wheels, version, text in (
+        (old, "0.8.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+        (new.wheels(), __version__, packaged),
+        (old, "0.8.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+    ):
+        assert "node3/kvraft.service was edited, so it stays" in new.apply("--wheels", wheels)
+        first, third = (network[NODES[each]].processes["kvraft.service"] for each in (0, 2))
+        assert (first.version, first.unit, third.unit) == (version, text, f"{packaged}# mine\n")
+        assert network[GATEWAY].processes["kvraft-gateway.service"].version == version
+        assert len(list(network[NODES[0]].path("/opt/kvraft-builds").iterdir())) == 1
+    assert network.fewest_healthy == 2
+
+    outdated = shutil.copytree(new.chat, new.chat.with_name("copy"))
+    new.apply("--wheels", new.wheels())
+    assert "choose with --wheels" in kvraft("apply", outdated, exit_code=2)
+    network.feature_level = 8
+    assert "was finalized" in new.refused("--wheels", old)
+
+
+def test_a_failed_restart_spares_the_others_and_is_resumed(installed: Workstation, network: Network) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    network[NODES[1]].crashes = True
+    for _ in range(2):
+        output = installed.apply(exit_code=1)
+        assert "node2 (10.0.0.2): kvraft.service has failed" in output
+        assert "the address is in use" in output
+    assert network.healthy() == {1, 3}
+    network[NODES[1]].crashes = False
+    installed.apply()
+    assert (network.starts, network.fewest_healthy) == ([*[NODES[1]] * 3, NODES[2], NODES[0]], 2)
+
+
+def test_a_restart_that_was_interrupted_is_not_forgotten(installed: Workstation, network: Network) -> None:
+    installed.append("gateway/gateway.toml", QUIET)
+    network[GATEWAY].broken["systemctl stop"] = 1, "Connection timed out"
+    installed.apply(exit_code=1)
+    network[GATEWAY].broken.clear()
+    assert "restarted kvraft-gateway.service" in installed.apply()
+
+
+def test_a_gateway_that_is_not_ready_is_no_success(installed: Workstation) -> None:
+    config = installed.chat / "gateway/gateway.toml"
+    config.write_text(config.read_text().replace("10.0.0.", "10.9.9."))
+    for _ in range(2):
+        assert "not ready within 300 s: /readyz returns 503" in installed.apply(exit_code=1)
+
+
+def test_the_directory_of_an_unmounted_backup_volume_is_not_created(
+    installed: Workstation, network: Network
+) -> None:
+    (backups := network[NODES[0]].path("/mnt/backups")).rmdir()
+    installed.append("node1/kvraft.toml", QUIET)
+    installed.apply()
+    assert not backups.exists()

@@ -1,0 +1,152 @@
+"""`kvraft apply` changes no service if a prerequisite is missing, or if it would destroy something."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from tests.unit.commands.apply.machines import Network
+from tests.unit.commands.apply.test_changes import QUIET
+from tests.unit.commands.apply.workstation import GATEWAY, NODES, Workstation, kvraft
+
+
+@pytest.mark.parametrize(
+    ("command", "result", "problem"),
+    [
+        ("systemctl --version", (0, "systemd 239"), "needs systemd 247"),
+        ("systemctl show", (1, "Failed to connect to bus"), "Failed to connect to bus"),
+        ("kvraft[gateway]", (1, "No matching distribution found for h2corn"), "h2corn"),
+        ("--check", (-9, ""), "could not be checked"),
+    ],
+)
+def test_a_problem_on_the_last_machine_spares_the_first(
+    new: Workstation, network: Network, command: str, result: tuple[int, str], problem: str
+) -> None:
+    network[GATEWAY].broken[command] = result
+    output = new.refused("--wheels", new.wheels())
+    assert (f"gateway ({GATEWAY})" in output, problem in output) == (True, True)
+    network[GATEWAY].broken.clear()
+    new.apply("--wheels", new.wheels())
+
+
+def test_unusable_wheels_and_names_are_refused(new: Workstation) -> None:
+    assert "give --wheels" in new.refused()
+    assert "on the workstation first" in new.refused("--wheels", new.wheels("99.0.0"))
+    assert "is none of node1, node2" in new.refused("--wheels", new.wheels(), "node4")
+    (new.wheels("0.8.0") / "kvraft-0.8.0-py3-none-any.whl").write_text("truncated")
+    assert "is damaged" in new.refused("--wheels", new.chat.with_name("dist-0.8.0"))
+    shutil.copy(next(new.wheels().iterdir()), new.wheels("0.8.0"))
+    assert "keep one version" in new.refused("--wheels", new.wheels("0.8.0"))
+
+
+def test_every_invalid_configuration_is_reported(installed: Workstation) -> None:
+    installed.append("node1/kvraft.toml", QUIET)
+    installed.append("node3/kvraft.toml", "colour = 1")
+    installed.append("gateway/policy.toml", "flavour = 1")
+    for output in (installed.refused("--dry-run"), installed.refused()):
+        assert "/etc/kvraft/kvraft.toml: unknown key 'colour'" in output
+        assert "flavour" in output
+
+
+def test_an_edit_on_a_machine_is_shown_and_then_saved(installed: Workstation, network: Network) -> None:
+    machine = network[NODES[1]]
+    config, key = machine.path("/etc/kvraft/kvraft.toml"), machine.path("/etc/kvraft/backup.key")
+    config.write_text(edited := f"{config.read_text()}{QUIET}\n")
+    key.write_text("my secret")
+    for words in ([], ["--uninstall"]):
+        output = installed.refused(*words)
+        assert (f"-{QUIET}" in output, "backup.key was edited" in output) == (True, True)
+        assert "my secret" not in output
+    output = installed.apply("--overwrite")
+    assert output.index(f"-{QUIET}") < output.index("wrote")
+    (copy,) = machine.path("/etc/kvraft/replaced").glob("*/etc/kvraft/kvraft.toml")
+    assert (copy.read_text(), QUIET in config.read_text(), network.starts) == (edited, False, [NODES[1]])
+
+
+def test_an_edit_that_was_copied_to_the_directory_is_applied(
+    installed: Workstation, network: Network
+) -> None:
+    installed.append("node2/kvraft.toml", QUIET)
+    shutil.copy(installed.chat / "node2/kvraft.toml", network[NODES[1]].path("/etc/kvraft"))
+    installed.apply()
+    assert network.starts == [NODES[1]]
+
+
+def test_a_certificate_that_the_machine_renews_is_left_alone(
+    installed: Workstation, network: Network
+) -> None:
+    kvraft("certs", "client", installed.chat, "public", f"--host={GATEWAY}")
+    for name in ("server.pem", "server-key.pem"):
+        (link := network[GATEWAY].path(f"/etc/kvraft/gateway-tls/{name}")).unlink()
+        link.symlink_to(installed.chat / "public" / name)
+    assert "server.pem is a symbolic link" in installed.refused()
+    for name in ("server.pem", "server-key.pem"):
+        (installed.chat / "gateway" / name).unlink()
+    installed.apply()
+    assert network[GATEWAY].path("/etc/kvraft/gateway-tls/server.pem").is_symlink()
+
+
+def test_no_node_stops_while_another_is_unhealthy(installed: Workstation, network: Network) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    network.fenced = {3}
+    assert "would lose its majority; node 3" in installed.refused()
+    network.fenced, network.unreachable = set(), {NODES[2]}
+    network[NODES[2]].stop()
+    assert "name the others after DIR: node1 node2 gateway" in installed.refused()
+    assert "would lose its majority; node 3" in installed.refused("node1", "node2")
+    network.unreachable = set()
+    installed.apply()
+    assert (network.starts, network.fewest_healthy) == (NODES[::-1], 2)
+
+
+def test_unknown_health_is_not_taken_for_an_outage(installed: Workstation, network: Network) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    for host in NODES:
+        network[host].broken["admin.sock"] = -9, ""
+    assert "health is unknown" in installed.refused()
+
+
+def test_a_cell_without_a_majority_can_be_repaired(installed: Workstation, network: Network) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    for host in NODES[1:]:
+        network[host].stop()
+    installed.apply()
+    assert (network.starts, network.healthy()) == (NODES, {1, 2, 3})
+
+
+def test_lost_machines_do_not_start_an_empty_cluster(installed: Workstation, network: Network) -> None:
+    for host in NODES:
+        network.wipe(host)
+    assert "has lost its data" in installed.refused()
+    installed.apply("--no-start")
+    assert (network.starts, network[NODES[0]].enabled) == ([], set())
+    for host in NODES:  # as a restore does
+        network[host].start()
+    network.sleep(10)
+    installed.apply()
+    assert network.starts == NODES
+
+
+def test_a_removed_member_is_not_started_again(installed: Workstation, network: Network) -> None:
+    network.members.remove(3)
+    network[NODES[2]].stop()
+    assert "node3 (10.0.0.3): it is no longer a member" in installed.refused()
+
+
+def test_the_machines_of_another_deployment_are_refused(installed: Workstation) -> None:
+    other = installed.chat.with_name("other")
+    kvraft("init", other, *NODES, "--cluster-name=chat")
+    before = installed.snapshot()
+    assert "the machine has node1 of deployment" in kvraft("apply", other, "--uninstall", exit_code=2)
+    words = "apply", other, "--wheels", installed.wheels(), "--overwrite"
+    assert "has the data of another node" in kvraft(*words, exit_code=2)
+    assert installed.snapshot() == before
+
+
+def test_one_machine_cannot_have_two_gateways(installed: Workstation) -> None:
+    kvraft("init", installed.chat, "--add=gateway", "10.0.2.2")
+    (installed.chat / "gateway2/host").write_text(f"op@{GATEWAY}\n")
+    assert "two subdirectories name this machine" in installed.refused()
+    (installed.chat / "gateway2/host").write_text("-oProxyCommand=true\n")
+    assert "the machine of gateway2 is unknown" in installed.refused()
