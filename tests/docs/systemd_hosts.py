@@ -24,7 +24,8 @@ _PROGRAMS = {
     "chown": "true",
     "useradd": "exit 1",
     "runuser": 'shift 3; exec "$@"',
-    "systemctl": 'case $1 in enable) echo "$4" >> "$MACHINE/enabled" ;; is-active) [ -e "$MACHINE/pid" ] ;; '
+    "systemctl": 'case $1 in enable) echo "$4" >> "$MACHINE/enabled" ;; '
+    'is-active) [ -e "$MACHINE/pid" ] && echo active || { echo inactive; exit 3; } ;; '
     'try-restart) echo "$2" >> "$MACHINE/restarted" ;; '
     'stop) [ ! -e "$MACHINE/pid" ] || { kill "$(cat "$MACHINE/pid")"; rm "$MACHINE/pid"; '
     'flock "$MACHINE/var/lib/kvraft/LOCK" true; } ;; *) false ;; esac',

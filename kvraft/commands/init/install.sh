@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs this directory, written by `kvraft init`, and starts its systemd unit. It overwrites no file.
+# Installs this directory, written by `kvraft init`, and starts its systemd unit. It overwrites no file; `kvraft apply` does more.
 # Usage: install.sh [[SSH_OPTION...] DESTINATION]    Without a destination, it installs on this machine.
 set -eu
 here=$(dirname -- "$0")
@@ -23,7 +23,10 @@ fail() {
 if [ -e kvraft.toml ]; then
   unit=kvraft.service tls=/etc/kvraft/tls owner=kvraft files="kvraft.toml node.env" optional="initial-auth.json backup.key"
   backups=$(sed -n 's/^backup_directory *= *"\([^"]*\)".*/\1/p' kvraft.toml)
-  [ -z "$(ls -A /var/lib/kvraft 2> /dev/null)" ] || fail "/var/lib/kvraft already contains data"
+  if [ -e /var/lib/kvraft ]; then
+    found=$(ls -A /var/lib/kvraft) || fail "/var/lib/kvraft cannot be listed"
+    [ -z "$found" ] || [ "$found" = lost+found ] || fail "/var/lib/kvraft already contains data"
+  fi
 elif [ -e push.toml ]; then
   unit=kvraft-push.service tls=/etc/kvraft/push owner=kvraft-push files="" optional=""
 else

@@ -20,9 +20,17 @@ fail() {
   exit 1
 }
 
-# Prints the names in a file's certificates.
+# Prints the names in a file's certificates, or fails.
 names() {
-  /opt/kvraft/bin/kvraft certs show "$1" | grep -v '^until '
+  shown=$(/opt/kvraft/bin/kvraft certs show "$1") && printf '%s\n' "$shown" | grep -v '^until '
+}
+
+# Returns whether two files are equal. The second may be missing.
+same() {
+  [ -e "$2" ] || return 1
+  cmp -s "$1" "$2" && return
+  [ $? = 1 ] || fail "$1 cannot be compared with $2"
+  return 1
 }
 
 if [ -e kvraft.toml ]; then
@@ -35,7 +43,10 @@ fi
 [ -x /opt/kvraft/bin/kvraft ] || fail "/opt/kvraft/bin/kvraft is missing"
 [ -d $tls ] || fail "$tls is missing on this machine"
 for file in $files; do
-  cmp -s "$file" "$tls/$file" || [ "$(names "$file")" = "$(names "$tls/$file")" ] || fail "$tls/$file has other CAs"
+  ! same "$file" "$tls/$file" || continue
+  renewed=$(names "$file") || fail "$file cannot be read"
+  installed=$(names "$tls/$file") || fail "$tls/$file cannot be read"
+  [ "$renewed" = "$installed" ] || fail "$tls/$file has other CAs"
 done
 for leaf in $leaves; do
   if [ "$leaf" = server ]; then
@@ -47,13 +58,14 @@ for leaf in $leaves; do
     fi
   fi
   # A renewal keeps the key, so this also detects the wrong machine.
-  cmp -s "$leaf-key.pem" "$tls/$leaf-key.pem" ||
+  same "$leaf-key.pem" "$tls/$leaf-key.pem" ||
     fail "$tls/$leaf-key.pem is another key: check the destination, or copy the PEM files yourself"
   files="$files $leaf.pem"
 done
 for secret in token hook.secret; do
-  if [ -e $secret ] && ! cmp -s $secret $tls/$secret; then
-    [ -z "$(find $tls -name $secret -newer $secret)" ] || fail "$tls/$secret is newer than the one here: copy it to this directory"
+  if [ -e $secret ] && ! same $secret $tls/$secret; then
+    newer=$(find $tls -name $secret -newer $secret) || fail "the age of $tls/$secret cannot be checked"
+    [ -z "$newer" ] || fail "$tls/$secret is newer than the one here: copy it to this directory"
     files="$files $secret"
   fi
 done

@@ -29,9 +29,13 @@ case $step in
   status)
     if [ ! -e "$variables" ]; then
       echo missing
-    elif status=$(systemctl is-active kvraft) || [ "$status" = activating ]; then
-      echo running
+      exit
     fi
+    case $(systemctl is-active kvraft) in
+      inactive | failed) ;;
+      active | activating | deactivating | reloading | refreshing) echo running ;;
+      *) echo "systemctl cannot tell whether the node is running" >&2 && exit 1 ;;
+    esac
     ;;
   install)
     KVRAFT_INSTALL_ONLY=1 sh "$(dirname -- "$0")/install.sh"
@@ -44,7 +48,8 @@ case $step in
     ;;
   plan | stage)
     rm -rf "$data/restored"
-    [ -z "$variables" ] || [ -d "$data" ] || install -d -m 700 -o kvraft "$data"
+    # The mount point of a new disk exists, but belongs to root.
+    [ -z "$variables" ] || [ -e "$data/FORMAT" ] || install -d -m 700 -o kvraft "$data"
     [ "$step" = stage ] || set -- "$@" --dry-run
     kvraft restore "$@" --data-dir "$data/restored"
     # A flag such as --help succeeds without a result, and `swap` would leave the node empty.
@@ -69,10 +74,10 @@ case $step in
       rm -r "$data/restored"
     fi
     if [ -n "$variables" ] && [ $# -gt 1 ]; then
-      kept=$(grep -Ev '^KVRAFT_(JOIN|NODE_ID|INITIAL_MEMBERS)=' "$variables" || true)
+      kept=$(sed -E '/^KVRAFT_(JOIN|NODE_ID|INITIAL_MEMBERS)=/d' "$variables")
       printf '%s\n' ${kept:+"$kept"} "KVRAFT_NODE_ID=$2" "KVRAFT_INITIAL_MEMBERS=\"$3\"" > "$variables"
     fi
-    sync "$data" 2> /dev/null || true
+    [ ! -d "$data" ] || sync "$data"
     ;;
   start)
     systemctl enable --now --no-block kvraft.service
