@@ -4,6 +4,7 @@ Imports take most of the time of a node's start, and nearly all of kvctl's. Afte
 and `asyncio` fork these commands instead of executing them, whether a test or `LocalCluster` runs them:
 
     python -m kvraft ...    python -m kvctl ...    python SCRIPT ..., for a script in `SCRIPTS`
+    python -m tests.clients.python_driver
 
 The result is an ordinary child process with the requested arguments, environment, directory and standard
 streams, so callers use `Popen` as usual. A shell gets the same from the commands on `relay.path()`.
@@ -38,9 +39,20 @@ ROOT = Path(__file__).parents[2]
 RELEASES = Path(sys.prefix, "releases")
 """The sources of released versions. They never change, so they can have templates too."""
 
-NODE = ("kvraft.commands.main", "kvraft.server.main", "kvraft.restore.terminal", "uvloop")
-PROXY = ("kvraft.commands.main", "kvraft.gateway.app", "kvraft.proxy.web_server", "uvloop")
-KVCTL = ("kvraft.client", "kvctl.root", "kvctl.commands.*", "kvraft.client.sync.*", "rich.table")
+_SERVER = (
+    *("kvraft.commands.main", "uvloop", "encodings.idna"),
+    *("kvraft.tls.validation", "cryptography.hazmat.backends.openssl.backend"),
+)
+NODE = (
+    *_SERVER,
+    *("kvraft.server.main", "kvraft.server.client_certificates", "kvraft.restore.terminal"),
+    *("kvraft.transport.server", "kvraft.transport.channel", "unittest.mock"),
+)
+PROXY = (*_SERVER, "kvraft.gateway.app", "kvraft.gateway.workers", "kvraft.proxy.web_server")
+KVCTL = (
+    *("kvraft.client", "kvraft.client.sync.*", "kvctl.root", "kvctl.commands.*"),
+    *("rich.console", "rich.table"),
+)
 """The modules that each kind of template imports. A forked program imports any others itself."""
 PROXY_COMMANDS = ("gateway", "console", "etcd")
 SCRIPTS = {
@@ -166,7 +178,7 @@ def _assignment(text: bytes) -> list[str]:
 def _modules_of(words: list[str]) -> tuple[str, ...]:
     """Returns the modules of the template for a command, or nothing if it must be executed."""
     match words:
-        case [sys.executable, "-m", "kvctl", *_]:
+        case [sys.executable, "-m", "kvctl" | "tests.clients.python_driver", *_]:
             return KVCTL
         case [sys.executable, "-m", "kvraft", command, *_] if command in PROXY_COMMANDS:
             return PROXY

@@ -1,6 +1,7 @@
 """python template.py MODULE...    imports the modules, and forks a program for each request on stdin
 
 `package.*` stands for all modules of a package. One that does not exist is skipped, because releases differ.
+So is one that needs the transport's C extension if that is unavailable.
 A request is a dictionary, with the descriptors of the standard streams attached. The response is a PID.
 """
 
@@ -26,8 +27,9 @@ def preload(names):
         package = name.removesuffix(".*")
         try:
             module = importlib.import_module(package)
-        except ModuleNotFoundError as error:
-            if not f"{package}.".startswith(f"{error.name}."):
+        except ImportError as error:
+            is_absent = isinstance(error, ModuleNotFoundError) and f"{package}.".startswith(f"{error.name}.")
+            if not (is_absent or str(error.name).endswith("nghttp2")):
                 raise
             continue
         if package != name:
