@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import zipfile
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -52,6 +53,17 @@ def unless_last(version: str) -> list[pytest.MarkDecorator]:
     """Returns the marks of a slow case. The landing gate runs it for the last release, from which most users
     upgrade, so a further release does not lengthen that gate."""
     return [pytest.mark.release] if version in EARLIER[:-1] else []
+
+
+def unless_first_or_last(version: str, first: str) -> list[pytest.MarkDecorator]:
+    """Like `unless_last`, but the landing gate also runs the case for `first`, the oldest release that has
+    it. That one differs most from this version."""
+    return [] if version == first else unless_last(version)
+
+
+def first_and_last(versions: Sequence[str]) -> list[object]:
+    """Returns releases as the parameters of a test that the landing gate runs for the first and the last."""
+    return [pytest.param(each, marks=unless_first_or_last(each, versions[0])) for each in versions]
 
 
 def since(first: str) -> list[object]:

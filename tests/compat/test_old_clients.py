@@ -24,36 +24,54 @@ from tests.compat.releases import CURRENT, EARLIER, ROOT, Tree, since
 
 HERE = Path(__file__).parent
 USAGE = 2
+WITH_TLS = EARLIER[1:]  # 0.1.0 has none
+OUTER, INNER = [WITH_TLS[0], WITH_TLS[-1]], WITH_TLS[1:-1]
 
 
-@pytest.mark.parametrize("auth", [False, True], ids=["plain", "secured"])
-def test_an_old_program_runs_on_every_library(tmp_path: Path, releases: dict[str, Tree], auth: bool) -> None:
+@pytest.mark.parametrize(
+    ("auth", "versions"),
+    [
+        pytest.param(False, [*EARLIER, kvraft.__version__], id="plain"),
+        pytest.param(True, [*OUTER, kvraft.__version__], id="secured"),
+        pytest.param(True, INNER, id="secured, other releases", marks=pytest.mark.release),
+    ],
+)
+def test_an_old_program_runs_on_every_library(
+    tmp_path: Path, releases: dict[str, Tree], auth: bool, versions: list[str]
+) -> None:
     async def story() -> None:
         trees = {**releases, kvraft.__version__: CURRENT}
         async with Cluster(tmp_path, auth=auth) as cluster:
             files = []
             if tls := cluster.tls:
-                del trees["0.1.0"]  # it has no TLS
                 files = [tls.ca_file, tls.cert_file, tls.key_file, cluster.auth.service_token_file]
-            for version, tree in trees.items():
+            for version in versions:
                 followers_first = [*await cluster.followers(), await cluster.leader()]
                 endpoints = ",".join(cluster.members[each].client_address for each in followers_first)
-                assert tree.python(HERE / "old_program.py", endpoints, version, *files).strip() == version
+                printed = trees[version].python(HERE / "old_program.py", endpoints, version, *files)
+                assert printed.strip() == version
             await cluster.assert_equal_states()
 
     asyncio.run(story())
 
 
 @pytest.mark.parametrize(
-    "entry", [pytest.param(0, marks=pytest.mark.release), 3], ids=["through cell 0", "through cell 3"]
+    ("entry", "versions"),
+    [
+        pytest.param(0, WITH_TLS, id="through cell 0", marks=pytest.mark.release),
+        pytest.param(3, OUTER, id="through cell 3"),
+        pytest.param(3, INNER, id="through cell 3, other releases", marks=pytest.mark.release),
+    ],
 )
-def test_an_old_program_runs_on_four_cells(tmp_path: Path, releases: dict[str, Tree], entry: int) -> None:
+def test_an_old_program_runs_on_four_cells(
+    tmp_path: Path, releases: dict[str, Tree], entry: int, versions: list[str]
+) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=4, auth=True) as cells:
             await cells.spread()
             tls = cells[0].tls
             files = [tls.ca_file, tls.cert_file, tls.key_file, cells[0].auth.service_token_file]
-            for version in EARLIER[1:]:  # 0.1.0 has no TLS
+            for version in versions:
                 printed = releases[version].python(
                     HERE / "old_program.py", cells[entry].endpoints, version, *files
                 )

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from tests.cluster.support.harness import eventually
-from tests.compat.releases import unless_last
+from tests.compat.releases import unless_first_or_last, unless_last
 from tests.golden.chapters import ABSENT_AFTER, b64
 from tests.golden.episodes import Run, cursors
 from tests.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
@@ -81,10 +81,10 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
 
 
 def marks_of(archive: Path, source: str) -> list[pytest.MarkDecorator]:
-    """The landing gate opens the sharded directories of every release. Of the last one, it also opens the
-    other directories, and restores one backup of each layout."""
+    """The landing gate opens the sharded directories of the first and the last release. Of the last one,
+    it also opens the other directories, and restores one backup of each layout."""
     if (kind_of(archive), source) == ("sharded", "directories"):
-        return []
+        return unless_first_or_last(archive.parent.name, OF_NODES[0].parent.name)
     if source == "backup" and kind_of(archive) not in ("single", "sharded"):
         return [pytest.mark.release]
     return unless_last(archive.parent.name)

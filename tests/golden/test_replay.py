@@ -38,10 +38,13 @@ def commands_of(entry: logs.Entry) -> list[Command]:
     return [each for command in outer for each in command.list.commands or [command]]
 
 
+def marks_of(archive: Path) -> list[pytest.MarkDecorator]:
+    """The landing gate replays all logs of the last release, and the oldest sharded ones."""
+    return [] if archive == SHARDED[0] else unless_last(archive.parent.name)
+
+
 @pytest.mark.parametrize(
-    "archive",
-    [pytest.param(each, marks=[] if each in SHARDED else unless_last(each.parent.name)) for each in ARCHIVES],
-    ids=name_of,
+    "archive", [pytest.param(each, marks=marks_of(each)) for each in ARCHIVES], ids=name_of
 )
 def test_released_log_entries_replay_with_the_same_results(archive: Path) -> None:
     digests = {}

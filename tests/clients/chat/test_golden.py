@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.clients.chat import golden
-from tests.compat.releases import COMMITS
+from tests.compat.releases import COMMITS, first_and_last
 
 RELEASES = [version for version in COMMITS if version not in ("0.1.0", "0.2.0", "0.3.0", "0.4.0")]
 
@@ -22,6 +22,6 @@ def test_released_storages_are_frozen() -> None:
 
 
 @pytest.mark.needs("node")
-@pytest.mark.parametrize("version", RELEASES)
+@pytest.mark.parametrize("version", first_and_last(RELEASES))
 def test_devices_read_their_history_and_waiting_messages_and_send(version: str, tmp_path: Path) -> None:
     assert golden.check(tmp_path, golden.archive_of(version)).startswith("5 devices show ")

@@ -14,7 +14,7 @@ import pytest
 
 from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
-from tests.compat.releases import ROOT
+from tests.compat.releases import ROOT, first_and_last
 from tests.runtimes import SHORT_LIVED_JVM
 
 pytestmark = pytest.mark.needs("java", "releases")
@@ -63,7 +63,7 @@ def current(java: Toolchain, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return java.build(require("java"), ROOT / "protos", tmp_path_factory.mktemp("current"))
 
 
-@pytest.mark.parametrize("version", VERSIONS)
+@pytest.mark.parametrize("version", first_and_last(VERSIONS))
 def test_the_api_of_a_release_is_kept(java: Toolchain, current: Path, version: str, tmp_path: Path) -> None:
     released = java.build(extract(version, "java", tmp_path), tmp_path / "protos", tmp_path)
     assert java.breaks(released, current) == []
