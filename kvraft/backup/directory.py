@@ -5,6 +5,7 @@
     chat-20261220T051500Z.cells/        a backup of a sharded cluster (`kvraft.backup.cell_set`)
     chat-20261220T061500Z.partial/      one that lacks the cells that were unavailable
     chat-erasures.jsonl                 who was erased (`kvraft.backup.erasures`)
+    .chat.location                      identifies the directory (`kvraft.backup_writer.location`)
 
 Plain code that blocks, for threads.
 """
@@ -15,7 +16,6 @@ import contextlib
 import os
 import re
 import shutil
-import stat
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -25,6 +25,7 @@ from kvraft.backup import cell_set
 from kvraft.backup.errors import BackupError, WrongKeyError
 from kvraft.backup.parts import Backup, read_manifest, verify
 from kvraft.process.directories import fsync_directory
+from kvraft.process.shared_files import create, create_folder
 from kvraft.v1.backup_pb2 import BackupManifest
 
 _TIME = "%Y%m%dT%H%M%SZ"
@@ -157,33 +158,6 @@ def history_of(backup: Path, key: bytes | None, cell_id: int) -> int | None:
 def _manifest(backup: Path, key: bytes | None, cell_id: int = 0) -> BackupManifest:
     with (backup / cell_set.file_name(cell_id) if backup.is_dir() else backup).open("rb") as opened:
         return read_manifest(opened, key)
-
-
-def create(path: Path) -> IO[bytes]:
-    """Creates a file that only its owner can read, unless its directory is shared."""
-    mode = _mode_in(path.parent) & 0o666
-    file = open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))  # noqa: SIM115
-    _share(path, mode)
-    return file
-
-
-def create_folder(path: Path) -> None:
-    """Like `create`, for a directory."""
-    path.mkdir(mode=0o700)
-    _share(path, _mode_in(path.parent))
-
-
-def _mode_in(directory: Path) -> int:
-    """Nodes that run as different users share a directory through its group. The operator says so with the
-    usual mode 2770; a directory that is merely readable by a group does not open the backups to it."""
-    shared = stat.S_ISGID | stat.S_IRWXG
-    return 0o700 | (shared if directory.stat().st_mode & shared == shared else 0)
-
-
-def _share(path: Path, mode: int) -> None:
-    if mode & stat.S_IRWXG:
-        with contextlib.suppress(PermissionError):  # some network file systems fix the modes
-            path.chmod(mode)  # the umask would remove the group's permissions
 
 
 def _part(path: Path) -> Path:

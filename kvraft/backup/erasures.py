@@ -19,10 +19,10 @@ from pathlib import Path
 
 from kvraft.backup import audit_files
 from kvraft.backup.audit_files import ERASURE
-from kvraft.backup.directory import create
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.process.directories import fsync_directory
+from kvraft.process.shared_files import create
 from kvraft.v1 import admin_pb2
 
 _CELL_LIST = re.compile(r"\.cell([0-9]+)-erasures\.jsonl$")

@@ -10,5 +10,8 @@ Modules:
     own_history          tells this cluster's files from those of others
     recent               the latest committed entries, in memory
     archive_maintenance  deletes its expired files, and rehearses a restore
+    location             tells their directory from an empty mount point
+    location_watch       checks that directory, and raises the alarm
+    blocking             runs the calls that may hang on it
     restore_tests        runs the weekly tests in a child process
 """

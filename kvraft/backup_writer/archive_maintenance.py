@@ -27,6 +27,8 @@ from kvraft.backup.archive.store import Store
 from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup_writer import restore_tests
+from kvraft.backup_writer.location import LocationError
+from kvraft.backup_writer.location_watch import LocationWatch, using
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.config.settings import ServerConfig
 from kvraft.machine import erased_answers
@@ -66,8 +68,9 @@ class ArchiveMaintenance:
         store: Store,
         threads: DaemonThreads,
         add_base: Callable[[], Awaitable[None]],
+        watch: LocationWatch | None,
     ) -> None:
-        self._node, self._own, self._config = node, own, config
+        self._node, self._own, self._config, self._watch = node, own, config, watch
         self._store, self._threads, self._add_base = store, threads, add_base
         self._keep_ms = config.backup_archive_keep_ms
         self._scratch = config.data_dir / ARCHIVE_SCRATCH
@@ -125,8 +128,12 @@ class ArchiveMaintenance:
         is_first = True
         while True:
             try:
-                # Without a leader, the archive may be all that is left of the cell.
-                await self._maintain(may_change=not is_first and self._node.leader_id is not None)
+                if self._own.is_known:
+                    async with using(self._watch):
+                        # Without a leader, the archive may be all that is left of the cell.
+                        await self._maintain(may_change=not is_first and self._node.leader_id is not None)
+            except LocationError:
+                pass  # the watch reports it
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - it ends neither the node nor the maintenance
@@ -138,7 +145,7 @@ class ArchiveMaintenance:
 
     async def _maintain(self, *, may_change: bool) -> None:
         node, oldest_ms = self._node, self._node.time_ms() - self._keep_ms
-        if not self._own.is_known or (origin := await self._own.origin()) is None:
+        if (origin := await self._own.origin()) is None:
             return
         calendar_ms = calendar_time.at(node.state, oldest_ms)
         times_ms = (oldest_ms, calendar_ms) if may_change else (0, 0)

@@ -32,6 +32,7 @@ from kvraft.backup.origin import Origin
 from kvraft.backup_writer.archive_maintenance import ArchiveMaintenance
 from kvraft.backup_writer.backup_files import new_id
 from kvraft.backup_writer.erasure_files import ErasureFiles
+from kvraft.backup_writer.location_watch import LocationWatch, using
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.backup_writer.recent import RecentEntries
 from kvraft.config.settings import ServerConfig
@@ -68,6 +69,8 @@ STALL_S = 600.0
 STOP_S = 2.0
 """How long a node that stops waits for its last cycle."""
 _LOOK_S = 0.25
+_THREADS = 64
+"""Three are in use at a time, but a mount that was replaced while it hung may never release them."""
 _FRAME_BYTES = 1 << 20
 _FOREIGN = "foreign"
 """Marks a history as that of another cluster. Below feature level 5, founding one again gives the same ID."""
@@ -109,7 +112,14 @@ class _Position:
 class Archiver:
     """One node's work for the archive."""
 
-    def __init__(self, node: Node, identity: Identity, log: LogStorage, config: ServerConfig) -> None:
+    def __init__(
+        self,
+        node: Node,
+        identity: Identity,
+        log: LogStorage,
+        config: ServerConfig,
+        watch: LocationWatch | None = None,
+    ) -> None:
         assert config.backup_key_file is not None
         self._node, self._identity, self._log, self._config = node, identity, log, config
         self._key_file, self._cell_id = config.backup_key_file, config.cell
@@ -119,9 +129,16 @@ class Archiver:
         self._store = open_store(
             config.archive_location, identity.cluster_name, config.backup_s3_endpoint, config.backup_s3_region
         )
-        self._threads = DaemonThreads(4, "archive")
+        self._watch, self._epoch = watch, 0
+        self._threads = DaemonThreads(_THREADS, "archive")
         self.maintenance = ArchiveMaintenance(
-            node, self._own, config, store=self._store, threads=self._threads, add_base=self._add_base
+            node,
+            self._own,
+            config,
+            store=self._store,
+            threads=self._threads,
+            add_base=self._add_base,
+            watch=watch,
         )
         self._recent = RecentEntries()
         self._cycling = asyncio.Lock()
@@ -132,6 +149,8 @@ class Archiver:
         self._basing: asyncio.Task[File] | None = None
         self._term = 0
         """The term in which this node archives, or 0."""
+        self._has_role = False
+        """Whether it has archived or followed since its start. A leader's alarm then comes with its lag."""
         self._restorable_s = 0.0
         """The monotonic time up to which the cell can be restored, or at which this node began to lead."""
         self._problem = ""
@@ -145,7 +164,9 @@ class Archiver:
     def alarms(self) -> Iterator[cluster_pb2.Alarm]:
         """Yields the alarm while it is active."""
         message = self.maintenance.problem
-        if (lag_s := self.lag_s) is not None and (self._problem or lag_s > LAG_S_MAX):
+        if self._has_role and (watch := self._watch) and (problem := watch.problem or watch.archive_problem):
+            message = f"cannot be written by node {self._node.node_id}: {problem}"
+        elif (lag_s := self.lag_s) is not None and (self._problem or lag_s > LAG_S_MAX):
             cause = "a base is being written" if self._basing else "the store does not respond"
             message = f"is at least {lag_s:,.0f} s behind: {self._problem or cause}"
         if message:
@@ -183,6 +204,7 @@ class Archiver:
                 self._term, self._position, self._problem = term, None, ""
                 self._restorable_s = self._led_s = time.monotonic()
                 leading = tasks.create_task(self._lead()) if term else None
+            self._has_role |= bool(term) or node.leader_id not in (None, node.node_id)
             await asyncio.sleep(min(_LOOK_S, self._interval_s))
 
     async def _lead(self) -> None:
@@ -205,7 +227,8 @@ class Archiver:
     async def _attempt(self) -> None:
         async with self._cycling:
             try:
-                await self._cycle()
+                async with using(self._watch):
+                    await self._cycle()
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - it ends neither the node nor archiving
@@ -215,6 +238,8 @@ class Archiver:
 
     async def _cycle(self) -> None:
         began_s = time.monotonic()
+        if self._watch is not None and self._watch.epoch != self._epoch:
+            self._epoch, self._position = self._watch.epoch, None
         if self._position is None or (not self._basing and began_s > self._survey_due_s):
             self._position = await self._threads.run(self._survey)
             # The first intervals are short: the previous leader's write may arrive late, with another key.
@@ -259,9 +284,10 @@ class Archiver:
 
     async def _add_base(self) -> None:
         """Writes a base outside the cycles, on any node."""
-        at = await self._threads.run(self._survey)
-        await self._prepare(at)
-        await self._write_base(at.key)
+        async with using(self._watch):
+            at = await self._threads.run(self._survey)
+            await self._prepare(at)
+            await self._write_base(at.key)
 
     async def _write_record(self, at: _Position) -> None:
         """An added cell archives without a record while cell 0 is down, rather than not at all."""
@@ -415,7 +441,8 @@ class Archiver:
         clock = asyncio.get_running_loop().time
         began_s = clock()
         try:
-            base = await self._write_base(key)
+            async with using(self._watch):
+                base = await self._write_base(key)
         except Exception:
             self._backoff_s = min(self._backoff_s + clock() - began_s, BASE_BACKOFF_S_MAX)
             raise

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-import asyncio
 import secrets
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import IO
 
 from kvraft.backup import cell_set
-from kvraft.backup.directory import BackupDirectory, create
+from kvraft.backup.directory import BackupDirectory
 from kvraft.backup.errors import BackupError
 from kvraft.backup.frames import FrameWriter
 from kvraft.backup.parts import Backup
+from kvraft.backup_writer import blocking
 from kvraft.machine.cells import directory
 from kvraft.node.cells import holds
 from kvraft.node.cells.cells import Cells
+from kvraft.process.shared_files import create
 from kvraft.process.tasks import gather_or_cancel
 
 HOLD_MS = 10_000
@@ -36,13 +38,13 @@ async def save(
     shelf: BackupDirectory, time: datetime, key: bytes | None, parts: Parts
 ) -> tuple[Path, Backup]:
     """Backs up an unsharded cluster. Raises BackupError, OSError, RequestError, StorageError."""
-    path, file = await asyncio.to_thread(shelf.begin, time)
+    path, file = await blocking.call(shelf.begin, time)
     try:
         async with aclosing(parts):
             await _write(file, key, await anext(parts), parts)
-        return path, await asyncio.to_thread(shelf.keep, path, file, key)
+        return path, await blocking.call(shelf.keep, path, file, key)
     except BaseException:
-        shelf.discard(path, file)
+        await blocking.clean_up(partial(shelf.discard, path, file))
         raise
 
 
@@ -50,7 +52,7 @@ async def save_cells(
     shelf: BackupDirectory, time: datetime, key: bytes | None, parts: Parts, cells: Cells
 ) -> tuple[Path, dict[int, Backup]]:
     """Backs up all cells from a node of cell 0, whose own `parts` have not begun. Raises like `save`."""
-    path, unfinished = await asyncio.to_thread(shelf.begin_cells, time)
+    path, unfinished = await blocking.call(shelf.begin_cells, time)
     hold_id, streams = new_id(), dict[int, Parts]()
     try:
         async with AsyncExitStack() as stack:
@@ -65,9 +67,9 @@ async def save_cells(
             if not was_held:
                 raise BackupError(f"not every cell began its backup within {HOLD_MS // 1_000} s")
             await _write_cells(unfinished, key, firsts, streams)
-        return path, await asyncio.to_thread(shelf.keep_cells, path, hold_id, list(streams), key)
+        return path, await blocking.call(shelf.keep_cells, path, hold_id, list(streams), key)
     except BaseException:
-        shelf.discard_cells(path)
+        await blocking.clean_up(partial(shelf.discard_cells, path))
         raise
 
 
@@ -81,15 +83,15 @@ async def save_partial(
     missing: Sequence[int],
 ) -> Path:
     """Backs up the cells of `streams`, which have not begun. Raises like `save`."""
-    path, unfinished = await asyncio.to_thread(shelf.begin_cells, time, is_partial=True)
+    path, unfinished = await blocking.call(shelf.begin_cells, time, is_partial=True)
     try:
         async with AsyncExitStack() as stack:
             for stream in streams.values():
                 await stack.enter_async_context(aclosing(stream))
             await _write_cells(unfinished, key, await gather_or_cancel(map(anext, streams.values())), streams)
-        await asyncio.to_thread(shelf.keep_cells, path, partial_id, list(streams), key, missing)
+        await blocking.call(shelf.keep_cells, path, partial_id, list(streams), key, missing)
     except BaseException:
-        shelf.discard_cells(path)
+        await blocking.clean_up(partial(shelf.discard_cells, path))
         raise
     return path
 
@@ -98,8 +100,13 @@ async def _write_cells(
     folder: Path, key: bytes | None, firsts: Sequence[bytes], streams: Mapping[int, Parts]
 ) -> None:
     async def write(cell_id: int, first: bytes) -> None:
-        with await asyncio.to_thread(create, folder / cell_set.file_name(cell_id)) as file:
+        file = await blocking.call(create, folder / cell_set.file_name(cell_id))
+        try:
             await _write(file, key, first, streams[cell_id])
+            await blocking.call(file.close)
+        except BaseException:
+            blocking.close_later([file])
+            raise
 
     await gather_or_cancel(map(write, streams, firsts))
 
@@ -110,7 +117,7 @@ async def _write(file: IO[bytes], key: bytes | None, first: bytes, rest: Parts) 
     def write(part: bytes) -> None:
         file.write(writer.frame(part))
 
-    await asyncio.to_thread(file.write, writer.head)
-    await asyncio.to_thread(write, first)
+    await blocking.call(file.write, writer.head)
+    await blocking.call(write, first)
     async for part in rest:
-        await asyncio.to_thread(write, part)
+        await blocking.call(write, part)

@@ -7,7 +7,6 @@ backup directory.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from functools import partial
@@ -21,7 +20,7 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
-from kvraft.backup_writer import backup_files
+from kvraft.backup_writer import backup_files, blocking
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
 from kvraft.machine import features, keys, leases
 from kvraft.machine.cells import directory
@@ -89,11 +88,11 @@ class PartialBackups:
     async def prune(self) -> None:
         """Deletes the partial backups that the retention policy no longer needs. Those that may be another
         cluster's displace none of this one's, and are deleted only when they are overdue."""
-        paths = await asyncio.to_thread(self._shelf.partial_backups)
+        paths = await blocking.call(self._shelf.partial_backups)
         self.latest = max(paths, default=None)
         if not paths or not self._node.cells.is_sharded:
             return
-        held = {time: await asyncio.to_thread(_cells_in, path) for time, path in paths.items()}
+        held = {time: await blocking.call(_cells_in, path) for time, path in paths.items()}
         own = {time: held[time] for time in await self._own(paths)}
         complete, now = await self._complete(), self._now()
         outdated = partial(
@@ -102,7 +101,7 @@ class PartialBackups:
         oldest_kept = now - self._retention.longest(self._interval)
         overdue = [time for time in outdated(held) if time not in own and time < oldest_kept]
         for time in (*outdated(own), *overdue):
-            await asyncio.to_thread(self._shelf.delete, paths[time])
+            await blocking.call(self._shelf.delete, paths[time])
             logger.info("old backup deleted", file=str(paths[time]))
 
     async def _own(self, paths: Mapping[datetime, Path]) -> list[datetime]:
@@ -110,7 +109,7 @@ class PartialBackups:
         identify them, because only the file of cell 0 records it."""
         own_id = Origin.of(self._node.members.origin, self._identity.cluster_id).history_id
         history = partial(history_of, key=await self._read_key(), cell_id=self._node.cells.cell_id)
-        return await asyncio.to_thread(lambda: [time for time in paths if history(paths[time]) == own_id])
+        return await blocking.call(lambda: [time for time in paths if history(paths[time]) == own_id])
 
     async def _may_be_due(self) -> bool:
         node, now = self._node, self._now()
@@ -118,7 +117,7 @@ class PartialBackups:
             return False
         if self._not_before is not None and now < self._not_before:
             return False
-        paths = await asyncio.to_thread(self._shelf.partial_backups)
+        paths = await blocking.call(self._shelf.partial_backups)
         times = [*await self._own(paths), *await self._complete()]
         return not any(now - self._interval < time <= now for time in times)
 
@@ -134,7 +133,7 @@ class PartialBackups:
 
     async def _complete(self) -> list[datetime]:
         """Returns the times of its own complete backups here, and of the last one if it is elsewhere."""
-        cells, times = self._node.cells, await self._own(await asyncio.to_thread(self._shelf.backups))
+        cells, times = self._node.cells, await self._own(await blocking.call(self._shelf.backups))
         found = await cells.optional(
             0, lambda: cells.read_rows(0, ReadRowsRequest(keys=[keys.lease_key(DONE)]))
         )

@@ -11,6 +11,7 @@ from io import BufferedReader
 from pathlib import Path
 
 from kvraft.backup.errors import BackupError
+from kvraft.backup_writer import blocking
 from kvraft.node.disk.jobs import Job
 from kvraft.process import children
 from kvraft.process.children import IncompleteCheckError
@@ -46,28 +47,19 @@ async def _execute(arguments: Sequence[object]) -> None:
         f"/dev/fd/{each.fileno()}" if isinstance(each, BufferedReader) else str(each) for each in arguments
     )
     try:
-        process = subprocess.Popen(  # noqa: ASYNC220, S603
+        code, problem = await blocking.run_child(
             [*children.command("kvraft.restore.rehearsal"), *words],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             pass_fds=[file.fileno() for file in files.values()],
-            text=True,
         )
     except OSError as error:
         raise IncompleteCheckError(f"the test could not start: {error}") from error
-    with process:
-        assert process.stdout is not None
-        try:
-            problem = await asyncio.to_thread(process.stdout.read)
-            await asyncio.to_thread(process.wait)
-        finally:
-            process.kill()
-            await asyncio.to_thread(process.wait)  # it may be in a long fsync
     for path, file in files.items():
         problem = problem.replace(path, file.name)
     problem = problem.strip()
-    if process.returncode == 1 and problem:  # Python also exits with 1 if an import fails, but prints nothing
+    if code == 1 and problem:  # Python also exits with 1 if an import fails, but prints nothing
         raise BackupError(problem)
-    if process.returncode:
-        cause = problem or children.describe_exit(process.returncode)
+    if code:
+        cause = problem or children.describe_exit(code)
         raise IncompleteCheckError(f"the test could not finish: {cause}")

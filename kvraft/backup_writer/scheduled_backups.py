@@ -36,7 +36,9 @@ from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import AT_WORK, DONE, LOADED
-from kvraft.backup_writer import backup_files, restore_tests
+from kvraft.backup_writer import backup_files, blocking, restore_tests
+from kvraft.backup_writer.location import LocationError
+from kvraft.backup_writer.location_watch import LocationWatch, using
 from kvraft.backup_writer.own_history import OwnHistory
 from kvraft.backup_writer.partial_backups import PartialBackups
 from kvraft.config.settings import ServerConfig
@@ -102,8 +104,10 @@ class BackupSettings:
 class ScheduledBackups:
     """One node's part in its cluster's scheduled backups."""
 
-    def __init__(self, node: Serving, identity: Identity, settings: BackupSettings) -> None:
-        self._node = node
+    def __init__(
+        self, node: Serving, identity: Identity, settings: BackupSettings, watch: LocationWatch | None = None
+    ) -> None:
+        self._node, self._watch = node, watch
         self.testing: asyncio.Task[None] | None = None
         """The last restore test. It runs beside later backups."""
         self._identity = identity
@@ -165,7 +169,11 @@ class ScheduledBackups:
             ("deleting old partial backups", self.partial.prune),
         ):
             try:
-                await do()
+                async with using(self._watch):
+                    await do()
+            except LocationError:  # the watch reports it
+                self.failures += 1
+                return
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - whatever it is, it neither ends the node nor the backups
@@ -189,7 +197,7 @@ class ScheduledBackups:
         """Stops a backup before it fills the node's own disk."""
         settings = self._settings
         with contextlib.closing(self._node.jobs.begin()) as job:
-            job.keeps_files = await asyncio.to_thread(share_disk, settings.directory, settings.scratch)
+            job.keeps_files = await blocking.call(share_disk, settings.directory, settings.scratch)
             async with job.stoppable():
                 yield
 
@@ -226,7 +234,7 @@ class ScheduledBackups:
 
     async def _key(self) -> bytes | None:
         key_file = self._settings.key_file
-        return None if key_file is None else await asyncio.to_thread(key_file.read_bytes)
+        return None if key_file is None else await blocking.call(key_file.read_bytes)
 
     async def _readable_key(self) -> bytes | None:
         with contextlib.suppress(OSError):  # old backups are deleted even if no new one can be written
@@ -256,7 +264,8 @@ class ScheduledBackups:
             await self._prune()
             if leases.get(self._node.state, LOADED) is None and (not self.testing or self.testing.done()):
                 # The command may move the files away, and a later backup may delete them.
-                opened = {stack.enter_context(file.open("rb")): backup for file, backup in files.items()}
+                opened = await blocking.call(lambda: {file.open("rb"): each for file, each in files.items()})
+                stack.callback(blocking.close_later, list(opened))
                 self.testing, resources = asyncio.create_task(self._test(job, path, opened)), stack.pop_all()
                 self.testing.add_done_callback(lambda _: resources.close())
         await self._hand_on(path)
@@ -276,7 +285,8 @@ class ScheduledBackups:
         try:
             for file, backup in files.items():
                 arguments = "--backup", file, key_file, scratch
-                await restore_tests.run(job, copy_bytes(backup.state_bytes), scratch, *arguments)
+                async with using(self._watch):
+                    await restore_tests.run(job, copy_bytes(backup.state_bytes), scratch, *arguments)
             await self._renew(LOADED, WEEK_S)
         except (BackupError, OSError, RequestError) as error:
             self._note_failure(_TEST, error)
@@ -292,11 +302,11 @@ class ScheduledBackups:
         await self._node.fresh()  # so that no backup of this cluster is newer than the time this node knows
         if not self._node.clock_ms:
             return  # the cluster has just begun, and knows none
-        backups = await asyncio.to_thread(self._shelf.backups)
+        backups = await blocking.call(self._shelf.backups)
         now, done, retention = time_of(self._node.time_ms()), self.done, self._settings.retention
         # Those of another deployment, such as the original of a rehearsal, go only when they are overdue.
         origin, key = await self._own.origin(), await self._readable_key()
-        own = await asyncio.to_thread(
+        own = await blocking.call(
             lambda: [
                 t for t, path in backups.items() if origin and not is_foreign(path, key, origin.deployment_id)
             ]
@@ -307,7 +317,7 @@ class ScheduledBackups:
             gone.append(overdue)
         self._last = done
         for time in gone:
-            await asyncio.to_thread(self._shelf.delete, backups[time])
+            await blocking.call(self._shelf.delete, backups[time])
             logger.info("old backup deleted", file=str(backups[time]))
         ahead = {path for time, path in backups.items() if time > now}
         for path in ahead - self._ahead:
@@ -318,19 +328,19 @@ class ScheduledBackups:
         """Keeps the list of erased users beside the backups, which still have them, and hands it on."""
         if self._is_sharded:
             self._erasures = ErasureList(self._cell_shelf.erasures, self._identity.node_id)
-        before, origin = await asyncio.to_thread(self._erasures.version), await self._own.origin()
+        before, origin = await blocking.call(self._erasures.version), await self._own.origin()
         with contextlib.closing(await self._node.moment()) as view:
             # One that is not as it was left may lack what this node has noted: another disk, or another node.
             after = self._noted if before == self._noted_in else 0
-            entries = audit.erasures_after(view, after)
-            # A restore names the list of every cell, so that a missing one is noticed.
-            damaged = await asyncio.to_thread(
-                self._erasures.note, entries, origin.deployment_id if origin else 0, creates=self._is_sharded
-            )
+            entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
             noted = read_revision(view)
+        # A restore names the list of every cell, so that a missing one is noticed.
+        damaged = await blocking.call(
+            self._erasures.note, entries, origin.deployment_id if origin else 0, creates=self._is_sharded
+        )
         if damaged:
             logger.warning("skipped truncated lines in the erasure list", lines=damaged)
-        version = await asyncio.to_thread(self._erasures.version)
+        version = await blocking.call(self._erasures.version)
         if version is not None and version != self._noted_in:
             await self._hand_on(self._erasures.path)
         self._noted, self._noted_in = noted, version
@@ -376,10 +386,6 @@ class ScheduledBackups:
 
 async def _run(command: list[str]) -> None:
     """Raises BackupError if the command fails."""
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:  # noqa: ASYNC220, S603 - the operator's own
-        try:
-            code = await asyncio.to_thread(process.wait)
-        finally:
-            process.kill()
+    code, _ = await blocking.run_child(command, stdin=subprocess.DEVNULL)
     if code:
         raise BackupError(f"backup_command {command[0]} failed with exit code {code} for {command[-1]}")

@@ -88,6 +88,8 @@ class ServerConfig:
     """A Unix socket whose callers may do everything; None: there is none."""
     backup_directory: Path | None = None
     """The directory for scheduled backups; None disables them."""
+    backup_volume: str = ""
+    """Names the volume at the backup directories, so that a new one is not taken for a missing mount."""
     backup_interval_ms: int = 86_400_000
     backup_keep: Retention = field(default_factory=Retention)
     backup_key_file: Path | None = None

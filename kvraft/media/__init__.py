@@ -1,6 +1,7 @@
 """The object store that holds the content of media files. It knows nothing of users or Raft.
 
-settings  a node's media settings
-store     reads, writes and deletes objects in a directory or an S3-compatible bucket
-threads   runs its blocking calls
+settings   a node's media settings
+store      reads, writes and deletes objects in a directory or an S3-compatible bucket
+directory  its operations on a directory
+threads    runs its blocking calls
 """

@@ -1,4 +1,4 @@
-"""Objects in a directory or an S3-compatible bucket, through obstore.
+"""Objects in a directory, or through obstore in an S3-compatible bucket.
 
     <store id>/OWNER                        the ownership marker
     <store id>/<2 digits>/<object>/<part>   the content of a file, in parts of 4 MiB
@@ -7,7 +7,7 @@
 
 Each part is one atomic PUT. There are no multipart uploads, which a crash would leave behind unseen, and a
 file is deleted by its name alone, whether or not it was complete. All I/O runs in the store's own threads.
-obstore is imported at the first use, so a node without media does not pay for it.
+obstore is imported at the first use, so a node without a bucket does not pay for it.
 """
 
 from __future__ import annotations
@@ -24,12 +24,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvraft.api.copyable import Copyable
+from kvraft.media import directory
 from kvraft.media.settings import S3_SCHEME, MediaSettings
 from kvraft.media.threads import DaemonThreads
-from kvraft.process.directories import create_directory, fsync_directory
+from kvraft.process.mounts import mounts_above
 
 if TYPE_CHECKING:
-    from obstore.store import LocalStore, S3Store
+    from obstore.store import S3Store
 
 PART_BYTES = 4 << 20
 """Part of the storage format."""
@@ -61,8 +62,9 @@ class MediaStore:
     def __init__(self, settings: MediaSettings) -> None:
         self._settings = settings
         self._directory = None if settings.location.startswith(S3_SCHEME) else Path(settings.location)
-        self._client: LocalStore | S3Store | None = None
+        self._client: S3Store | None = None
         self._threads = DaemonThreads(_THREADS, "media")
+        self._mounts = set[str]() if self._directory is None else mounts_above(self._directory)
         self._is_probed = self._sends_checksums = False
         self._slow_client: S3Store | None = None
         self._slow_bytes = 0
@@ -71,10 +73,15 @@ class MediaStore:
         """Drops the requests that have not started. The process can exit during the others."""
         self._threads.close()
 
+    def notice_remount(self) -> None:
+        """Takes new threads if the directory was mounted again. A hung mount may keep the others forever."""
+        if self._directory is not None and (mounts := mounts_above(self._directory)) != self._mounts:
+            self._mounts, self._threads = mounts, DaemonThreads(_THREADS, "media")
+
     async def probe(self) -> None:
         """Checks that files could be stored. A bucket is written to until that succeeds, and then listed."""
         if self._directory is not None:
-            await self._run(_check_writable, self._directory)
+            await self._run(directory.check_writable, self._directory)
             return
         if not self._is_probed:
             await self._run(self._put, "PROBE/0", b"")
@@ -89,7 +96,7 @@ class MediaStore:
     async def set_marker(self, store_id: bytes, marker: bytes) -> None:
         """Writes the ownership marker, creating the directory if necessary."""
         if self._directory is not None:
-            await self._run(create_directory, self._directory)
+            await self._run(directory.check_writable, self._directory)
         await self._run(self._put, f"{store_id.hex()}/OWNER", marker + b"\n")
 
     async def discard(self, store_id: bytes) -> None:
@@ -135,11 +142,9 @@ class MediaStore:
 
     # --- in the store's threads -----------------------------------------------------------------
 
-    def _opened(self) -> LocalStore | S3Store:
+    def _opened(self) -> S3Store:
         if self._client is None:
-            from obstore.store import LocalStore
-
-            self._client = self._bucket(TIMEOUT_S) if self._directory is None else LocalStore(self._directory)
+            self._client = self._bucket(TIMEOUT_S)
         return self._client
 
     def _bucket(self, timeout_s: float) -> S3Store:
@@ -150,10 +155,10 @@ class MediaStore:
             sends_checksums=self._sends_checksums,
         )
 
-    def _transfer(self, size_bytes: int, request: Callable[[LocalStore | S3Store], T]) -> T:
+    def _transfer(self, size_bytes: int, request: Callable[[S3Store], T]) -> T:
         """obstore reports no progress, so a small request distinguishes a slow link from a hung bucket.
         Transfers then have the longer timeout, until one fails or one of the same size is quick."""
-        if self._directory is not None or size_bytes <= _SMALL_BYTES:
+        if size_bytes <= _SMALL_BYTES:
             return request(self._opened())
         slow, began_s = self._slow_client, time.monotonic()
         try:
@@ -173,26 +178,22 @@ class MediaStore:
         return request(slow)
 
     def _put(self, path: str, data: bytes | memoryview) -> None:
-        file = None if self._directory is None else self._directory / path
-        if file is not None:
-            create_directory(file.parent)  # durable and private, unlike obstore's
+        if self._directory is not None:
+            directory.write(self._directory / path, data)
+            return
         put = partial(self._transfer, len(data), lambda client: client.put(path, data, use_multipart=False))
         try:
             put()
         except _library_error() as error:
-            if file is not None or not NEEDS_CHECKSUM.search(_message_of(error)):
+            if not NEEDS_CHECKSUM.search(_message_of(error)):
                 raise
             self._sends_checksums = True
             self._client, self._slow_client = self._bucket(TIMEOUT_S), None
             put()
-        if file is not None:  # obstore does not sync
-            with file.open("rb") as written:
-                os.fsync(written.fileno())
-            fsync_directory(file.parent)
 
     def _get(self, path: str, span: tuple[int, int] | None) -> bytes | None:
-        if self._directory is not None and not self._directory.exists():
-            return None
+        if self._directory is not None:
+            return directory.read(self._directory / path, span)
         client, began_s = self._opened(), time.monotonic()
         try:
             if span is None:
@@ -213,13 +214,8 @@ class MediaStore:
     def _delete(self, prefix: str) -> None:
         if self._directory is None:
             self._delete_parts(prefix)
-            return
-        directory = self._directory / prefix
-        while directory.exists():  # another node may be deleting it too
-            with contextlib.suppress(FileNotFoundError):
-                shutil.rmtree(directory)  # obstore neither lists nor deletes its temporary files
-        with contextlib.suppress(FileNotFoundError):
-            fsync_directory(directory.parent)
+        else:
+            directory.delete_folder(self._directory / prefix)
 
     def _delete_parts(self, prefix: str) -> None:
         """A part that cannot be deleted does not keep the others."""
@@ -234,11 +230,17 @@ class MediaStore:
 
     def _delete_one(self, path: str) -> None:
         with contextlib.suppress(FileNotFoundError):  # another node was first
-            self._opened().delete(path)
+            if self._directory is None:
+                self._opened().delete(path)
+            else:
+                (self._directory / path).unlink()
 
     def _names(self, prefix: str) -> list[bytes]:
-        listed = self._opened().list_with_delimiter(prefix)["common_prefixes"]
-        names = (each.rpartition("/")[2] for each in listed)
+        if self._directory is None:
+            listed = self._opened().list_with_delimiter(prefix)["common_prefixes"]
+            names = [each.rpartition("/")[2] for each in listed]
+        else:
+            names = directory.names_in(self._directory / prefix)
         return [bytes.fromhex(name) for name in names if _OBJECT.fullmatch(name)]
 
 
@@ -248,13 +250,6 @@ def _path(store_id: bytes, name: bytes) -> str:
 
 def _part_path(store_id: bytes, name: bytes, part: int, version: int) -> str:
     return f"{_path(store_id, name)}/{part}" + (f"-{version:08x}" if version else "")
-
-
-def _check_writable(directory: Path) -> None:
-    """The first upload creates a missing directory, so its nearest existing parent decides."""
-    existing = next(each for each in (directory, *directory.parents) if os.path.lexists(each))
-    if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
-        raise StoreError(f"cannot store files in {directory}: {existing} is not a writable directory")
 
 
 def _library_error() -> type[Exception]:
@@ -272,7 +267,7 @@ def _message_of(error: Exception) -> str:
 
 
 def guarded(function: Callable[..., T], *arguments: Any) -> T:
-    """Calls a function that uses obstore. Raises StoreError."""
+    """Calls a function that may use obstore. Raises StoreError."""
     try:
         return function(*arguments)
     except (OSError, ValueError, _library_error()) as error:

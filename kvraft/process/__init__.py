@@ -10,6 +10,8 @@ Modules:
     descriptors       limits on open files and core dumps
     directories       durable creation of directories and their entries
     children          checks that run in a child process
+    shared_files      files in a directory that several users share
+    mounts            the file system that a directory is on
     tasks             concurrent calls that end together
     supervisor        systemd notifications
     reload_socket     the result of `systemctl reload`

@@ -67,6 +67,7 @@ from kvraft.wire import servers, transports
 
 if TYPE_CHECKING:
     from kvraft.backup_writer.archiver import Archiver
+    from kvraft.backup_writer.location_watch import Locations
     from kvraft.backup_writer.scheduled_backups import ScheduledBackups
     from kvraft.server.ops.endpoint import OpsEndpoint
     from kvraft.server.tracing.spans import Tracing
@@ -293,6 +294,7 @@ class _Server:
         self._client_port = self._make_client_port()
         self._auth_alarms = self._make_auth_alarms()
         self._add_alarm_sources()
+        self._locations = self._make_locations()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
@@ -317,12 +319,19 @@ class _Server:
             self._client_server.on_expired_certificate = certificates.note_refusal
         self._node.alarms.sources.append(certificates.alarms)
 
+    def _make_locations(self) -> Locations | None:
+        if self._config.backup_directory is None and not self._config.backup_archive_interval_ms:
+            return None
+        from kvraft.backup_writer.location_watch import Locations
+
+        return Locations(self._node, self._config, self._directory.created_s, self._network.locations)
+
     def _make_archiver(self) -> Archiver | None:
-        if not self._config.backup_archive_interval_ms:
+        if self._locations is None or not self._config.backup_archive_interval_ms:
             return None
         from kvraft.backup_writer.archiver import Archiver
 
-        archiver = Archiver(self._node, self._identity, self._log, self._config)
+        archiver = Archiver(self._node, self._identity, self._log, self._config, self._locations.archive)
         self._node.alarms.sources.append(archiver.alarms)
         return archiver
 
@@ -380,6 +389,7 @@ class _Server:
             cell=self._config.cell,
             node=self._node,
             network=self._network,
+            describe_location=None if self._locations is None else self._locations.describe,
             new_receiver=lambda: receive_state(self._directory.state_directory),
         )
 
@@ -441,6 +451,7 @@ class _Server:
         watcher = asyncio.create_task(self._watch())
         renewer = asyncio.create_task(self._tls.watch(self._connect_anew, self._advertised))
         cells = asyncio.create_task(cell_tasks.run(self._node))
+        locations = asyncio.create_task(self._watch_locations())
         backups = asyncio.create_task(self._back_up())
         archive = asyncio.create_task(self._archive())
         media = asyncio.create_task(self._client_port.media.run())
@@ -472,6 +483,7 @@ class _Server:
                 cells,
                 backups,
                 archive,
+                locations,
                 media,
                 auth,
                 replaced,
@@ -492,13 +504,18 @@ class _Server:
                 await asyncio.sleep(WATCH_INTERVAL_S)
             self._node.jobs.replaced_directories = []
 
+    async def _watch_locations(self) -> None:
+        if self._locations is not None:
+            await self._locations.run()
+
     async def _back_up(self) -> None:
         """Runs scheduled backups, if they are configured."""
-        if self._config.backup_directory is not None:
+        if self._locations is not None and self._config.backup_directory is not None:
             # Packs and encrypts, which takes memory, for those who want it.
             from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
 
-            self._backups = ScheduledBackups(self._node, self._identity, BackupSettings.of(self._config))
+            settings = BackupSettings.of(self._config)
+            self._backups = ScheduledBackups(self._node, self._identity, settings, self._locations.backups)
             await self._backups.run()
 
     async def _measure_delays(self) -> None:

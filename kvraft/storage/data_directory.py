@@ -6,6 +6,7 @@
     MIGRATION   the log position that the nodes agreed to migrate from (`kvraft.migrations`)
     REMOVED     exists if the node was removed from its cluster, and must not start again
     SCANNED, CRASHES  decide when the state is scanned for damage (`kvraft.server.scans`)
+    BACKUP_LOCATION, ARCHIVE_LOCATION  identify the storage for backups (`kvraft.backup_writer.location`)
     log/        the Raft log (`kvraft.storage.log`)
     state/      one directory per generation of the state (`kvraft.storage.state`)
     rehearsal/, archive-rehearsal/  the files of a running restore test; deleted at startup

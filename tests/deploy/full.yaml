@@ -401,7 +401,7 @@ metadata:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 0.9.0
   annotations: # for checks.yaml and the guard Job
-    kvraft/template: "9aa747d92f364ad98d1aa1f87c22fe90c4eeaec3a80e94187910fbd8b0c89e37"
+    kvraft/template: "164f14c9531aa3819292d14762b84efc29fd7beaf34262b5f33516e2728e5ca9"
     kvraft/owner: "chat/kvraft"
 spec:
   replicas: 4
@@ -448,6 +448,8 @@ spec:
           value: /etc/kvraft/config/pod-$(POD).toml
         - name: KVRAFT_ENDPOINTS
           value: unix:/run/kvraft/admin.sock
+        - name: KVRAFT_BACKUP_VOLUME
+          value: backups
         envFrom:
         - secretRef:
             name: media-key

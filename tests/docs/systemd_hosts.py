@@ -23,6 +23,7 @@ _PROGRAMS = {
     "id": '[ "$1" != -u ] || echo 0',
     "chown": "true",
     "useradd": "exit 1",
+    "timeout": 'shift; exec "$@"',
     "runuser": 'shift 3; exec "$@"',
     "systemctl": 'case $1 in enable) echo "$4" >> "$MACHINE/enabled" ;; '
     'is-active) [ -e "$MACHINE/pid" ] && echo active || { echo inactive; exit 3; } ;; '

@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar
 
 from kvraft.backup.archive.names import UNFINISHED
-from kvraft.backup.directory import create, create_folder
 from kvraft.media.settings import S3_SCHEME
 from kvraft.media.store import NEEDS_CHECKSUM, TIMEOUT_S, StoreError, guarded, open_bucket
 from kvraft.process.directories import fsync_directory
+from kvraft.process.shared_files import create, create_folder
 
 if TYPE_CHECKING:
     from obstore import GetOptions

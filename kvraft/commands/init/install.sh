@@ -80,9 +80,9 @@ for file in $files; do
   install -m $mode -o $owner "$file" /etc/kvraft
 done
 if [ -n "${backups:-}" ]; then
-  # The unit can write only to a directory that exists when it starts. An existing one may be shared.
-  [ -d "$backups" ] || install -d -m 700 -o $owner "$backups"
-  runuser -u $owner -- test -w "$backups" ||
+  # An existing directory may be shared. A hung or dead mount must not prevent the start.
+  timeout 5 test -d "$backups" || timeout 5 install -d -m 700 -o $owner "$backups" || true
+  timeout 5 runuser -u $owner -- test -w "$backups" ||
     echo "install.sh: warning: backups will fail until the user $owner can write to $backups" >&2
 fi
 install -m 644 $unit /etc/systemd/system

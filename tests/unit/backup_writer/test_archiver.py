@@ -253,3 +253,22 @@ def test_only_a_shared_directory_gives_its_group_access(world: World, mode: int,
     Path(world.location).chmod(mode)
     world.found()
     assert {stat.S_IMODE(each.stat().st_mode) for each in Path(world.location).rglob("*")} == expected
+
+
+def test_the_archive_and_media_are_shared_although_the_unit_forbids_the_setgid_bit(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def restricted(path: Path, mode: int, **options: bool) -> None:
+        if mode & stat.S_ISGID:
+            raise PermissionError("RestrictSUIDSGID")
+        chmod(path, mode, **options)
+
+    location, chmod = Path(world.location), os.chmod
+    location.chmod(0o2770)
+    monkeypatch.setattr(os, "chmod", restricted)
+    monkeypatch.delattr(os, "chown")  # the unit forbids it too
+    world.found()
+    media = media_store.MediaStore(MediaSettings(location=str(location / "media")))
+    world.callback(media.close)
+    world.run(media.put(b"s", b"n", 0, b"photo"))
+    assert {stat.S_IMODE(each.stat().st_mode) for each in location.rglob("*")} == {0o2770, 0o660}

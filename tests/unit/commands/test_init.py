@@ -341,6 +341,7 @@ def test_no_unit_waits_for_the_storage_of_backups_or_media(tmp_path: Path) -> No
     template = Path(__file__).parents[3] / "deploy/systemd/kvraft@.service"
     for unit in (tmp_path / "chat/node1/kvraft.service", template):
         assert storage_lines(unit) == ["ProtectSystem=full"]
+        assert "\nRestrictSUIDSGID" not in unit.read_text(), "a shared directory needs the setgid bit"
 
 
 def test_the_unit_may_write_to_storage_in_a_system_directory(tmp_path: Path) -> None:

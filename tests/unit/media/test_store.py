@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from kvraft.config.values import ConfigError
 from kvraft.local.ports import free_ports
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import MediaStore, StoreError
+from kvraft.process import mounts
 
 STORE_ID, NAME = bytes(16), bytes(range(16))
 NODE = {"node_id": "1", "cluster_name": "c", "data_dir": "/data", "initial_members": "1=[::1]:1,[::1]:2"}
@@ -61,7 +63,7 @@ def test_a_hung_store_does_not_delay_the_exit(tmp_path: Path) -> None:
     (tmp_path / STORE_ID.hex()).mkdir()
     os.mkfifo(tmp_path / STORE_ID.hex() / "OWNER")  # opening it blocks
     code = f"""if True:
-        import asyncio, obstore
+        import asyncio
         from kvraft.media.store import MediaSettings, MediaStore
         store = MediaStore(MediaSettings(location={str(tmp_path)!r}))
         try:
@@ -87,6 +89,36 @@ def test_the_probe_accepts_only_a_directory_that_exists_or_can_be_created(tmp_pa
         ):
             asyncio.run(store.probe())
     assert sorted(each.name for each in tmp_path.iterdir()) == ["file", "link"]
+
+
+def test_the_probe_does_not_take_a_dead_mount_for_a_directory_to_create(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def dead(function):
+        def call(path, **options):
+            if Path(path).is_relative_to(tmp_path / "nas"):
+                raise OSError(errno.ESTALE, "Stale file handle")
+            return function(path, **options)
+
+        return call
+
+    for name in ("stat", "lstat"):
+        monkeypatch.setattr(os, name, dead(getattr(os, name)))
+    store = MediaStore(MediaSettings(location=str(tmp_path / "nas/media")))
+    with closing(store), pytest.raises(StoreError, match="Stale file handle"):
+        asyncio.run(store.probe())
+
+
+def test_the_first_upload_needs_the_declared_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("MOUNT_TABLE", "UNITS"):
+        monkeypatch.setattr(mounts, name, tmp_path / name)
+    mounts.MOUNT_TABLE.write_text("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
+    mounts.UNITS.mkdir()
+    (mounts.UNITS / "nas.mount").write_text(f"Where={tmp_path}/nas\n")
+    store = MediaStore(MediaSettings(location=str(tmp_path / "nas/media")))
+    with closing(store), pytest.raises(StoreError, match="nas is not mounted"):
+        asyncio.run(store.set_marker(STORE_ID, b"marker"))
+    assert not (tmp_path / "nas").exists()
 
 
 def test_a_node_does_not_import_obstore_at_its_start() -> None:

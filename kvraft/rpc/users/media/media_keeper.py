@@ -136,6 +136,7 @@ class MediaKeeper:
 
     async def check(self) -> str:
         """Returns what is misconfigured; empty if nothing is. Raises RequestError, StoreError."""
+        self.store.notice_remount()
         if store_id := media_rows.store(self._node.state).store_id or self._copy.store_id:
             if self.is_unset:
                 return _NOT_SET
