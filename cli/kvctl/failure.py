@@ -17,6 +17,7 @@ from kvctl.process.signals import signal_of
 from kvctl.process.streams import give_up_stdout
 from kvctl.settings import Settings, settings_in
 from kvraft.api.copyable import Copyable
+from kvraft.process import shortages
 
 DEBUG_VARIABLE = "KVRAFT_DEBUG"
 
@@ -120,7 +121,8 @@ def _unexpected(error: Exception, settings: Settings) -> Failure:
 
         print_note("".join(traceback.format_exception(error)))
     return Failure(
-        f"unexpected error: {type(error).__name__}: {error}. Set {DEBUG_VARIABLE}=1 for a traceback, "
+        shortages.describe(error)
+        or f"unexpected error: {type(error).__name__}: {error}. Set {DEBUG_VARIABLE}=1 for a traceback, "
         "and please report this as a bug.",
         exit_code=ExitCode.INTERNAL,
         reason="INTERNAL",

@@ -8,10 +8,11 @@ Modules:
     journal           the priorities of log lines under systemd
     heap              garbage collection, and returning free memory
     descriptors       limits on open files and core dumps
-    directories       durable creation of directories and their entries
-    children          checks that run in a child process
     shared_files      files in a directory that several users share
     mounts            the file system that a directory is on
+    directories       absolute paths, and durable creation of directories and their entries
+    children          modules that run in a child process
+    shortages         a lack of memory or threads
     tasks             concurrent calls that end together
     supervisor        systemd notifications
     reload_socket     the result of `systemctl reload`

@@ -11,6 +11,7 @@ arguments must stay compatible.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import stat
 import sys
@@ -21,13 +22,16 @@ import structlog
 
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
-from kvraft.process import children
+from kvraft.process import children, shortages
 from kvraft.process.descriptors import disable_core_dumps
 from kvraft.restore.replay import replay
 from kvraft.restore.restoring import check_invariants, rehearse
 from kvraft.restore.source import Source
 from kvraft.storage.errors import StorageError
 from kvraft.storage.state import open_received
+
+_UNREADABLE = (errno.EIO, errno.EBADMSG)
+"""A bad sector or a file system's checksum mismatch, which only a new base remedies."""
 
 
 def _replay_archive(source: Source, key: bytes, scratch: Path, history_id: int | None) -> None:
@@ -44,12 +48,8 @@ def _replay_archive(source: Source, key: bytes, scratch: Path, history_id: int |
         check_invariants(state, "the replayed state")
 
 
-def _main(*arguments: str) -> int:
-    os.nice(10)
-    disable_core_dumps()
-    if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
-        children.exit_with_parent()
-    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
+def run(*arguments: str) -> int:
+    """Runs a test, prints its problem, and returns the exit code."""
     try:
         match arguments:
             case "--backup", file, key_file, scratch:
@@ -64,14 +64,26 @@ def _main(*arguments: str) -> int:
     except BackupError as error:
         sys.stdout.write(str(error))
         return 1
-    except (StorageError, OSError, MemoryError, ImportError) as error:  # this machine has failed
-        sys.stdout.write(str(error) or "out of memory")
-        return 2
+    except (StorageError, OSError, ImportError) as error:
+        sys.stdout.write(str(error))
+        return 1 if isinstance(error, OSError) and error.errno in _UNREADABLE else 2
     except Exception as error:  # noqa: BLE001 - a restore of these files would fail in the same way
+        if (shortage := shortages.describe(error)) is not None:
+            sys.stdout.write(shortage)
+            return 2
         traceback.print_exc()
         sys.stdout.write(f"unexpected error: {type(error).__name__}")
         return 1
     return 0
+
+
+def _main(*arguments: str) -> int:
+    os.nice(10)
+    disable_core_dumps()
+    if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
+        children.exit_with_parent()
+    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
+    return run(*arguments)
 
 
 if __name__ == "__main__":

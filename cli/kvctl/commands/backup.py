@@ -171,10 +171,11 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
     kvctl backup list /mnt/backups
     """
     from kvctl.cluster import restore_points
+    from kvraft.backup.archive.store import MissingBucketError
 
     try:
         found = restore_points.find(location, s3_endpoint, s3_region)
-    except (FileNotFoundError, NotADirectoryError) as error:
+    except (FileNotFoundError, NotADirectoryError, MissingBucketError) as error:
         refuse(f"cannot list {location}: {error}", "BACKUP_REFUSED")
     except OSError as error:
         raise OSError(f"cannot list {location}: {error}") from None
@@ -241,6 +242,7 @@ def _verify_archives(
     settings: Settings, location: str, keys: Sequence[bytes], s3_endpoint: str | None, s3_region: str | None
 ) -> None:
     from kvctl.cluster import restore_points
+    from kvraft.backup.archive.store import MissingBucketError
 
     found, problems = list["RestorePoint"](), list[str]()
     try:
@@ -251,7 +253,8 @@ def _verify_archives(
                 warn(f"{store}: {warning}")
             found, problems = found + periods, problems + [f"{store}/{each}" for each in faults]
     except OSError as error:
-        if not problems:  # code 1 would say that the archive is damaged
+        # Code 1 would say that the archive is damaged or does not exist.
+        if not problems and not isinstance(error, MissingBucketError):
             raise OSError(f"cannot read {location}, so it was not verified: {error}") from None
         problems.append(f"cannot read {location}: {error}")
     show_each(settings, found, _COLUMNS)

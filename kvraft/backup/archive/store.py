@@ -35,6 +35,10 @@ _UPLOAD_BYTES_PER_S_MIN = 64 << 10
 T = TypeVar("T")
 
 
+class MissingBucketError(OSError):
+    """The bucket does not exist."""
+
+
 class Store(Protocol):
     """The archive of one cluster. Its `str` is its location."""
 
@@ -224,4 +228,4 @@ def _call(function: Callable[[], T], name: str = "") -> T:
     except StoreError as error:
         if name and isinstance(error.__context__, FileNotFoundError):
             raise FileNotFoundError(errno.ENOENT, os.strerror(errno.ENOENT), name) from None
-        raise OSError(str(error)) from None
+        raise (MissingBucketError if "NoSuchBucket" in str(error) else OSError)(str(error)) from None

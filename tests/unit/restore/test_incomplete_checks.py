@@ -22,7 +22,7 @@ from kvraft.backup_writer import restore_tests
 from kvraft.commands.main import main
 from kvraft.process import children, exit_codes
 from kvraft.process.children import IncompleteCheckError
-from kvraft.restore import terminal
+from kvraft.restore import rehearsal, terminal
 from kvraft.restore.inspection import Found, inspect
 from kvraft.restore.options import Options
 from kvraft.storage import data_directory
@@ -41,6 +41,13 @@ def failing(code: int) -> Callable[..., NoReturn]:
         raise OSError(code, os.strerror(code))
 
     return fail
+
+
+def refuse_threads(monkeypatch: pytest.MonkeyPatch) -> None:
+    def submit(*_: object) -> NoReturn:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(reader.ThreadPoolExecutor, "submit", submit)
 
 
 def replace_child(monkeypatch: pytest.MonkeyPatch, script: str) -> None:
@@ -144,6 +151,14 @@ def test_an_archive_that_is_unmounted_meanwhile_is_not_verified(
     assert (result.exit_code, "disappeared" in result.stderr) == (2, True)
 
 
+def test_a_lack_of_threads_is_not_called_a_bug(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    world.found()
+    refuse_threads(monkeypatch)
+    result = verify(world)
+    assert (result.exit_code, "cannot start a thread" in result.stderr) == (6, True)
+    assert "bug" not in result.stderr
+
+
 def test_a_restore_does_not_skip_erasure_lists_that_it_cannot_find(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -193,6 +208,22 @@ def test_only_a_finding_fails_a_restore_test(
     replace_child(monkeypatch, script)
     with pytest.raises(expected):
         world.run(restore_tests._execute(()))
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("bad sector", 1), ("no descriptor", 2), ("no thread", 2)])
+def test_an_archive_fails_its_test_only_if_its_files_are_at_fault(
+    world: World, monkeypatch: pytest.MonkeyPatch, fault: str, expected: int
+) -> None:
+    site = world.found()
+    register(site, "ann")
+    site.archive()
+    if fault == "no thread":
+        refuse_threads(monkeypatch)
+    else:
+        code = errno.EIO if fault == "bad sector" else errno.EMFILE
+        monkeypatch.setattr(reader.Downloads, "path", failing(code))
+    paths = str(world.root / "key"), str(world.root / "scratch")
+    assert rehearsal.run(world.location, "chat", "", "", "0", *paths) == expected
 
 
 def test_a_restore_test_runs_in_any_directory_and_reports_its_own_errors(
