@@ -137,9 +137,10 @@ class ArchiveMaintenance:
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - it ends neither the node nor the maintenance
-                logger.error(
-                    "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
-                )
+                if not (isinstance(error, RequestError) and self._node.is_stopping):
+                    logger.error(
+                        "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
+                    )
             is_first = False
             await asyncio.sleep(self.survey_s * random.uniform(0.5, 1))
 

@@ -22,6 +22,7 @@ from typing import TypeVar
 
 import structlog
 
+from kvraft.api.errors import RequestError
 from kvraft.backup.archive import catalog, files, histories
 from kvraft.backup.archive.files import Erasure
 from kvraft.backup.archive.histories import Record
@@ -232,6 +233,8 @@ class Archiver:
             except StorageError as error:
                 self._node.fail(error)
             except Exception as error:  # noqa: BLE001 - it ends neither the node nor archiving
+                if isinstance(error, RequestError) and self._node.is_stopping:
+                    return  # the next leader continues
                 if not self._problem:
                     logger.error("archiving the log failed", kind=type(error).__name__, error=str(error))
                 self._problem = str(error) or type(error).__name__

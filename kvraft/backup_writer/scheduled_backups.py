@@ -186,6 +186,8 @@ class ScheduledBackups:
             self._node.jobs.resolve(_TEST)
 
     def _note_failure(self, duty: str, error: Exception) -> None:
+        if isinstance(error, RequestError) and self._node.is_stopping:
+            return
         self.failures += 1
         logger.error(f"{duty} failed", kind=type(error).__name__, error=str(error))
         # An outage has its own alarms, and an election needs none.

@@ -11,7 +11,9 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from structlog.testing import capture_logs
 
+from kvraft.api import errors
 from kvraft.backup.archive import catalog, reader, store
 from kvraft.backup.archive.names import Kind
 from kvraft.backup.errors import BackupError
@@ -20,6 +22,7 @@ from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
 from kvraft.media.settings import MediaSettings
 from kvraft.restore import source
+from tests.cli.served import run_at
 from tests.unit.backup_writer.bucket import Bucket, serving
 from tests.unit.restore.sites import KEEP_MS, Site, World, erase, register
 
@@ -113,6 +116,29 @@ def test_an_error_has_its_cause_and_no_credentials(
     for call in (cloud.store.listing, cloud.store.read, cloud.store.delete):
         with pytest.raises(OSError, match=r"^[^<\n]*ExpiredToken: The provided token has expired\.$"):
             call("a")
+
+
+@pytest.mark.parametrize("command", ["list", "verify"])
+def test_kvctl_tells_a_missing_bucket_from_an_unreadable_one(
+    cloud: World, bucket: Bucket, command: str
+) -> None:
+    flags = [f"--s3-endpoint={bucket.endpoint}"]
+    flags += [f"--encryption-key={cloud.root / 'key'}"] if command == "verify" else []
+    assert run_at("127.0.0.1:1", "backup", command, "s3://other", *flags).exit_code == 1
+    bucket.has_expired_token = True
+    assert run_at("127.0.0.1:1", "backup", command, "s3://bucket", *flags).exit_code == 2
+
+
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_a_refused_read_is_a_failure_unless_the_node_is_stopping(world: World, *, is_stopping: bool) -> None:
+    async def refuse() -> None:
+        raise errors.shutting_down()
+
+    site = world.found()
+    site.fresh, site.is_stopping = refuse, is_stopping
+    with capture_logs() as logs:
+        world.run(site.archiver._attempt())
+    assert [each["event"] for each in logs] == ([] if is_stopping else ["archiving the log failed"])
 
 
 def test_the_start_of_an_empty_object_is_empty(cloud: World) -> None:

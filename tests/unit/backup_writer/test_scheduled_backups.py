@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.api.errors import RequestError
+from kvraft.api.errors import RequestError, shutting_down
 from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
@@ -86,6 +86,17 @@ class Story:
 
     async def write(self, command: command_pb2.Command) -> None:
         await self.node.write(command.SerializeToString(), grows_state=True)
+
+
+def test_a_backup_that_a_shutdown_interrupts_is_no_failure(tmp_path: Path) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        at.node.is_stopping = True
+        raise shutting_down()
+
+    at = Story(tmp_path)
+    at.node.write = refuse
+    asyncio.run(at.backups.run_once())
+    assert (at.node.is_stopping, at.backups.failures) == (True, 0)
 
 
 def test_new_backup_is_kept_despite_future_dated_files(tmp_path: Path) -> None:

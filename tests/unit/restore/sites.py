@@ -114,6 +114,7 @@ class Site:
 
     node_id = leader_id = term = 1
     leads = knows_all_committed = True
+    is_stopping = False
     refusal = None
 
     def __init__(self, world: World, config: ServerConfig, identity: Identity, generation: int) -> None:
