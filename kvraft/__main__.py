@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+from itertools import pairwise
 
 
 def main() -> None:
@@ -38,7 +39,8 @@ def _runs_until_stopped(arguments: list[str]) -> bool:
         case ["gateway", *others]:
             return "--check" not in others
         case ["push", *others]:
-            return {"check", "test", "key"}.isdisjoint(others)
+            words = (word for before, word in pairwise(["", *others]) if before != "--config")
+            return {"check", "test", "key"}.isdisjoint(words)
         case ["serve" | "console" | "etcd" | "dev" | "demo", *_]:
             return True
     return False

@@ -33,6 +33,7 @@ from kvraft.push import keys
 
 PUBLIC = Path(__file__).with_name("public")
 ENCRYPTED_SDK = Path(__file__).parents[1] / "encrypted" / "dist" / "encrypted.js"
+KVRAFT = (sys.executable, "-P", "-m", "kvraft")
 NODES = 3
 PUSH_CONFIG = """\
 defaults = "0.9"
@@ -153,7 +154,7 @@ def dev_cluster(
 ) -> Iterator[str]:
     """Runs `kvraft dev --auth` and yields its gateway's origin. If the cluster exits, so does `server`."""
     port = base_port + 2 * NODES
-    command = [sys.executable, "-m", "kvraft", "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
+    command = [*KVRAFT, "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
     command += ["--defaults=0.9", f"--base-port={base_port}", f"--allow-origin={origin}"]
     command += [f"--gateway-config={gateway_config}"] if gateway_config else []
     with _child(command) as cluster:
@@ -177,7 +178,7 @@ def write_push_config(data_dir: Path, endpoints: str, contact: str) -> Path:
 @contextmanager
 def push_worker(config: Path, server: Server) -> Iterator[str]:
     """Runs `kvraft push` and yields its public key. If the worker exits, so does `server`."""
-    command = [sys.executable, "-m", "kvraft", "push", f"--config={config}"]
+    command = [*KVRAFT, "push", f"--config={config}"]
     with _child(command) as worker:
         threading.Thread(target=_stop_with, args=(worker, server), daemon=True).start()
         yield keys.public_text(keys.read_p256(config.with_name("vapid.pem")))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvraft.api.shards import CELL_ID_MAX
+from kvraft.process.directories import absolute
 from kvraft.process.usage import refuse
 from kvraft.tls.files import TlsError
 
@@ -125,7 +126,7 @@ def client(directory: Path, name: str, hosts: tuple[str, ...], days: int) -> Non
     from kvraft.tls.authority import Authorities
 
     with _refusing():
-        authorities = Authorities(directory.absolute())
+        authorities = Authorities(absolute(directory))
         if hosts:
             _save(authorities, authorities.caller_directory(name, is_server=True), hosts)
         made = authorities.certify_caller(name, timedelta(days=days), hosts)

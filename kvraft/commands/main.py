@@ -20,7 +20,7 @@ from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
 from kvraft.gateway.commands import gateway
-from kvraft.process import exit_codes, log_output, reload_socket, repeated_options, signals
+from kvraft.process import exit_codes, log_output, reload_socket, repeated_options, shortages, signals
 from kvraft.process.descriptors import TooFewDescriptorsError
 from kvraft.process.logs import configure_logs
 from kvraft.process.usage import check_python, refuse
@@ -75,6 +75,8 @@ class _Directory(click.ParamType[Path]):
             path = read_directory(value)
         except ValueError as error:
             self.fail(str(error) or "the path is empty", param, ctx)
+        except OSError as error:
+            self.fail(f"{value} cannot be used: {error.strerror}", param, ctx)
         try:
             is_other = path.exists() and not path.is_dir()
         except OSError as error:
@@ -340,14 +342,11 @@ def run() -> int:
     except OSError as error:
         click.echo(f"kvraft: {error}", err=True)
         code = exit_codes.UNEXPECTED
-    except MemoryError:
-        click.echo("kvraft: out of memory", err=True)
-        code = exit_codes.UNEXPECTED
-    except BaseException:  # noqa: BLE001 - the end of the process
-        traceback.print_exc()
-        click.echo(
-            "kvraft: unexpected error; this is a bug, please report it with the traceback above", err=True
-        )
+    except BaseException as error:  # noqa: BLE001 - the end of the process
+        if (problem := shortages.describe(error)) is None:
+            traceback.print_exc()
+            problem = "unexpected error; this is a bug, please report it with the traceback above"
+        click.echo(f"kvraft: {problem}", err=True)
         code = exit_codes.UNEXPECTED
     log_output.finish()
     return code

@@ -324,6 +324,8 @@ class _Found:
             self._values[key] = read(value)
         except ConfigError as error:
             raise ConfigError(f"{source}: {error}") from None
+        except OSError as error:
+            raise ConfigError(f"{source} is {value!r}, which cannot be accessed: {error.strerror}") from None
         except (ValueError, LookupError):
             raise ConfigError(f"{source} is {value!r}; it must be {KEYS[key].allowed}") from None
         self.sources[key] = source

@@ -6,7 +6,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import stat
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from difflib import get_close_matches
@@ -20,6 +22,7 @@ from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.api.units import parse_duration_ms, parse_size
 from kvraft.backup.retention import Retention
+from kvraft.process.directories import absolute
 from kvraft.process.logs import LogFormat, LogLevel
 from kvraft.wire.transports import TransportSetting
 
@@ -34,7 +37,7 @@ class ConfigError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class ValueKind:
-    """How the value of a key is read. Both readers raise ValueError."""
+    """How the value of a key is read. Both readers raise ValueError, and OSError for a path."""
 
     allowed: str
     metavar: str
@@ -120,7 +123,7 @@ def _read_address(value: str) -> str:
 
 
 def read_directory(value: str) -> Path:
-    """Returns an absolute path. Raises ValueError."""
+    """Returns an absolute path. Raises ValueError, OSError."""
     if not value or "\0" in value:
         raise ValueError(value)
     try:
@@ -128,7 +131,7 @@ def read_directory(value: str) -> Path:
     except UnicodeEncodeError:  # a name from a file, which the locale's encoding cannot represent
         value = os.fsdecode(value.encode())
     try:
-        return Path(value).expanduser().absolute()
+        return absolute(Path(value).expanduser())
     except RuntimeError:
         raise ValueError(f"{value}: there is no such user") from None
 
@@ -156,9 +159,11 @@ def _read_command(value: str) -> str:
 
 def _read_file_path(value: str) -> Path:
     path = read_directory(value)
-    if not path.is_file():
-        raise ConfigError(f"is {str(path)!r}, but there is no such file")
-    return path
+    # Since Python 3.14, `Path.is_file` returns False for a file that is inaccessible.
+    with suppress(FileNotFoundError, NotADirectoryError):
+        if stat.S_ISREG(path.stat().st_mode):
+            return path
+    raise ConfigError(f"is {str(path)!r}, but there is no such file")
 
 
 def _read_boolean(value: object) -> bool:

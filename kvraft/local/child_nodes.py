@@ -17,9 +17,10 @@ from weakref import WeakSet
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.local.ports import free_ports
+from kvraft.process import children
 from kvraft.tls.files import TlsFiles
 
-PROGRAM = (sys.executable, "-m", "kvraft")
+PROGRAM = tuple(children.command("kvraft"))
 _INHERITED = ("KVRAFT_TRANSPORT", "KVRAFT_PURE_PYTHON")
 """These select the implementation, not the cluster."""
 _PROXIES = {"http_proxy", "https_proxy", "grpc_proxy", "all_proxy", "no_proxy", "no_grpc_proxy"}

@@ -1,4 +1,4 @@
-"""Runs a module of kvraft in a child process, for a check that may crash or would hold the GIL."""
+"""Runs a module of kvraft in a child process: a local node, or a check that may crash or hold the GIL."""
 
 from __future__ import annotations
 

@@ -1,12 +1,21 @@
-"""Makes directories and their entries durable."""
+"""Locates directories, and makes them and their entries durable."""
 
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+
+
+def absolute(path: Path) -> Path:
+    """Like `Path.absolute`, whose error names neither the path nor the cause. Raises OSError."""
+    try:
+        return path.absolute()
+    except FileNotFoundError:
+        raise FileNotFoundError(errno.ENOENT, "the working directory has been deleted", str(path)) from None
 
 
 def fsync_directory(path: Path) -> None:

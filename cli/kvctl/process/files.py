@@ -10,6 +10,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, cast
 
+from kvraft.process.directories import absolute
+
 
 @contextmanager
 def open_output(
@@ -25,7 +27,7 @@ def open_output(
             yield opened
         return
     # Renaming onto a symbolic link would replace the link instead of its target.
-    file = file.resolve()
+    file = absolute(file).resolve()
     unfinished = file.with_name(f"{file.name}.part")
     unfinished.unlink(missing_ok=True)
     kept_mode = file.stat().st_mode & 0o777 if file.exists() and not is_private else None

@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Protocol, cast, runtime_checkable
 
+from kvraft.process.directories import absolute
+
 _BLOCK_BYTES = 1 << 20
 
 Progress = Callable[[int, int], object]
@@ -106,7 +108,7 @@ def _paths(destination: Path) -> tuple[Path, Path | None]:
     """Returns the final path and the temporary one; None for a pipe or device, which is written directly."""
     if destination.exists() and not destination.is_file():
         return destination, None
-    path = destination.resolve()  # replace a link's target, not the link
+    path = absolute(destination).resolve()  # replace a link's target, not the link
     return path, path.with_name(f".kvraft-{os.urandom(8).hex()}.part")
 
 

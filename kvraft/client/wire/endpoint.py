@@ -23,6 +23,7 @@ from kvraft.client.wire import tracing
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method, ResponseT, serialize
 from kvraft.client.wire.token import Headers
+from kvraft.process import directories
 
 AnswerT = TypeVar("AnswerT")
 
@@ -61,7 +62,7 @@ def absolute(endpoint: str) -> str:
     scheme, _, path = endpoint.partition(":")
     if scheme != "unix" or not path or path.startswith("/") or path.isdigit():
         return endpoint
-    return f"unix:{Path(os.path.expanduser(path)).absolute()}"
+    return f"unix:{directories.absolute(Path(os.path.expanduser(path)))}"
 
 
 def is_local(endpoint: str) -> bool:

@@ -200,12 +200,11 @@ class Cluster:
             data_directory=self.data_directory(node_id),
             members=self.members,
         )
-        assert command[1:3] == ["-m", "kvraft"]
         certificates = self.certificates.flags(node_id) if self.certificates else ()
         flags = [*certificates, *self.flags, *self.own_flags.get(node_id, ())]
         if node_id in self.programs:
             script, *arguments = self.programs[node_id]
-            command[1:3] = [str(Path(__file__).parents[1] / "programs" / script), *arguments]
+            command[1 : len(PROGRAM)] = [str(Path(__file__).parents[1] / "programs" / script), *arguments]
         if open_files is not None:
             command = ["sh", "-c", f'ulimit -n {open_files} && exec "$@"', "sh", *command]
         self._launch(node_id, [*command, *flags])

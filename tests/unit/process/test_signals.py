@@ -68,16 +68,24 @@ def test_a_signal_is_heard_while_the_command_is_still_being_imported(command: st
     assert not (tmp_path / "data").exists()
 
 
+def exit_code_after_sigterm(command: str) -> int:
+    return run(
+        "import os, sys, kvraft.__main__ as program; "
+        f"sys.argv[1:] = {command.split()}; "
+        "program.import_structlog = lambda: os.kill(os.getpid(), 15); program.main()"
+    ).returncode
+
+
 @pytest.mark.parametrize(
     "command", ["inspect .", "restore --until=latest", "config check", "gateway --check", "push check"]
 )
 def test_an_interrupted_check_has_not_succeeded(command: str) -> None:
-    ended = run(
-        "import os, sys, kvraft.__main__ as program; "
-        f"sys.argv[1:] = {command.split()}; "
-        "program.import_structlog = lambda: os.kill(os.getpid(), 15); program.main()"
-    )
-    assert ended.returncode == 128 + signal.SIGTERM
+    assert exit_code_after_sigterm(command) == 128 + signal.SIGTERM
+
+
+@pytest.mark.parametrize("command", ["gateway", "push --config test"])
+def test_a_server_that_is_still_starting_stops_cleanly(command: str) -> None:
+    assert exit_code_after_sigterm(command) == 0
 
 
 def test_nothing_of_the_program_is_imported_before_signals_are_handled() -> None:
