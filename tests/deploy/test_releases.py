@@ -36,6 +36,7 @@ EVERY_RELEASE = {
     "*.app.kubernetes.io/version": "it has the version",
     "StatefulSet/*.kvraft/template": "a digest of the pod, with its image",
     "StatefulSet/*.kvraft/owner": "a new annotation, which restarts no pod",
+    "StatefulSet/*.env.KVRAFT_BACKUP_VOLUME.*": "with it, the nodes still accept another backup claim",
     "*.metadata.namespace": "the addresses in the manifests have always had that namespace",
     "PrometheusRule/*": "the alerts belong to the version",
 }
