@@ -57,7 +57,7 @@ DIFFERENCES = {
         "Job/chat-configure.*.env.JWKS.valueFrom.*": "it mounts the Secret, which may have only the key",
         "Job/chat-configure.*.env.SIGNING_DIR.*": "the same",
         "Job/chat-configure.*.volume*.signing.*": "the same",
-        "Job/*-restore.*.command": "it refuses a node's volume that lacks only FORMAT, instead of emptying it",
+        "Job/*-restore.*.command": "it no longer empties a node's volume that lacks only FORMAT",
         "Job/chat-setup.*.command": "it records each key, and uses that record only with guardJob",
         "Role/chat-setup.rules": "the Job records the keys in ConfigMaps",
     },
