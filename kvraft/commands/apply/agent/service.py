@@ -75,16 +75,15 @@ def enable(system: System, unit: str) -> None:
 
 
 def restart(system: System, unit: str, build: str) -> str | None:
-    """Stops the unit, and begins to start it with a build. Returns the result of `software.switch`.
+    """Switches to a build, stops the unit and begins to start it. Returns the result of `software.switch`.
 
     It is one call, so that a lost connection does not leave the unit stopped.
     """
+    moved = software.switch(system, build)
     system.output("systemctl", "stop", unit)
-    try:
-        return software.switch(system, build)
-    finally:
-        system.run(["systemctl", "reset-failed", unit])  # fails for a unit that is not loaded
-        system.output("systemctl", "start", "--no-block", unit)
+    system.run(["systemctl", "reset-failed", unit])  # fails for a unit that is not loaded
+    system.output("systemctl", "start", "--no-block", unit)
+    return moved
 
 
 def disable(system: System, unit: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import errno
 import os
 import shutil
 import sys
@@ -77,7 +78,7 @@ def switch(system: System, build: str) -> str | None:
     target = f"{Path(BUILDS).name}/{build}"
     if os.path.lexists(current) and current.resolve().parent != system.path(BUILDS).resolve():
         moved = f"{CURRENT}.replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
-        current.rename(system.path(moved))
+        _move(current, system.path(moved))
     link = current.with_name(".kvraft.new")
     link.unlink(missing_ok=True)
     link.symlink_to(target)
@@ -111,6 +112,15 @@ def uninstall(system: System) -> None:
         system.path(CURRENT).unlink()
     if system.path(BUILDS).exists():
         shutil.rmtree(system.path(BUILDS))
+
+
+def _move(source: Path, target: Path) -> None:
+    try:
+        source.rename(target)
+    except OSError as error:
+        if error.errno != errno.EXDEV:  # shutil.move would also empty a mount point
+            raise
+        shutil.move(source, target)  # overlayfs cannot rename a directory of its image
 
 
 def _extras_in(directory: Path) -> list[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+import os
 import shutil
 import stat
 from pathlib import Path
@@ -233,3 +235,19 @@ def test_the_directory_of_an_unmounted_backup_volume_is_not_created(
     installed.append("node1/kvraft.toml", QUIET)
     installed.apply()
     assert not backups.exists()
+
+
+@pytest.mark.parametrize(("code", "exit_code"), [(errno.EXDEV, 0), (errno.EBUSY, 1)], ids=["image", "mount"])
+def test_an_installation_that_cannot_be_renamed_is_kept(
+    new: Workstation, network: Network, monkeypatch: pytest.MonkeyPatch, code: int, exit_code: int
+) -> None:
+    def rename(source: Path, target: Path, usual=os.rename) -> None:
+        if Path(source) == earlier:
+            raise OSError(code, os.strerror(code))
+        usual(source, target)
+
+    (earlier := network[NODES[0]].path("/opt/kvraft")).mkdir()
+    (earlier / "mine").touch()
+    monkeypatch.setattr(os, "rename", rename)
+    new.apply("--wheels", new.wheels(), exit_code=exit_code)
+    assert len(list(earlier.parent.glob("kvraft*/mine"))) == 1
