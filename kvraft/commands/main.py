@@ -11,7 +11,6 @@ from typing import Any
 import click
 
 from kvraft.api import advice, recommended
-from kvraft.commands.apply.command import apply
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
@@ -23,7 +22,7 @@ from kvraft.gateway.commands import gateway
 from kvraft.process import exit_codes, log_output, reload_socket, repeated_options, shortages, signals
 from kvraft.process.descriptors import TooFewDescriptorsError
 from kvraft.process.logs import configure_logs
-from kvraft.process.usage import check_python, refuse
+from kvraft.process.usage import EXISTING_DIRECTORY, check_python, refuse
 from kvraft.push.commands import push
 from kvraft.restore.commands import inspect, recover, restore
 from kvraft.version import __version__, described
@@ -250,6 +249,63 @@ def dev(*, data_dir: Path, **options: Any) -> None:
     sys.exit(cluster.run(data_directory=data_dir, **options))
 
 
+@main.command()
+@click.argument("directory", metavar="DIR", type=EXISTING_DIRECTORY)
+@click.argument("names", metavar="[NAME]...", nargs=-1)
+@click.option(
+    "--wheels",
+    type=EXISTING_DIRECTORY,
+    help="Install the wheels in this directory, such as dist. They are kept in DIR/wheels for later runs.",
+)
+@click.option("--ssh-user", metavar="USER", help="The user on the machines (default: as for ssh).")
+@click.option("--dry-run", is_flag=True, help="Print the changes, and make none.")
+@click.option(
+    "--overwrite",
+    is_flag=True,
+    help="Replace files that were edited on a machine. Their copies stay there, in /etc/kvraft/replaced.",
+)
+@click.option(
+    "--adopt-data",
+    is_flag=True,
+    help="Accept data that another machine has written as the node's own, as after moving its disk.",
+)
+@click.option("--no-start", is_flag=True, help="Start and restart nothing, as before a restore.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1),
+    default=300,
+    show_default=True,
+    metavar="SECONDS",
+    help="Maximum time for each process to become ready.",
+)
+@click.option("--uninstall", is_flag=True, help="Stop the processes, and remove everything but their data.")
+@click.option(
+    "--delete-data",
+    is_flag=True,
+    help="With --uninstall: also delete the nodes' data. Backups and a shared media store stay.",
+)
+def apply(**options: Any) -> None:
+    """Install, change or upgrade a deployment on its machines.
+
+    Brings the machines to the state of DIR, which `kvraft init` has written: the software, configuration,
+    secrets, endpoints and systemd units. It restarts only what has changed, one node at a time, and waits
+    until each is ready. A NAME, such as node2, gateway or cell1, limits it to that subdirectory.
+
+    The machines need SSH access as root or with passwordless sudo. The exit code is 2 if a prerequisite is
+    missing and no service was changed, and 1 if a later step has failed. Run it again to continue.
+
+    \b
+    kvraft apply chat --wheels dist
+    kvraft apply chat --dry-run
+    kvraft apply chat gateway
+    kvraft apply chat node3 --uninstall --delete-data
+    """
+    from kvraft.commands.apply import command
+
+    command.run(**options)
+
+
 @main.command("dev-token")
 @click.argument("user_id", metavar="USER")
 @click.option("--data-dir", type=_Directory(), required=True, help="Data directory of `kvraft dev --auth`.")
@@ -326,7 +382,7 @@ def demo(data_dir: Path | None, *, cells: bool) -> None:
     sys.exit(demonstration.main(data_dir, cells=cells))
 
 
-for command in (apply, certs, console, etcd, gateway, init, inspect, push, recover, restore):
+for command in (certs, console, etcd, gateway, init, inspect, push, recover, restore):
     main.add_command(command)
 
 

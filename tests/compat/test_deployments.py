@@ -48,7 +48,7 @@ def test_a_deployment_is_extended_and_renewed(releases: dict[str, Tree], tmp_pat
 def test_the_units_of_every_release_count_as_unedited(releases: dict[str, Tree]) -> None:
     files = [file for each in releases.values() for file in each.path.glob("kvraft/commands/init/*.service")]
     assert files
-    assert [each for each in files if units.is_edited(each, [])] == []
+    assert [each for each in files if units.is_edited(each, [], {})] == []
 
 
 def install_by_script(source: Path, machine: Machine) -> None:

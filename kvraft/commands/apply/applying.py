@@ -30,6 +30,7 @@ class Request:
     names: Sequence[str] = ()
     ssh_user: str | None = None
     overwrites: bool = False
+    adopts_data: bool = False
 
 
 def install(request: Request, report: Report, source: Path | None, *, timeout_s: float | None) -> None:
@@ -37,7 +38,7 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
     existing, store = Existing(request.directory, None), request.directory / WHEELS
     software = Wheels.read(source or store)
     every = targets.Reader(existing, request.ssh_user, [software, *_stored(store)]).targets()
-    with Site(report, overwrites=request.overwrites) as site:
+    with Site(report, overwrites=request.overwrites, adopts_data=request.adopts_data) as site:
         site.connect(every, targets.select(every, request.names, request.directory))
         prerequisites = Prerequisites(site, software, report)
         prerequisites.check(may_downgrade=source is not None, starts=timeout_s is not None)
@@ -57,10 +58,10 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
 def uninstall(request: Request, report: Report, *, deletes_data: bool) -> None:
     """Needs no wheels."""
     every = targets.Reader(Existing(request.directory, None), request.ssh_user, []).targets()
-    with Site(report, overwrites=request.overwrites) as site:
+    with Site(report, overwrites=request.overwrites, adopts_data=request.adopts_data) as site:
         site.connect(every, targets.select(every, request.names, request.directory))
         removal = Removal(site, report, deletes_data=deletes_data)
-        removal.check(overwrites=request.overwrites)
+        removal.check()
         removal.run()
 
 
@@ -78,10 +79,12 @@ def _update_env_files(existing: Existing, report: Report) -> None:
         existing.remember_addresses(known)
     for file in existing.env_files:
         try:
-            text, _ = env_files.edited(file, current, wanted, known)
+            text, result = env_files.edited(file, current, wanted, known)
         except ValueError as error:
             report.warn("workstation", str(error))
             continue
+        if text is None and file.exists() and any(each in file.read_text() for each in known - set(current)):
+            report.warn("workstation", f"{result} It names a former node.")
         if text is not None:
             if not report.is_dry_run:
                 edit_file(file, text.encode())

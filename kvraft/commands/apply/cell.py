@@ -24,15 +24,21 @@ def id_of(plan: Plan) -> int:
 
 def status_of(plan: Plan) -> Status:
     """Raises MachineError."""
-    if not (socket := plan.target.settings.get("local_socket")):
+    installed, wanted = plan.installed_setting("local_socket"), plan.target.settings.get("local_socket")
+    if not wanted:
         raise MachineError("the node has no local_socket")
-    return plan.call(service.status, str(socket))
+    if installed != wanted:
+        with contextlib.suppress(MachineError):  # it has been restarted since
+            return plan.call(service.status, installed)
+    return plan.call(service.status, str(wanted))
 
 
 class Cell:
     """The nodes of a cell whose machines are connected."""
 
-    def __init__(self, plans: Sequence[Plan]) -> None:
+    def __init__(self, plans: Sequence[Plan], size: int) -> None:
+        self.size = size
+        """The number of its nodes in the directory, including those that could not be reached."""
         self.plans = list(plans)
         self._leader_id = 0
         self._leaderless: list[Plan] = []

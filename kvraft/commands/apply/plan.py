@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import base64
 import difflib
+import re
+import tomllib
 from collections.abc import Iterator
 
 from kvraft.commands.apply.agent import files, service, software, storage
 from kvraft.commands.apply.agent.files import digest_of
 from kvraft.commands.apply.connection import Connection
 from kvraft.commands.apply.targets import NODE, Target
+
+_SECRET = re.compile(r"""(Environment=|SetCredential=|\bjoin *= *|://[^/\s"']*:(?=[^/\s]*@)).*""")
+"""What follows its group may be a secret."""
 
 
 class Plan:
@@ -20,6 +25,7 @@ class Plan:
         self.target, self.call = target, connection.call
         self.call(service.claim, target.kind.unit)
         self.state = self.call(service.state, target.kind.unit)
+        self.machine_id = self.call(service.machine_id)
         self.software = self.call(software.inspect)
         self.has_data = target.kind is NODE and self.call(storage.has_data, target.data_directory)
         record = self.call(files.read_record, target.kind.unit)
@@ -60,6 +66,17 @@ class Plan:
         key = f"{files.ETC}/tls/peer-key.pem"
         return self.record is not None or (key in self.found and key not in self.writes)
 
+    def installed_setting(self, key: str) -> str:
+        """Returns a setting of the machine's configuration, or the wanted one if that is unknown."""
+        wanted = str(self.target.settings.get(key, ""))
+        found = self.found.get(f"{files.ETC}/{self.target.kind.config}")
+        if found is None or f"KVRAFT_{key.upper()}" in self.target.variables:
+            return wanted
+        try:
+            return str(tomllib.loads(found["text"] or "").get(key, wanted))
+        except tomllib.TOMLDecodeError:
+            return wanted
+
     def fingerprint(self, build: str) -> str:
         """Returns a digest of everything that the process reads only at its start."""
         read_once = [
@@ -89,7 +106,7 @@ class Plan:
                 wanted = file.wanted.decode(errors="replace").splitlines()
                 names = "machine", str(file.source)
                 lines += difflib.unified_diff(found["text"].splitlines(), wanted, *names, n=0, lineterm="")
-            yield "\n".join(lines)
+            yield _SECRET.sub(r"\1...", "\n".join(lines))
 
     def _digest_found(self, path: str) -> str | None:
         return self.found[path]["digest"] if path in self.found else None

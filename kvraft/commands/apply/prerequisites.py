@@ -7,14 +7,14 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 from kvraft.commands.apply import wheels as packaged
-from kvraft.commands.apply.agent import checks, software
+from kvraft.commands.apply.agent import checks, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
 from kvraft.commands.apply.agent.system import MachineError
 from kvraft.commands.apply.cell import Cell, id_of, obstacle
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site
-from kvraft.commands.apply.targets import GATEWAY, NODE
+from kvraft.commands.apply.targets import GATEWAY, NODE, PUSH
 from kvraft.commands.apply.wheels import Wheels, release_of
 
 _PARALLEL_MAX = 16
@@ -31,8 +31,12 @@ class Prerequisites:
         for plan in self._site.plans:
             self._site.check_edits(plan, plan.writes)
             self._check_software(plan, may_downgrade=may_downgrade)
-            if plan.target.kind is NODE:
-                self._check_node(plan)
+            try:
+                self._check_neighbors(plan, starts=starts)
+                if plan.target.kind is NODE:
+                    self._check_node(plan)
+            except MachineError as error:
+                self._site.object_to(plan.target, str(error))
         for cell in self._site.cells if starts else ():
             self._check_cell(cell, cell.leader_after_election())
         self._site.refuse_problems()
@@ -64,21 +68,32 @@ class Prerequisites:
             self._site.object_to(target, problem)
         if self._lacks_software(plan) and not plan.software["has_ensurepip"] and not packaged.own_pip():
             self._site.object_to(target, "neither it nor the workstation has pip; install python3-venv there")
-        if target.has_edited_unit and plan.software["build"] != build:
+        if target.has_edited_unit and (plan.writes or plan.software["build"] != build):
             unit = target.directory / target.kind.unit
             self._report.warn(target, f"{unit} was edited, so it stays; delete it to get that of the wheels")
+
+    def _check_neighbors(self, plan: Plan, *, starts: bool) -> None:
+        """The processes of a machine share /opt/kvraft, so it changes only if all running ones restart."""
+        if plan.software["build"] == self._wheels.build:
+            return
+        restarting = {
+            each.target.kind for each in self._site.plans if starts and each.machine_id == plan.machine_id
+        }
+        for kind in (NODE, GATEWAY, PUSH):
+            if kind not in restarting and plan.call(service.state, kind.unit)["is_running"]:
+                advice = "name its subdirectory too" if starts else "name only the new machines"
+                problem = f"the software would change under its running {kind.unit}; {advice}"
+                self._site.object_to(plan.target, problem)
 
     def _check_node(self, plan: Plan) -> None:
         target = plan.target
         if not target.settings.get("local_socket"):
             problem = 'set local_socket = "/run/kvraft/admin.sock", at which its health is checked'
             self._site.object_to(target, problem)
-        if plan.has_data and not plan.is_installed and not target.started_marker.exists():
-            self._site.object_to(
-                target,
-                f"{target.data_directory} has the data of another node. Move it aside or, if it is this "
-                f"node's, create the file {target.started_marker}",
-            )
+        earlier = plan.installed_setting("data_dir") or target.data_directory
+        if not plan.has_data and plan.call(storage.has_data, earlier):
+            problem = f"its data is in {earlier}. Stop the node, and move it to {target.data_directory} first"
+            self._site.object_to(target, problem)
 
     def _check_cell(self, cell: Cell, leader: Status | None) -> None:
         selected = [each for each in cell.plans if each in self._site.plans]
@@ -90,17 +105,19 @@ class Prerequisites:
                 continue
             restarts = plan not in idle and plan.needs_restart(self._wheels.build)
             if restarts and (cause := obstacle(leader, [id_of(plan)], starting)):
-                self._site.object_to(plan.target, f"it needs a restart, but {cause}. To go on, stop it")
+                advice = "Repair the cell first. Only to accept an outage, stop this node yourself"
+                self._site.object_to(plan.target, f"it needs a restart, but {cause}. {advice}")
 
     def _start_problem(self, plan: Plan, leader: Status | None) -> str | None:
         """Returns why a node must not run."""
         target = plan.target
         if leader is None:
-            if plan.has_data or plan.state["is_running"] or not target.started_marker.exists():
+            if plan.has_data or plan.state["is_running"] or target.new_marker.exists():
                 return None
             return (
                 f"{target.data_directory} has lost its data, and the cell has no leader. Mount its disk, or "
-                "start the other nodes by name. To restore the cell, first apply with --no-start"
+                "start the other nodes by name. To restore the cell, first apply with --no-start. "
+                f"If the node has never run, create the file {target.new_marker}"
             )
         if all(each["id"] != id_of(plan) for each in leader["members"]):
             return f"it is no longer a member; uninstall it, and delete {target.directory}"

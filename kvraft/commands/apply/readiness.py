@@ -69,6 +69,15 @@ def wait_for_client(plan: Plan, timeout_s: float) -> None:
     _retry(plan, check, "it was not ready", timeout_s)
 
 
+def is_client_ready(plan: Plan) -> bool:
+    """Does not wait."""
+    try:
+        wait_for_client(plan, 0)
+    except MachineError:
+        return False
+    return True
+
+
 def _check_started(plan: Plan) -> None:
     unit = plan.target.kind.unit
     try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.commands.apply.agent import files, service, software, storage
-from kvraft.commands.apply.cell import id_of, obstacle
+from kvraft.commands.apply.cell import Cell, id_of, obstacle
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
@@ -18,23 +18,30 @@ class Removal:
     def __init__(self, site: Site, report: Report, *, deletes_data: bool) -> None:
         self._site, self._report, self._deletes_data = site, report, deletes_data
 
-    def check(self, *, overwrites: bool) -> None:
+    def check(self) -> None:
         """Raises RefusedError."""
         for plan in self._site.plans:
             self._site.check_edits(plan, list(plan.found))
-            is_foreign = plan.has_data and not plan.is_installed and not plan.target.started_marker.exists()
-            if self._deletes_data and is_foreign and not overwrites:
-                problem = f"{plan.target.data_directory} has the data of another node; --overwrite deletes it"
-                self._site.object_to(plan.target, problem)
         for cell in self._site.cells:
             leaving = [each for each in cell.plans if each in self._site.plans]
-            if len(leaving) == len(cell.plans) or not any(each.state["is_running"] for each in leaving):
-                continue
-            leader = cell.leader_after_election()
-            if leader is not None and (cause := obstacle(leader, list(map(id_of, leaving)), may_pause=False)):
-                names = ", ".join(each.target.name for each in leaving)
-                self._site.object_to(names, f"{cause}. Run `kvctl member remove` first")
+            if problem := self._cell_problem(cell, leaving):
+                self._site.object_to(", ".join(each.target.name for each in leaving), problem)
         self._site.refuse_problems()
+
+    def _cell_problem(self, cell: Cell, leaving: list[Plan]) -> str | None:
+        stops = any(each.state["is_running"] for each in leaving)
+        deletes = self._deletes_data and any(each.has_data for each in leaving)
+        if len(leaving) == cell.size:
+            return (
+                "the cell is running; first uninstall it without --delete-data" if stops and deletes else None
+            )
+        if not stops and not deletes:
+            return None
+        leader = cell.leader_after_election()
+        if leader is None:
+            return "no leader responds, so this may be the last copy of the cell's data"
+        cause = obstacle(leader, list(map(id_of, leaving)), may_pause=False)
+        return cause and f"{cause}. Run `kvctl member remove` first"
 
     def run(self) -> None:
         """Gateways and push workers go first. Raises FailedError."""
@@ -54,27 +61,42 @@ class Removal:
             self._report.change(plan.target, "stop", unit)
 
     def _settle_data(self, plan: Plan) -> None:
-        target, is_dry_run = plan.target, self._report.is_dry_run
+        target, kept = plan.target, []
         if not self._deletes_data:
             if plan.has_data:
-                if plan.is_installed and not is_dry_run:
-                    target.started_marker.touch(mode=0o600)
                 self._report.note(target, f"the data stays in {target.data_directory}")
             return
-        stores = [str(target.settings[each]) for each in _STORES if target.settings.get(each)]
-        if plan.has_data if is_dry_run else plan.call(storage.delete_data, target.data_directory, stores):
+        if not self._report.is_dry_run:
+            wanted = [str(target.settings.get(each, "")) for each in _STORES]
+            stores = [each for each in (*wanted, *map(plan.installed_setting, _STORES)) if each[:1] == "/"]
+            kept = plan.call(storage.delete_data, target.data_directory, stores)
+            if any(
+                cell.size == len(set(cell.plans) & set(self._site.plans))
+                for cell in self._site.cells
+                if plan in cell.plans
+            ):
+                target.new_marker.touch(mode=0o600)  # the whole cell may begin again
+        if plan.has_data:
             self._report.change(target, "delete", f"the data in {target.data_directory}")
-        if not is_dry_run:
-            target.started_marker.unlink(missing_ok=True)
+        if kept:
+            self._report.note(target, f"{target.data_directory} still has {', '.join(kept)}")
 
     def _remove_files(self, plan: Plan) -> None:
-        paths = list(plan.found)
+        """While the data stays, so does a record of whose it is."""
+        target, unit, paths = plan.target, plan.target.kind.unit, list(plan.found)
         self._site.save_edits(plan, paths)
         if not self._report.is_dry_run:
-            plan.call(files.remove, [*paths, files.record_path(plan.target.kind.unit)])
-            plan.call(service.reload_units)
+            if plan.has_data and not self._deletes_data:
+                plan.call(
+                    files.write_record, unit, files.Record(identity=target.identity, digests={}, running="")
+                )
+                plan.call(files.remove, paths)
+            else:
+                plan.call(files.remove, [*paths, files.record_path(unit)])
+            plan.call(service.reload_unit, unit, is_written=bool(paths))
+            target.machine_file.unlink(missing_ok=True)
         if paths:
-            self._report.change(plan.target, "delete", "its unit, configuration and keys")
+            self._report.change(target, "delete", "its unit, configuration and keys")
 
     def _remove_software(self, plan: Plan) -> None:
         """In a dry run, the units of the machine's other processes still exist."""

@@ -9,7 +9,7 @@ from kvraft.commands.apply.cell import Cell, id_of, is_serving
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
-from kvraft.commands.apply.targets import NODE
+from kvraft.commands.apply.targets import GATEWAY, NODE
 from kvraft.tls.authority import edit_file
 
 
@@ -32,12 +32,15 @@ class Rollout:
         """Updates the cells, and then the gateways and push workers."""
         for cell in self._site.cells:
             self._update_cell(cell)
-        for plan in self._site.plans:
-            if plan.target.kind is not NODE:
-                with changing(plan.target):
-                    self._update(plan)
-                    if not self._report.is_dry_run:
-                        readiness.wait_for_client(plan, self._timeout_s)
+        clients = [each for each in self._site.plans if each.target.kind is not NODE]
+        if len(clients) > 1 and any(each.needs_restart(self._build) for each in clients):
+            clients.sort(key=readiness.is_client_ready)  # a bad change must not reach the last working one
+        for plan in clients:
+            with changing(plan.target):
+                self._update(plan)
+                if not self._report.is_dry_run:
+                    readiness.wait_for_client(plan, self._timeout_s)
+                    self._pin_machine(plan)
         for plan in () if self._report.is_dry_run else self._site.plans:
             with changing(plan.target):
                 plan.call(software.remove_unused)
@@ -76,8 +79,12 @@ class Rollout:
         with changing(plan.target):
             if leader is None or not is_serving(leader, id_of(plan)):
                 readiness.wait_for_node(plan, cell, self._timeout_s)
-            if not plan.target.started_marker.exists():
-                plan.target.started_marker.touch(mode=0o600)
+            plan.target.new_marker.unlink(missing_ok=True)
+
+    def _pin_machine(self, plan: Plan) -> None:
+        file, text = plan.target.machine_file, f"{plan.machine_id}\n"
+        if plan.target.kind is GATEWAY and (not file.exists() or file.read_text() != text):
+            edit_file(file, text.encode())
 
     def _update(self, plan: Plan) -> None:
         target, unit, is_dry_run = plan.target, plan.target.kind.unit, self._report.is_dry_run
@@ -108,7 +115,8 @@ class Rollout:
             plan.call(files.install, uploads)
             plan.call(files.remove, plan.removals)
             if is_due:
-                plan.call(service.reload_units)
+                is_written = f"{service.UNITS}/{target.kind.unit}" in plan.writes
+                plan.call(service.reload_unit, target.kind.unit, is_written=is_written)
                 self._prepare_backups(plan)
         self._record(plan, "" if is_due else plan.fingerprint(self._build))
         for verb, paths in (("write", plan.writes), ("delete", plan.removals)):

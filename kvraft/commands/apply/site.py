@@ -11,7 +11,7 @@ from kvraft.commands.apply.cell import Cell
 from kvraft.commands.apply.connection import Connection
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report, line
-from kvraft.commands.apply.targets import Target
+from kvraft.commands.apply.targets import GATEWAY, Target
 
 
 class RefusedError(Exception):
@@ -25,9 +25,11 @@ class FailedError(Exception):
 class Site(ExitStack):
     """The selected processes, and the other nodes of their cells."""
 
-    def __init__(self, report: Report, *, overwrites: bool) -> None:
+    def __init__(self, report: Report, *, overwrites: bool, adopts_data: bool) -> None:
         super().__init__()
         self._report, self._overwrites = report, overwrites
+        self._adopts_data = adopts_data
+        self._gateway_count = 0
         self.plans: list[Plan] = []
         """Of the selected processes."""
         self.cells: list[Cell] = []
@@ -53,11 +55,37 @@ class Site(ExitStack):
                 self.plans.append(plan)
             if target.node:
                 cells[target.node.cell].append(plan)
-        self.cells = [Cell(each) for each in cells.values()]
+        every_cell = [each.node.cell for each in targets if each.node]
+        self.cells = [Cell(plans, every_cell.count(cell)) for cell, plans in cells.items()]
+        self._gateway_count = sum(each.kind is GATEWAY for each in targets)
         if self._problems and self.plans:
             names = " ".join(each.target.name for each in self.plans)
             self._problems.append(f"To leave out the machines above, name the others after DIR: {names}")
+        for plan in self.plans:
+            if problem := self._identity_problem(plan):
+                self.object_to(plan.target, problem)
         self.refuse_problems()
+
+    def _identity_problem(self, plan: Plan) -> str | None:
+        """Returns why this may be the wrong machine. No flag for edits overrides that."""
+        target = plan.target
+        if plan.other_identity:
+            return (
+                f"the machine has {plan.other_identity}. Check the destination, or uninstall that with "
+                f"its own directory. If it is gone, delete {files.record_path(target.kind.unit)} there"
+            )
+        if plan.has_data and not plan.is_installed and not self._adopts_data:
+            return (
+                f"{target.data_directory} has the data of another node. Check the destination, or move the "
+                "data aside. If it is this node's, pass --adopt-data"
+            )
+        is_pinned = self._gateway_count > 1 and plan.record is None and target.machine_file.exists()
+        if is_pinned and target.machine_file.read_text().strip() != plan.machine_id:
+            return (
+                f"it was installed on another machine. Write that one's address to {target.directory}/host "
+                f"or, if it was replaced, delete {target.machine_file}"
+            )
+        return None
 
     def object_to(self, subject: object, problem: str) -> None:
         """Notes a reason to refuse, so that one run reports all."""
@@ -66,8 +94,6 @@ class Site(ExitStack):
     def check_edits(self, plan: Plan, paths: list[str]) -> None:
         """Objects to the loss of edits in these files, or announces it."""
         edits = list(plan.describe_edits(paths))
-        if plan.other_identity:
-            edits.insert(0, f"the machine has {plan.other_identity}; check the destination")
         if edits and self._overwrites:
             self._report.warn(plan.target, "\n".join(edits))
         elif edits:

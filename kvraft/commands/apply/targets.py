@@ -18,7 +18,7 @@ from kvraft.commands.apply.agent.files import ETC
 from kvraft.commands.apply.agent.service import UNITS
 from kvraft.commands.apply.wheels import Wheels
 from kvraft.commands.init.additions import Existing, read_toml, read_variables
-from kvraft.commands.init.deployment import BACKUP_KEY, HOOK_SECRET, HOST, POLICY, Node, destination_of
+from kvraft.commands.init.deployment import BACKUP_KEY, HOOK_SECRET, HOST, NEW, POLICY, Node, destination_of
 from kvraft.tls import validation
 
 _PUSH = f"{ETC}/push"
@@ -103,9 +103,14 @@ class Target:
         return str(self.settings.get("data_dir", "/var/lib/kvraft"))
 
     @property
-    def started_marker(self) -> Path:
-        """A file that exists if a node has had data, so that its loss is not taken for a first start."""
-        return self.directory / "started"
+    def new_marker(self) -> Path:
+        """A file that exists until a node has data, so that their loss is not taken for a first start."""
+        return self.directory / NEW
+
+    @property
+    def machine_file(self) -> Path:
+        """Has the ID of a gateway's machine, because its public name may come to lead elsewhere."""
+        return self.directory / "machine-id"
 
 
 class Reader:
@@ -141,7 +146,7 @@ class Reader:
         files = {path: self._file(kind, source) for path, source in _sources(kind, directory).items()}
         unit = directory / kind.unit
         stored = unit.read_bytes() if unit.exists() else None
-        is_edited = units.is_edited(unit, self._wheels)
+        is_edited = units.is_edited(unit, self._wheels, settings)
         if stored is not None and (is_edited or not self._wheels):
             wanted = stored
         else:

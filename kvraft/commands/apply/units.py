@@ -32,20 +32,28 @@ _PLACEHOLDERS = {
 
 def generate(name: str, wheels: Wheels, settings: Mapping[str, object]) -> str:
     """Returns the unit that `kvraft init` of these wheels would write. Raises ValueError."""
-    text = _template(name, wheels)
+    return _for_settings(_template(name, wheels), settings)
+
+
+def is_edited(file: Path, known: Sequence[Wheels], settings: Mapping[str, object]) -> bool:
+    """Returns whether the file is the unit of no release and of none of the `known` wheels, or has writable
+    paths that do not follow from the settings. Raises OSError, ValueError."""
+    if not file.exists():
+        return False
+    text, own = text_files.read_text(file), (resources.files(init) / file.name).read_text("utf-8")
+    generated = {*_RELEASED, _digest(own), *(_digest(_template(file.name, each)) for each in known)}
+    placeholders = "".join(f"{_WRITABLE}-{each}\n" for each in _PLACEHOLDERS)
+    expected = (placeholders + _for_settings(own + placeholders, settings)).splitlines()
+    has_own_paths = any(each.startswith(_WRITABLE) and each not in expected for each in text.splitlines())
+    return has_own_paths or _digest(text) not in generated
+
+
+def _for_settings(text: str, settings: Mapping[str, object]) -> str:
     for usual, keys in _PLACEHOLDERS.items():
         if paths := [path for key in keys if (path := str(settings.get(key))).startswith("/")]:
             quoted = " ".join(json.dumps(f"-{each}", ensure_ascii=False) for each in paths).replace("%", "%%")
             text = text.replace(f"{_WRITABLE}-{usual}", f"{_WRITABLE}{quoted}")
     return allow_storage(text, settings)
-
-
-def is_edited(file: Path, known: Sequence[Wheels]) -> bool:
-    """Returns whether the file is the unit of no release and of none of the `known` wheels. Raises OSError,
-    ValueError."""
-    own = (resources.files(init) / file.name).read_text("utf-8")
-    generated = {*_RELEASED, _digest(own), *(_digest(_template(file.name, each)) for each in known)}
-    return file.exists() and _digest(text_files.read_text(file)) not in generated
 
 
 def _template(name: str, wheels: Wheels) -> str:

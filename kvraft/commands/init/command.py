@@ -360,17 +360,13 @@ def _restore_from(
 
 
 def _install(nodes: Sequence[Node], directory: Path, flags: dict[str, Any]) -> None:
-    """Prepares new machines for a restore. Raises ValueError, OSError."""
-    from kvraft.commands.apply import applying
-    from kvraft.commands.apply.report import Report
-    from kvraft.commands.apply.site import FailedError, RefusedError
-
-    names = [str(each.directory) for each in nodes]
-    request = applying.Request(directory=directory, names=names, ssh_user=flags["ssh_user"])
-    try:
-        applying.install(request, Report(is_dry_run=flags["dry_run"]), flags["wheels"], timeout_s=None)
-    except (FailedError, RefusedError) as error:
-        raise ValueError(f"{error}\nCorrect the cause, and repeat this command without the hosts") from None
+    """Prepares new machines for a restore with `kvraft apply`, which exits if it fails."""
+    context = click.get_current_context()
+    group = context.find_root().command
+    assert isinstance(group, click.Group)
+    options = {name: flags[name] for name in ("wheels", "ssh_user", "dry_run")}
+    names = tuple(str(each.directory) for each in nodes)
+    context.invoke(group.commands["apply"], directory=directory, names=names, no_start=True, **options)
 
 
 def _check_unused(names: Set[str], mode: str) -> None:

@@ -16,6 +16,8 @@ BACKUP_KEY = "backup.key"
 HOOK_SECRET = "hook.secret"  # noqa: S105 - a file name
 HOST = "host"
 """The file with the SSH destination of a process. A node needs none, because it has an address."""
+NEW = "new"
+"""The file that lets a node start without data and without a leader. Its first start removes it."""
 POLICY = "policy.toml"
 WHEELS = "wheels"
 """The subdirectory with the software that `kvraft apply` installs."""

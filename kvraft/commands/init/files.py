@@ -18,6 +18,7 @@ from kvraft.commands.init.deployment import (
     ETC,
     HOOK_SECRET,
     HOST,
+    NEW,
     POLICY,
     Deployment,
     Gateway,
@@ -162,6 +163,7 @@ def write_node(
     for name, data in copies.items():
         _write(directory / name, data)
     if installed:
+        _write(directory / NEW, "")
         _write(directory / "node.env", _environment(own))
         _copy_installer(directory, "kvraft.service", settings)
 

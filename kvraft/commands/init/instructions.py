@@ -9,6 +9,7 @@ from pathlib import Path
 from kvraft.commands.init.additions import PUSH_PRINCIPAL, settings_of
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
+    HOST,
     POLICY,
     WHEELS,
     Deployment,
@@ -80,6 +81,9 @@ class Instructions:
             *_foreign_file(gateway, "policy_file", POLICY),
             "When it runs, add it to your load balancer or to the DNS name of the gateways.",
         ]
+        if gateway.uses_systemd:
+            file = self._shown / "gateway" / HOST
+            summary.append(f"Before that, make sure that {file} names the first gateway's own machine.")
         return _text(summary, self._start([gateway]))
 
     def for_push_worker(self, worker: PushWorker) -> str:

@@ -15,7 +15,7 @@ shift
 # Runs a command of kvraft with the node's configuration.
 kvraft() {
   if [ -z "$variables" ]; then
-    printf '%s\n' "$config" | "$python" -m kvraft "$@" --config /dev/stdin
+    printf '%s\n' "$config" | "$python" -P -m kvraft "$@" --config /dev/stdin
     return
   fi
   set -a

@@ -29,7 +29,7 @@ import tomlkit
 from kvraft.api import text_files
 from kvraft.api.authorization import new_token
 from kvraft.commands.init.additions import settings_of
-from kvraft.commands.init.deployment import Node, destination_of, is_one_machine
+from kvraft.commands.init.deployment import NEW, Node, destination_of, is_one_machine
 from kvraft.commands.init.secrets import PRINCIPALS
 from kvraft.config.values import FORMER_KEYS
 from kvraft.storage.data_directory import is_in_use
@@ -102,6 +102,7 @@ def _replace(machines: _Machines, cells: _Cells, configs: dict[Node, str]) -> No
         if node.uses_systemd:
             _set_founder_variables(node, members)
     for node in (each for each in configs if each.uses_systemd):
+        (node.directory / NEW).unlink(missing_ok=True)
         machines.run(node, "start")
 
 

@@ -64,14 +64,23 @@ def add_user(system: System, user: str) -> None:
         system.output("useradd", "--system", "--home-dir", "/var/lib/kvraft", user)
 
 
-def reload_units(system: System) -> None:
-    """Makes systemd read the unit files again."""
-    system.output("systemctl", "daemon-reload")
+def reload_unit(system: System, unit: str, *, is_written: bool) -> None:
+    """Makes systemd read a changed unit file. That stalls it while a mount hangs, so only then."""
+    if (
+        is_written
+        or system.output("systemctl", "show", "--property=NeedDaemonReload", "--value", unit) != "no"
+    ):
+        system.output("systemctl", "daemon-reload")
 
 
 def enable(system: System, unit: str) -> None:
     """Makes it start at boot."""
     system.output("systemctl", "enable", unit)
+
+
+def machine_id(system: System) -> str:
+    """Returns systemd's ID of the machine."""
+    return system.path("/etc/machine-id").read_text().strip()
 
 
 def restart(system: System, unit: str, build: str) -> str | None:

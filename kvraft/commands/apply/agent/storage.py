@@ -3,11 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 
 from kvraft.commands.apply.agent.system import MachineError, System
 
 _MOUNT_TIMEOUT_S = 10.0
+_OWN_NAME = re.compile(
+    r"(LOCK|FORMAT|CELL|MIGRATION|REMOVED|SCANNED|CRASHES|\w+_LOCATION|new)(\.tmp)?"
+    r"|log|state|media|restored|(archive-)?rehearsal|replaced(-.*)?"
+)
+"""See `kvraft.storage.data_directory`."""
 
 
 def has_data(system: System, directory: str) -> bool:
@@ -16,28 +22,34 @@ def has_data(system: System, directory: str) -> bool:
     return log.exists() and bool(os.listdir(log))
 
 
-def delete_data(system: System, directory: str, stores: list[str]) -> bool:
-    """Empties a data directory, which may be a mount point. Returns whether it had data.
+def delete_data(system: System, directory: str, stores: list[str]) -> list[str]:
+    """Deletes a node's own files from its data directory, which may be a mount point. Returns what stays.
 
-    Backup and media `stores` inside it stay, because other nodes may share them.
+    Mounts, links, and the backup and media `stores` stay, because other nodes may share them.
     """
     path = system.path(directory)
     if not (path / "FORMAT").exists():
         if has_data(system, directory):
-            raise MachineError(
-                f"{directory} has no FORMAT file, so it may not be a node's; nothing was deleted"
-            )
-        return False
-    kept = [path / "lost+found", path / "FORMAT", *map(system.path, stores)]
-    for entry in path.iterdir():
-        if any(each.is_relative_to(entry) for each in kept):
+            raise MachineError(f"{directory} has no FORMAT file, so it may not be a node's")
+        return []
+    shared, kept = [system.path(each).resolve() for each in stores], []
+    for entry in sorted(path.iterdir()):
+        if entry.name in ("FORMAT", "lost+found"):
             continue
-        if entry.is_dir() and not entry.is_symlink():
+        is_shared = (
+            entry.is_symlink()
+            or entry.is_mount()
+            or any(each.is_relative_to(entry.resolve()) for each in shared)
+        )
+        if is_shared or not _OWN_NAME.fullmatch(entry.name):
+            kept.append(entry.name)
+        elif entry.is_dir():
             shutil.rmtree(entry)
         else:
             entry.unlink()
-    (path / "FORMAT").unlink()  # last, so that an interrupted deletion can be repeated
-    return True
+    if not kept:  # otherwise a new node would refuse the directory
+        (path / "FORMAT").unlink()
+    return kept
 
 
 def prepare_backups(system: System, directory: str, user: str) -> str | None:

@@ -72,7 +72,9 @@ class Network:
         return self._machines[host]
 
     def wipe(self, host: str) -> None:
-        shutil.rmtree(self._machines.pop(host).path("/"))
+        """Gives the address a new machine."""
+        shutil.rmtree(self._root / host, ignore_errors=True)
+        self._machines[host] = Machine(self._root / host, host, self)
 
     def monotonic(self) -> float:
         return self._now_s
@@ -148,6 +150,8 @@ class Machine(System):
         super().__init__(root)
         for name in ("/etc/systemd/system", "/run/systemd/system", "/opt", "/usr/local/bin", "/var/lib"):
             self.path(name).mkdir(parents=True)
+        self.path("/etc/machine-id").write_text(host)
+        self.reloads = 0
         self._host, self._network = host, network
         self._loaded: dict[str, str] = {}
         self.users, self.enabled, self.failed = {"root"}, set[str](), set[str]()
@@ -184,8 +188,9 @@ class Machine(System):
                 Path(path, "bin").mkdir()
             case ["nice", python, "-m", "pip", *arguments]:
                 return _pip(Path(python).parents[1], arguments)
-            case [_, "-I", "-c", _, _]:
-                if "kvraft.service" not in self.processes:
+            case [_, "-I", "-c", _, socket]:
+                node = self.processes.get("kvraft.service")
+                if node is None or f'/{Path(socket).name}"'.encode() not in node.files["kvraft.toml"]:
                     return 1, "connection refused"
                 return 0, json.dumps(self._network.status(int(self._host.rpartition(".")[2])))
             case [program, *arguments] if program.endswith("/bin/kvraft") and Path(program).exists():
@@ -209,6 +214,11 @@ class Machine(System):
                 return 0, "systemd 252 (252.39-1~deb12u1)"
             case [] if unit == "daemon-reload":
                 self._loaded.clear()
+                self.reloads += 1
+            case ["show", "--property=NeedDaemonReload", "--value"]:
+                file = self.path(f"/etc/systemd/system/{unit}")
+                text = file.read_text() if file.exists() else None
+                return 0, "no" if self._loaded.get(unit, text) == text else "yes"
             case ["show", _]:
                 state = (
                     "active" if unit in self.processes else "failed" if unit in self.failed else "inactive"

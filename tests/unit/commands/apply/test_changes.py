@@ -68,6 +68,7 @@ def test_a_dry_run_names_the_same_changes_and_makes_none(new: Workstation, netwo
     compare("--wheels", new.wheels())
     new.append("node1/kvraft.toml", QUIET)
     compare()
+    compare("--uninstall")
     compare("--uninstall", "--delete-data")
 
 
@@ -251,3 +252,25 @@ def test_an_installation_that_cannot_be_renamed_is_kept(
     monkeypatch.setattr(os, "rename", rename)
     new.apply("--wheels", new.wheels(), exit_code=exit_code)
     assert len(list(earlier.parent.glob("kvraft*/mine"))) == 1
+
+
+def test_a_new_admin_socket_rolls_without_reloading_systemd(installed: Workstation, network: Network) -> None:
+    for file in installed.chat.glob("node*/kvraft.toml"):
+        file.write_text(file.read_text().replace("admin.sock", "other.sock"))
+    reloads = network[NODES[0]].reloads
+    installed.apply()
+    assert (sorted(network.starts), network.fewest_healthy, network[NODES[0]].reloads) == (NODES, 2, reloads)
+
+
+def test_a_writable_path_that_was_added_to_a_unit_stays(installed: Workstation, network: Network) -> None:
+    installed.append("node1/kvraft.service", "ReadWritePaths=/srv/exports")
+    installed.apply()
+    assert "ReadWritePaths=/srv/exports" in network[NODES[0]].processes["kvraft.service"].unit
+
+
+def test_a_bad_change_spares_the_last_working_gateway(installed: Workstation, network: Network) -> None:
+    kvraft("init", installed.chat, "--add=gateway", "10.0.2.2")
+    for file in installed.chat.glob("gateway*/gateway.toml"):
+        file.write_text(file.read_text().replace("10.0.0.", "10.9.9."))
+    installed.apply(exit_code=1)
+    assert (network.starts, network[GATEWAY].readiness(443)[0]) == (["10.0.2.2"], 200)

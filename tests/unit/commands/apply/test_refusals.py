@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -54,6 +55,8 @@ def test_an_edit_on_a_machine_is_shown_and_then_saved(installed: Workstation, ne
     config, key = machine.path("/etc/kvraft/kvraft.toml"), machine.path("/etc/kvraft/backup.key")
     config.write_text(edited := f"{config.read_text()}{QUIET}\n")
     key.write_text("my secret")
+    unit = machine.path("/etc/systemd/system/kvraft.service")
+    unit.write_text(f"{unit.read_text()}Environment=KEY=my secret\n")
     for words in ([], ["--uninstall"]):
         output = installed.refused(*words)
         assert (f"-{QUIET}" in output, "backup.key was edited" in output) == (True, True)
@@ -90,7 +93,7 @@ def test_a_certificate_that_the_machine_renews_is_left_alone(
 def test_no_node_stops_while_another_is_unhealthy(installed: Workstation, network: Network) -> None:
     installed.append("node*/kvraft.toml", QUIET)
     network.fenced = {3}
-    assert "would lose its majority; node 3" in installed.refused()
+    assert "majority; node 3 is down, behind or fenced. Repair the cell" in installed.refused()
     network.fenced, network.unreachable = set(), {NODES[2]}
     network[NODES[2]].stop()
     assert "name the others after DIR: node1 node2 gateway" in installed.refused()
@@ -134,14 +137,51 @@ def test_a_removed_member_is_not_started_again(installed: Workstation, network: 
     assert "node3 (10.0.0.3): it is no longer a member" in installed.refused()
 
 
-def test_the_machines_of_another_deployment_are_refused(installed: Workstation) -> None:
+def test_the_machines_of_another_deployment_are_refused(installed: Workstation, network: Network) -> None:
+    def refusal(*words: str | Path) -> str:
+        before = installed.snapshot()
+        output = kvraft("apply", other, "--overwrite", *words, exit_code=2)
+        assert installed.snapshot() == before
+        return output
+
     other = installed.chat.with_name("other")
     kvraft("init", other, *NODES, "--cluster-name=chat")
-    before = installed.snapshot()
-    assert "the machine has node1 of deployment" in kvraft("apply", other, "--uninstall", exit_code=2)
-    words = "apply", other, "--wheels", installed.wheels(), "--overwrite"
-    assert "has the data of another node" in kvraft(*words, exit_code=2)
-    assert installed.snapshot() == before
+    (other / "node1/new").unlink()
+    assert "the machine has node1 of deployment" in refusal("--wheels", installed.wheels())
+    installed.apply("--uninstall")
+    assert "the machine has node1 of deployment" in refusal("--uninstall", "--delete-data")
+    for host in NODES:
+        shutil.rmtree(network[host].path("/etc/kvraft"))
+    assert "has the data of another node" in refusal("--uninstall", "--delete-data")
+    assert "has the data of another node" in installed.refused()
+    installed.apply("--adopt-data")
+
+
+def test_a_directory_without_a_marker_starts_no_empty_cluster(new: Workstation) -> None:
+    for marker in new.chat.glob("node*/new"):  # as in 0.8.0
+        marker.unlink()
+    assert "If the node has never run" in new.refused("--wheels", new.wheels())
+
+
+def test_a_node_does_not_leave_its_data_behind(installed: Workstation) -> None:
+    config = installed.chat / "node1/kvraft.toml"
+    config.write_text(config.read_text().replace("/var/lib/kvraft", "/srv/kvraft"))
+    assert "its data is in /var/lib/kvraft" in installed.refused()
+
+
+def test_the_software_does_not_change_under_a_running_process(new: Workstation) -> None:
+    (new.chat / "gateway/host").write_text(NODES[0])
+    new.apply("--wheels", new.wheels())
+    for words in ("gateway", "--no-start"):
+        assert "under its running kvraft.service" in new.refused(words, "--wheels", new.wheels("0.8.0"))
+
+
+def test_a_gateway_is_not_installed_on_its_load_balancer(installed: Workstation, network: Network) -> None:
+    kvraft("init", installed.chat, "--add=gateway", "10.0.2.2")
+    network.wipe("10.0.2.2")
+    network.wipe(GATEWAY)
+    network[GATEWAY].path("/etc/machine-id").write_text("load balancer")
+    assert "it was installed on another machine" in installed.refused()
 
 
 def test_one_machine_cannot_have_two_gateways(installed: Workstation) -> None:

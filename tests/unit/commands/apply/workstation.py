@@ -45,6 +45,8 @@ class Workstation:
     def __init__(self, root: Path, network: Network) -> None:
         self._root, self._network = root, network
         self.chat = root / "chat"
+        for host in (*NODES, GATEWAY):
+            network.wipe(host)
         if not self.chat.exists():
             kvraft("init", self.chat, *NODES, f"--gateway={GATEWAY}")
 
