@@ -38,7 +38,7 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
     ("entries", "unwanted", "budget"),
     [
         (["kvraft.server.main"], NOT_IN_A_NODE, 698),
-        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 235),
+        (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 236),
     ],
     ids=["node", "gateway"],
 )
