@@ -222,6 +222,8 @@ class Ports:
             used = _ports(self._served, host)
             used |= _ports(self._gateways) if used and not self._uses_systemd else set()
             default = max(used, default=CLIENT_PORT - 1) + 1
+            if self._uses_systemd and default < UNPRIVILEGED_PORT_MIN:  # after a gateway's 443
+                default = CLIENT_PORT
             self._nodes.append(self._take(host, 2, default, _ports(self._planned, host)))
             self._check_unprivileged(self._nodes[-1].port)
         return self._nodes[-len(hosts) :]

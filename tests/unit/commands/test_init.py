@@ -745,3 +745,8 @@ def test_a_gateway_on_this_machine_gets_a_copy_of_the_hooks_secret(tmp_path: Pat
     assert init(directory, "--add=gateway", "localhost").exit_code == 0
     copy = Path(tomllib.loads((directory / "gateway2/gateway.toml").read_text())["hook_secret_file"])
     assert (copy.parent, copy.read_text()) == (directory / "gateway2", "first")
+
+
+def test_a_node_can_be_added_on_the_gateways_machine(tmp_path: Path) -> None:
+    init(tmp_path / "chat", "a", "--gateway=b")
+    assert "Nodes:     b:7001" in init(tmp_path / "chat", "--add=cell", "b").output

@@ -9,12 +9,15 @@ import stat
 from pathlib import Path
 from unittest.mock import AsyncMock
 
+import click
 import pytest
 
 from kvraft.api.invitation import Invitation
+from kvraft.commands.init import command as init_command
 from kvraft.commands.init import files
 from kvraft.commands.init.additions import Existing, settings_of
 from kvraft.commands.init.deployment import Address, Node
+from kvraft.commands.main import main
 from kvraft.tls.authority import Authorities
 from kvraft.version import __version__
 from tests.unit.commands.apply.machines import Network
@@ -274,3 +277,11 @@ def test_a_bad_change_spares_the_last_working_gateway(installed: Workstation, ne
         file.write_text(file.read_text().replace("10.0.0.", "10.9.9."))
     installed.apply(exit_code=1)
     assert (network.starts, network[GATEWAY].readiness(443)[0]) == (["10.0.2.2"], 200)
+
+
+def test_a_new_site_gets_the_software_before_its_restore(new: Workstation, network: Network) -> None:
+    flags = {"wheels": new.wheels(), "ssh_user": "op", "dry_run": False}
+    with click.Context(main):
+        init_command._install(Existing(new.chat, None).nodes, new.chat, flags)
+    assert (network.destinations, network.starts) == ([f"op@{each}" for each in NODES], [])
+    assert network[NODES[2]].path("/opt/kvraft/bin/kvraft").exists()
