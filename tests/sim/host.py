@@ -157,6 +157,8 @@ class Host:
         self.replica: Replica | None = None
         self.may_be_damaged, self.damage, self.damaged_term = False, "", 0
         """Whether `damage.py` has struck; what the node has found, and in which term."""
+        self.reseeded_at = (0, 0)
+        """The term and index of the last reseed. A shorter log names the disk that this node has lost."""
         self.is_paused = False
         self.fuse: int | None = None
         """After so many effects the process dies."""
@@ -528,6 +530,8 @@ class Host:
         assert replica is not None
         self.world.on_heard(self, source)
         if isinstance(payload, RequestVote):
+            if (payload.last_log_term, payload.last_log_index) < self.reseeded_at:
+                return  # `RaftServicer` refuses a request for another data directory
             due_ms = self.now_ms() + self.world.raft_settings.vote_timeout_ms
             self._vote_deadlines_ms[payload.sender, payload.pre_vote] = due_ms
         match payload:

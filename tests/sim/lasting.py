@@ -116,6 +116,8 @@ def disk_is_lost(ending: Ending) -> None:
         return host.node_id in leader.replica.state.applied.configuration.learners
 
     ending.wait_until(is_reseeded, "the reseed")
+    applied = ending.leader.replica.state.applied
+    host.reseeded_at = applied.term, applied.index
     host.disk = SimulatedDisk(world.timeline, host.chance, world.report, host.disk.log.identity, NOBODY)
     host.disk.process = host
     host.boot()

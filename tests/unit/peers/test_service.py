@@ -426,6 +426,28 @@ def test_peer_stream_is_accepted_only_with_a_valid_envelope(
     runner.run(story())
 
 
+def test_reseeded_node_does_not_vote_for_a_candidate_that_knows_its_old_directory(
+    runner: asyncio.Runner, disk: Disk
+) -> None:
+    """A removed member that still runs would otherwise be elected by its former configuration."""
+
+    async def story() -> None:
+        node = Node()
+        node.raft.configuration = Configuration()
+        async with Service(node, disk) as stub:
+            envelope = raft_pb2.Envelope(
+                cluster_id=CLUSTER_ID,
+                sender_id=LEADER,
+                target_id=FOLLOWER,
+                target_incarnation=21,
+                sender_build=BUILD,
+            )
+            with pytest.raises(grpc.aio.AioRpcError, match="not using the data directory"):
+                await stub.RequestVote(raft_pb2.RequestVoteRequest(envelope=envelope, term=10))
+
+    runner.run(story())
+
+
 def test_newly_joined_node_defers_meet_requests_as_unavailable(runner: asyncio.Runner, disk: Disk) -> None:
     """Of a cluster that was restored, whose id differs from that of one that begins."""
 
