@@ -77,6 +77,15 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="strict_backup_location",
+        value=True,
+        release="0.9",
+        reason="Without it, backups continue on a wrong or emptied volume, with only a warning in the log.",
+        remedy="Make sure that no script deletes the marker in the backup directory, and then set "
+        "`strict_backup_location = true`.",
+    ),
+    Setting(
+        component="node",
         key="pace_writes",
         value=True,
         release="0.6",

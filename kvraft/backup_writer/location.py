@@ -6,6 +6,9 @@
 Nodes may share the directory or have one each, so each keeps its own record. An operator adopts a directory
 that the nodes refuse by leaving an empty marker in it.
 
+A missing mount is always refused. Any other sign of a wrong directory can also be the work of a script that
+empties or replaces it, so it is only logged, unless the node has `strict_backup_location`.
+
 Plain code that blocks, for threads.
 """
 
@@ -58,11 +61,17 @@ class Found:
 
     marker: str | None
     """None if there is none, and empty if an operator has just adopted the directory."""
+    real_path: Path
     mount_point: Path
     missing_mount: Path | None
     has_files: bool
     """Whether it has backups or an archive of this cluster. Releases before 0.9.0 wrote no marker."""
     modified_s: float
+
+    @property
+    def is_adopted(self) -> bool:
+        """Whether an operator has chosen the directory."""
+        return (self.marker or "").startswith(_ADOPTED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -79,9 +88,10 @@ class Location:
     """One directory, as one node sees it. All methods raise OSError."""
 
     def __init__(
-        self, path: Path, *, cluster_name: str, cell_id: int, volume: str, record_file: Path
+        self, path: Path, *, cluster_name: str, cell_id: int, volume: str, record_file: Path, is_strict: bool
     ) -> None:
         self.path, self._cell_id, self._volume, self._record_file = path, cell_id, volume, record_file
+        self._is_strict, self._logged_doubt = is_strict, ""
         self._marker_file = path / f".{cluster_name}.location"
         self._archive = path / f"{cluster_name}{SUFFIX}"
         self._own_name = re.compile(
@@ -106,6 +116,7 @@ class Location:
         os.statvfs(self.path)  # a file server must answer this, whereas other calls may be cached
         found = Found(
             marker=self._read_marker(),
+            real_path=self.path.resolve(),
             mount_point=mounts.mount_point(self.path),
             missing_mount=missing_mount,
             has_files=any(map(self._own_name.fullmatch, names)),
@@ -119,17 +130,35 @@ class Location:
 
     def check(self, found: Found, evidence: Evidence) -> None:
         """Raises LocationError unless the node may use the directory."""
-        if found.marker != "" and (cause := self._refusal(found, evidence)):
-            raise LocationError(
-                f"{self.path} is not the expected storage: {cause}. Mount that storage. To use this "
-                f"directory instead, run `truncate -s 0 {shlex.quote(str(self._marker_file))}`"
-            )
+        if found.marker != "":
+            doubt = self._doubt(found, evidence)
+            if cause := self._missing_mount(found) or (doubt if self._is_strict else ""):
+                raise LocationError(
+                    f"{self.path} is not the expected storage: {cause}. Mount that storage. To use this "
+                    f"directory instead, run `truncate -s 0 {shlex.quote(str(self._marker_file))}`"
+                )
+            if doubt and doubt != self._logged_doubt:
+                logger.warning("the location for backups may be wrong", path=str(self.path), cause=doubt)
+            self._logged_doubt = doubt
         _check_access(self.path)
 
-    def _refusal(self, found: Found, evidence: Evidence) -> str:
-        is_adopted = (found.marker or "").startswith(_ADOPTED)
-        if not is_adopted and (cause := _expected_mount(found, evidence)):
-            return cause
+    def _missing_mount(self, found: Found) -> str:
+        """Returns which declared or recorded volume is not mounted, or an empty string."""
+        if found.missing_mount is not None and not found.is_adopted:
+            return f"{found.missing_mount} is not mounted"
+        if (record := self.record) is None:
+            return ""
+        if found.is_adopted and found.marker not in (record.marker, *record.former_markers):
+            return ""
+        recorded = Path(record.mount_point)
+        # A symbolic link may have been changed to lead elsewhere.
+        leads_there = any(each.is_relative_to(recorded) for each in (self.path, found.real_path))
+        return f"{recorded} is not mounted" if leads_there and _is_below(recorded, found.mount_point) else ""
+
+    def _doubt(self, found: Found, evidence: Evidence) -> str:
+        """Returns why this may be another directory than the expected one, or an empty string."""
+        if (shared := _volume_of_peers(found, evidence)) is not None:
+            return f"other nodes share a volume at {shared}, which is not mounted here"
         if (record := self.record) is None:
             is_upgraded = self._stored is None and self.needs_evidence(found)
             if is_upgraded and found.modified_s < evidence.unlocated_backup_s:
@@ -137,9 +166,6 @@ class Location:
             return ""
         if _is_below(found.mount_point, Path(record.mount_point)):
             return ""  # a volume was mounted after the first use
-        is_newly_adopted = is_adopted and found.marker != record.marker
-        if _is_below(Path(record.mount_point), found.mount_point) and not is_newly_adopted:
-            return f"{record.mount_point} is not mounted"
         if found.marker is None:
             return f"it lacks the marker {self._marker_file.name}"
         return "another directory has replaced it" if found.marker in record.former_markers else ""
@@ -210,14 +236,14 @@ class Location:
         return self._read_marker() or marker
 
 
-def _expected_mount(found: Found, evidence: Evidence) -> str:
-    """Returns why a volume should be mounted above the directory, or an empty string."""
-    if found.missing_mount is not None:
-        return f"{found.missing_mount} is not mounted"
-    for (_, mount_point), nodes in Counter(evidence.peers.values()).items():
-        if nodes > 1 and _is_below(mount_point, found.mount_point):
-            return f"other nodes share a volume at {mount_point}, which is not mounted here"
-    return ""
+def _volume_of_peers(found: Found, evidence: Evidence) -> Path | None:
+    """Returns where two peers have mounted a directory that this node lacks. Their file server has their
+    marker without a mount."""
+    for (marker, mount_point), nodes in Counter(evidence.peers.values()).items():
+        is_another = marker != found.marker and not found.is_adopted
+        if nodes > 1 and is_another and _is_below(mount_point, found.mount_point):
+            return mount_point
+    return None
 
 
 def _is_below(path: Path, other: Path) -> bool:

@@ -212,6 +212,7 @@ class Locations:
             cell_id=config.cell,
             volume=config.backup_volume,
             record_file=config.data_dir / record_name,
+            is_strict=config.strict_backup_location,
         )
         self._watches[path] = LocationWatch(location, lambda: self._evidence(location), report)
         return self._watches[path]

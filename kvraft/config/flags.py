@@ -109,6 +109,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
     "Backups": {
         "backup_directory": "Enable scheduled backups to this directory. Use a directory shared by all "
         "nodes, or set it on one node only.",
+        "strict_backup_location": "Refuse a directory for backups or the log archive that was emptied or "
+        "replaced, until you adopt it. A volume that is not mounted is always refused.",
         "backup_volume": "Name of the volume that holds the backups and the log archive. After it changes, "
         "the node accepts an empty directory at the same path. The Helm chart sets it to the claim's name.",
         "backup_interval_ms": "Interval between scheduled backups, in milliseconds.",

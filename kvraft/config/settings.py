@@ -88,6 +88,7 @@ class ServerConfig:
     """A Unix socket whose callers may do everything; None: there is none."""
     backup_directory: Path | None = None
     """The directory for scheduled backups; None disables them."""
+    strict_backup_location: bool = False
     backup_volume: str = ""
     """Names the volume at the backup directories, so that a new one is not taken for a missing mount."""
     backup_interval_ms: int = 86_400_000

@@ -273,6 +273,7 @@ KEYS: Mapping[str, ValueKind] = {
         f"the path of a socket, at most {SOCKET_PATH_BYTES_MAX} bytes", "PATH", _read_socket
     ),
     "backup_directory": _DIRECTORY,
+    "strict_backup_location": _BOOLEAN,
     "backup_volume": _text(r"\S{1,253}", "NAME", "1 to 253 characters without spaces"),
     "backup_interval_ms": _duration(5_000, LEASE_TTL_MS_MAX),
     "backup_keep": _string('retention counts, such as "last=7,daily=7,weekly=5"', "COUNTS", Retention.parse),

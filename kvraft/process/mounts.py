@@ -22,8 +22,8 @@ def mount_point(directory: Path) -> Path:
 
 
 def missing_mount(directory: Path) -> Path | None:
-    """Returns a mount point at or above the directory that fstab or a mount unit declares, but that is not
-    mounted."""
+    """Returns a mount point at or above the directory that fstab or an enabled mount unit declares, but
+    that is not mounted."""
     mounted, names = set(_mounts().values()), (directory, Path(os.path.realpath(directory)))
     if not mounted:  # only Linux has the table
         return None
@@ -49,10 +49,12 @@ def _mounts() -> dict[str, str]:
 
 
 def _declared() -> Iterator[Path]:
+    """Yields the mount points that a boot should mount."""
     for fields in map(str.split, _lines(FSTAB)):
-        if len(fields) > 1 and not fields[0].startswith("#"):
+        options = fields[3].split(",") if len(fields) > 3 else []
+        if len(fields) > 1 and not fields[0].startswith("#") and "noauto" not in options:
             yield Path(_unescaped(fields[1]))
-    for unit in UNITS.glob("*.mount"):
+    for unit in (*UNITS.glob("*.wants/*mount"), *UNITS.glob("*.requires/*mount")):
         for line in _lines(unit):
             name, _, value = line.partition("=")
             if name.strip() == "Where":

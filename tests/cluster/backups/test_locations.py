@@ -35,9 +35,10 @@ async def has_file(folder: Path, pattern: str) -> None:
 
 def test_nothing_is_written_below_a_volume_that_is_not_mounted(tmp_path: Path) -> None:
     folder, volume = tmp_path / "backups", tmp_path / "volume"
+    flags = [*flags_for(folder), "--strict-backup-location"]
 
     async def story() -> None:
-        async with Cluster(tmp_path / "nodes", nodes=1, flags=flags_for(folder)) as cluster:
+        async with Cluster(tmp_path / "nodes", nodes=1, flags=flags) as cluster:
             await has_file(folder, "*.base")
             await cluster.kill(1)
             folder.rename(volume)

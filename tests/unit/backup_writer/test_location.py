@@ -11,9 +11,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
+from structlog.testing import capture_logs
 
 from kvraft.backup_writer import blocking, location_watch
-from kvraft.backup_writer.location import LocationError
+from kvraft.backup_writer.location import Evidence, LocationError
 from kvraft.backup_writer.location_watch import Locations
 from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
 from kvraft.config.settings import load_config
@@ -31,6 +32,7 @@ class Machine(Story):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.root, self.peers, self.created_s = root, list[GetLocationResponse](), 0.0
+        self.policy = {"defaults": "0.9"}
         (root / "data").mkdir()
         self.folder.rmdir()
 
@@ -44,7 +46,7 @@ class Machine(Story):
     def start(self, **flags: str) -> None:
         own = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
         paths = {"data_dir": str(self.root / "data"), "backup_directory": str(self.folder)}
-        config, _ = load_config(file=None, environment={}, flags=own | paths | flags)
+        config, _ = load_config(file=None, environment={}, flags=own | paths | self.policy | flags)
 
         async def ask_peers(_: bytes) -> dict[int, GetLocationResponse]:
             return dict(enumerate(self.peers, 2))
@@ -192,12 +194,79 @@ def test_a_declared_mount_must_be_mounted_even_for_the_first_use(machine: Machin
     if source == "fstab":
         mounts.FSTAB.write_text(f"/dev/sda1 / ext4\n#old {escaped}/backups nfs\nnas:/ {escaped} nfs nofail\n")
     else:
-        mounts.UNITS.mkdir()
-        (mounts.UNITS / "nas.mount").write_text(f"[Mount]\nWhere={machine.root}\n")
+        (enabled := mounts.UNITS / "remote-fs.target.wants").mkdir(parents=True)
+        (enabled / "nas.mount").write_text(f"[Mount]\nWhere={machine.root}\n")
     machine.start()
     assert f"{machine.root} is not mounted" in machine.refusal()
     mounts.MOUNT_TABLE.write_text(f"2 1 0:50 / {escaped} rw - nfs nas:/ rw\n")
     assert machine.refusal() == ""
+
+
+def test_a_mount_that_no_boot_would_mount_is_not_missing(machine: Machine) -> None:
+    escaped = str(machine.root).replace(" ", r"\040")
+    mounts.FSTAB.write_text(f"/dev/sdb1 {escaped} ext4 user,noauto 0 0\n")
+    mounts.UNITS.mkdir()
+    (mounts.UNITS / "disabled.mount").write_text(f"[Mount]\nWhere={machine.root}\n")
+    use(machine, "root")
+
+
+def test_a_node_may_be_the_file_server_of_its_peers(machine: Machine) -> None:
+    (machine.mount("root") / MARKER).write_text("a\n")
+    machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
+    use(machine, "root")
+    location = machine.watch.location
+    location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("a", machine.folder))))
+    with pytest.raises(LocationError, match="other nodes share"):
+        location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("b", machine.folder))))
+
+
+@pytest.mark.parametrize("policy", [{}, {"defaults": "0.8"}])
+@pytest.mark.parametrize(
+    "disks", [("a", "a"), ("a", "b", "a"), ("volume", "volume2")], ids=["emptied", "rotated", "replaced"]
+)
+def test_by_default_backups_continue_in_a_directory_that_a_script_has_changed(
+    machine: Machine, policy: dict[str, str], disks: tuple[str, ...]
+) -> None:
+    machine.policy = policy
+    first = use(machine, disks[0])
+    if len(set(disks)) == 1:
+        (first / MARKER).unlink()
+    for disk in disks[1:]:
+        machine.mount(disk)
+        epoch = machine.watch.epoch
+        with capture_logs() as logs:
+            assert (machine.refusal(), machine.refusal()) == ("", "")
+        assert [each["log_level"] for each in logs].count("warning") == 1
+        assert machine.watch.epoch > epoch, "the archive must not continue files that are gone"
+    asyncio.run(machine.backups.run_once())
+    assert len(list(machine.folder.glob("*.kvraft"))) == 1
+
+
+def test_by_default_a_node_may_have_a_directory_of_its_own_beside_peers_that_share(machine: Machine) -> None:
+    machine.policy = {}
+    machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
+    use(machine, "root")
+
+
+@pytest.mark.parametrize("was_adopted", [False, True])
+def test_by_default_a_volume_that_is_not_mounted_is_refused(machine: Machine, was_adopted: bool) -> None:
+    machine.policy = {}
+    if was_adopted:
+        (machine.mount("root") / MARKER).touch()
+        use(machine, "root")
+    use(machine, "volume")
+    machine.mount("root")
+    assert "is not mounted" in machine.refusal()
+
+
+def test_by_default_a_link_may_be_changed_from_a_volume_to_the_root_disk(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine.policy = {}
+    with monkeypatch.context() as patch:
+        patch.setattr(mounts, "mount_point", Path.resolve)
+        use(machine, "volume")
+    use(machine, "root")
 
 
 @pytest.mark.parametrize("number", [errno.ESTALE, errno.ENOTCONN])

@@ -113,8 +113,8 @@ def test_the_first_upload_needs_the_declared_mount(tmp_path: Path, monkeypatch: 
     for name in ("MOUNT_TABLE", "UNITS"):
         monkeypatch.setattr(mounts, name, tmp_path / name)
     mounts.MOUNT_TABLE.write_text("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
-    mounts.UNITS.mkdir()
-    (mounts.UNITS / "nas.mount").write_text(f"Where={tmp_path}/nas\n")
+    (enabled := mounts.UNITS / "remote-fs.target.wants").mkdir(parents=True)
+    (enabled / "nas.mount").write_text(f"Where={tmp_path}/nas\n")
     store = MediaStore(MediaSettings(location=str(tmp_path / "nas/media")))
     with closing(store), pytest.raises(StoreError, match="nas is not mounted"):
         asyncio.run(store.set_marker(STORE_ID, b"marker"))
