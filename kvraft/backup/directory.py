@@ -29,6 +29,7 @@ from kvraft.process.shared_files import create, create_folder
 from kvraft.v1.backup_pb2 import BackupManifest
 
 _TIME = "%Y%m%dT%H%M%SZ"
+_ABANDONED = ".abandoned.part"
 
 
 class BackupDirectory:
@@ -104,7 +105,7 @@ class BackupDirectory:
 
     def discard_cells(self, path: Path) -> None:
         """Like `discard`, for a sharded cluster."""
-        shutil.rmtree(_part(path), ignore_errors=True)
+        _abandon(_part(path))
 
     def delete(self, path: Path) -> None:
         """Deletes a backup, unless another node has."""
@@ -119,6 +120,8 @@ class BackupDirectory:
             left.unlink(missing_ok=True)
         # Another node may be writing the other kind.
         for _, left in self._named(".partial.part" if ending == ".partial" else ".cells.part"):
+            _abandon(left)
+        for _, left in self._named(_ABANDONED):
             shutil.rmtree(left, ignore_errors=True)
         return self._directory / f"{self._cluster_name}-{time.strftime(_TIME)}{ending}"
 
@@ -158,6 +161,14 @@ def history_of(backup: Path, key: bytes | None, cell_id: int) -> int | None:
 def _manifest(backup: Path, key: bytes | None, cell_id: int = 0) -> BackupManifest:
     with (backup / cell_set.file_name(cell_id) if backup.is_dir() else backup).open("rb") as opened:
         return read_manifest(opened, key)
+
+
+def _abandon(unfinished: Path) -> None:
+    """Renames the folder before deleting it. Otherwise a writer that has hung could resume, and give the
+    final name to what is left of it."""
+    renamed = unfinished.with_suffix("").with_suffix(_ABANDONED)
+    with contextlib.suppress(OSError):
+        shutil.rmtree(unfinished.rename(renamed), ignore_errors=True)
 
 
 def _part(path: Path) -> Path:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import shutil
+from datetime import timedelta
 from pathlib import Path
 from unittest.mock import AsyncMock
 
 import pytest
 
 from kvraft.backup import cell_set
+from kvraft.backup.directory import BackupDirectory
 from kvraft.backup.origin import Origin
 from kvraft.backup.parts import verify
 from kvraft.node.cells.cells import Cells
-from tests.unit.backup_writer.test_scheduled_backups import Story
+from tests.unit.backup_writer.test_scheduled_backups import NOW, Story
 
 OWN, OTHER = 7, 8
 
@@ -58,3 +62,25 @@ def test_a_partial_backup_is_displaced_only_by_its_own_cluster_until_it_is_overd
         assert partial.exists() == stays
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("by", ["its own node", "the next backup"])
+def test_a_writer_that_resumes_cannot_finish_a_backup_that_is_being_deleted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by: str
+) -> None:
+    shelf, rmtree = BackupDirectory(tmp_path, "chat"), shutil.rmtree
+    path, unfinished = shelf.begin_cells(NOW)
+    (unfinished / cell_set.file_name(0)).touch()
+
+    def delete_while_the_writer_resumes(folder: Path, **options: bool) -> None:
+        (folder / cell_set.file_name(0)).unlink()
+        with contextlib.suppress(FileNotFoundError):
+            unfinished.rename(path)  # the last step of `keep_cells`
+        rmtree(folder, **options)
+
+    monkeypatch.setattr(shutil, "rmtree", delete_while_the_writer_resumes)
+    if by == "its own node":
+        shelf.discard_cells(path)
+    else:
+        shelf.begin_cells(NOW + timedelta(hours=1))[1].rmdir()
+    assert list(tmp_path.iterdir()) == []
