@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Mapping, Sequence
 from importlib import resources
 from pathlib import Path
@@ -11,7 +12,7 @@ from pathlib import Path
 from kvraft.api import text_files
 from kvraft.commands import init
 from kvraft.commands.apply.wheels import Wheels
-from kvraft.commands.init.unit_storage import allow_storage
+from kvraft.commands.init.unit_storage import READ_ONLY_LINES, allow_storage
 
 _RELEASED = {
     "4ed5a78d99ca1df9",  # kvraft.service of 0.4.0
@@ -23,6 +24,7 @@ _RELEASED = {
 }
 """The result of `_digest` for the units of earlier releases."""
 _WRITABLE = "ReadWritePaths="
+_GENERATED_WRITABLE = re.compile(rf'{_WRITABLE}(-/mnt/backups|-/mnt/media|"-[^"]*"( "-[^"]*")*)')
 _PLACEHOLDERS = {
     "/mnt/backups": ("backup_directory", "backup_archive_store"),
     "/mnt/media": ("media_store",),
@@ -62,5 +64,9 @@ def _template(name: str, wheels: Wheels) -> str:
 
 def _digest(unit: str) -> str:
     """Ignores the lines that follow from a node's settings."""
-    lines = [each for each in unit.splitlines() if not each.startswith(_WRITABLE)]
+    lines = [
+        each
+        for each in unit.splitlines()
+        if not _GENERATED_WRITABLE.fullmatch(each) and f"{each}\n" not in READ_ONLY_LINES.values()
+    ]
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]

@@ -332,7 +332,7 @@ def test_a_gateway_under_another_name_takes_no_port_of_a_node(tmp_path: Path) ->
 
 def storage_lines(unit: Path) -> list[str]:
     """Returns the lines that protect the file system, or make systemd wait for a part of it."""
-    pattern = r"^(?:ProtectSystem=|ReadWritePaths=|Bind\w*Paths=|\w+MountsFor=|.*(?:\.mount|-fs\.target)).*"
+    pattern = r"^(?:ProtectSystem=|Read\w+Paths=|Bind\w*Paths=|\w+MountsFor=|.*(?:\.mount|-fs\.target)).*"
     return re.findall(pattern, unit.read_text(), re.MULTILINE)
 
 
@@ -340,16 +340,20 @@ def test_no_unit_waits_for_the_storage_of_backups_or_media(tmp_path: Path) -> No
     init(tmp_path / "chat", "a", "--media-store=/nas/chat media", "--backup-directory=/backups")
     template = Path(__file__).parents[3] / "deploy/systemd/kvraft@.service"
     for unit in (tmp_path / "chat/node1/kvraft.service", template):
-        assert storage_lines(unit) == ["ProtectSystem=full"]
+        assert storage_lines(unit) == [
+            "ProtectSystem=full",
+            *(f"ReadOnlyPaths=-{each}" for each in ("/opt/kvraft", "/run", "/var/lib")),
+        ]
         assert "\nRestrictSUIDSGID" not in unit.read_text(), "a shared directory needs the setgid bit"
 
 
 def test_the_unit_may_write_to_storage_in_a_system_directory(tmp_path: Path) -> None:
-    init(tmp_path / "chat", "a", "--media-store=/opt/kvraft/100% media", "--backup-directory=/usr/local/a/b")
+    init(tmp_path / "chat", "a", "--media-store=/usr/100% media/a", "--backup-directory=/var/lib/backups")
     assert storage_lines(tmp_path / "chat/node1/kvraft.service") == [
         "ProtectSystem=full",
-        'ReadWritePaths="-/opt/kvraft/100%% media"',
-        'ReadWritePaths="-/usr/local"',
+        'ReadWritePaths="-/usr/100%% media"',
+        "ReadOnlyPaths=-/opt/kvraft",
+        "ReadOnlyPaths=-/run",
     ]
 
 
