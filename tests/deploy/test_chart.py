@@ -135,7 +135,8 @@ def test_every_node_accepts_its_rendered_configuration(values: Path, tmp_path: P
     (container,) = nodes["template"]["spec"]["containers"]
     environment = {each["name"]: each.get("value", "") for each in container["env"]}
     assert environment["KVRAFT_CONFIG"] == "/etc/kvraft/config/pod-$(POD).toml"
-    assert environment.keys().isdisjoint(environment_variable(key) for key in KEYS)
+    # An earlier image would refuse `backup_volume` in its file.
+    assert environment.keys().isdisjoint(environment_variable(key) for key in KEYS if key != "backup_volume")
     assert files.keys() == {f"pod-{n}.toml" for n in range(1, nodes["replicas"] + 1)}
     mounts = {each["mountPath"] for each in container["volumeMounts"]}
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
@@ -154,6 +155,15 @@ def test_every_node_accepts_its_rendered_configuration(values: Path, tmp_path: P
             config.backup_directory,
         }
         assert {str(path) for path in written if path} <= mounts
+
+
+@pytest.mark.needs("helm")
+def test_a_configured_backup_volume_replaces_the_name_of_the_claim() -> None:
+    values = next(each for each in VALUES if each.name == "full.values.yaml")
+    rendered = template("--values", str(values), "--set", "config.backup_volume=second").stdout
+    (nodes,) = (each for each in yaml.safe_load_all(rendered) if each and each["kind"] == "StatefulSet")
+    (container,) = nodes["spec"]["template"]["spec"]["containers"]
+    assert {"name": "KVRAFT_BACKUP_VOLUME", "value": "second"} in container["env"]
 
 
 def _loaded(text: str, node_id: int, directory: Path) -> ServerConfig:

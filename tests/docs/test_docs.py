@@ -50,6 +50,8 @@ NOT_RUN = {
     "python.md: it installs, as make install does",
     "recovery.md: tests/kube/test_manual.py does",
     "recovery.md: tests/docs/test_restoring.py does",
+    "backups.md: needs several machines",
+    "backups.md: tests/cluster/backups/test_locations.py does",
     "backups.md: tests/cluster/backups/test_partial_backups.py does",
     "deploying.md: tests/cluster/operations/test_init.py does",
     "grpc.md: tests/clients/test_one_channel.py does",

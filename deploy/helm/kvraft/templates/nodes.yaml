@@ -68,7 +68,7 @@ spec:
         - {name: KVRAFT_CONFIG, value: /etc/kvraft/config/pod-$(POD).toml}
         # Lets `kubectl exec POD -- kvctl status` work without a certificate or token.
         - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
-        {{- with include "kvraft.backupClaim" . }}
+        {{- with $.Values.config.backup_volume | default (include "kvraft.backupClaim" .) }}
         # Another claim is a new location, and not a missing one. Earlier images ignore the variable.
         - {name: KVRAFT_BACKUP_VOLUME, value: {{ quote . }}}
         {{- end }}
