@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 from collections.abc import Mapping, Sequence
 from importlib import resources
 from pathlib import Path
@@ -24,7 +23,6 @@ _RELEASED = {
 }
 """The result of `_digest` for the units of earlier releases."""
 _WRITABLE = "ReadWritePaths="
-_GENERATED_WRITABLE = re.compile(rf'{_WRITABLE}(-/mnt/backups|-/mnt/media|"-[^"]*"( "-[^"]*")*)')
 _PLACEHOLDERS = {
     "/mnt/backups": ("backup_directory", "backup_archive_store"),
     "/mnt/media": ("media_store",),
@@ -67,6 +65,6 @@ def _digest(unit: str) -> str:
     lines = [
         each
         for each in unit.splitlines()
-        if not _GENERATED_WRITABLE.fullmatch(each) and f"{each}\n" not in READ_ONLY_LINES.values()
+        if not each.startswith(_WRITABLE) and f"{each}\n" not in READ_ONLY_LINES.values()
     ]
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]

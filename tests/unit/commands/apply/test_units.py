@@ -15,8 +15,9 @@ from kvraft.commands.init.unit_storage import allow_storage
 @pytest.mark.parametrize("storage", ["/mnt/backups", "/var/lib/backups", "/usr/local/backups"])
 def test_a_writable_path_is_an_edit_unless_it_follows_from_the_settings(tmp_path: Path, storage: str) -> None:
     unit = tmp_path / "kvraft.service"
-    text = allow_storage((resources.files(init) / unit.name).read_text(), {"backup_directory": storage})
+    settings = {"backup_directory": storage}
+    text = allow_storage((resources.files(init) / unit.name).read_text(), settings)
     unit.write_text(text)
-    assert not is_edited(unit, [])
+    assert not is_edited(unit, [], settings)
     unit.write_text(text.replace("UMask=", "ReadWritePaths=/var/lib/rclone\nUMask="))
-    assert is_edited(unit, [])
+    assert is_edited(unit, [], settings)
