@@ -68,7 +68,7 @@ class ArchiveMaintenance:
         store: Store,
         threads: DaemonThreads,
         add_base: Callable[[], Awaitable[None]],
-        watch: LocationWatch | None,
+        watch: LocationWatch | None = None,
     ) -> None:
         self._node, self._own, self._config, self._watch = node, own, config, watch
         self._store, self._threads, self._add_base = store, threads, add_base

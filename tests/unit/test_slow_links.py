@@ -67,7 +67,7 @@ def test_failing_archive_bases_back_off_until_one_succeeds() -> None:
         with suppress(OSError):
             await Archiver._attempt_base(archiver, key)
 
-    archiver = SimpleNamespace(_backoff_s=0, _write_base=write_base)
+    archiver = SimpleNamespace(_backoff_s=0, _watch=None, _write_base=write_base)
     assert [seconds_of(attempt(key)) for key in (b"", b"", b"", b"k", b"k")] == [25, 50, 75, 85, 25]
 
 
