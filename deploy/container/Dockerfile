@@ -10,6 +10,8 @@ RUN python /src/tools/packaging/manylinux.py /wheels \
     && pip wheel --no-cache-dir --wheel-dir /wheels "$(echo /wheels/kvraft-*.whl)[gateway,push,tracing]"
 
 FROM python:3.14-slim
+# The base image has no bytecode, and the service's user cannot write any, so every start would compile it again.
+RUN python -m compileall -q -x site-packages "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 RUN --mount=type=bind,from=build,source=/wheels,target=/wheels \
     pip install --no-cache-dir --no-index --find-links /wheels 'kvraft[gateway,push,tracing]' \
     && python -c 'import kvraft.transport.nghttp2; from kvraft import compiled; assert compiled.in_use()' \

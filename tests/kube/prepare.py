@@ -79,6 +79,8 @@ def _create_systems() -> None:
     _conda(_PYTHON, "--relocate-prefix", "/usr/local", f"python={PYTHON}", "pip")
     (BASE / "usr/local/man").unlink(missing_ok=True)  # a link, where conda has a directory
     run_quietly("cp", "-a", f"{_PYTHON}/.", BASE / "usr/local")
+    for bytecode in list((BASE / "usr/local").rglob("*.pyc")):  # as in the official image
+        bytecode.unlink()
 
 
 def _install_on_node() -> None:
