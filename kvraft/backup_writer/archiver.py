@@ -166,7 +166,7 @@ class Archiver:
         """Yields the alarm while it is active."""
         message = self.maintenance.problem
         if self._has_role and (watch := self._watch) and (problem := watch.problem or watch.archive_problem):
-            message = f"cannot be written by node {self._node.node_id}: {problem}"
+            message = f"has failed its check on node {self._node.node_id}: {problem}"
         elif (lag_s := self.lag_s) is not None and (self._problem or lag_s > LAG_S_MAX):
             cause = "a base is being written" if self._basing else "the store does not respond"
             message = f"is at least {lag_s:,.0f} s behind: {self._problem or cause}"

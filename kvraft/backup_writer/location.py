@@ -6,8 +6,9 @@
 Nodes may share the directory or have one each, so each keeps its own record. An operator adopts a directory
 that the nodes refuse by leaving an empty marker in it.
 
-A missing mount is always refused. Any other sign of a wrong directory can also be the work of a script that
-empties or replaces it, so it is only logged, unless the node has `strict_backup_location`.
+A missing mount is always refused, and with `strict_backup_location` so is any other sign of a wrong
+directory. Otherwise the node keeps writing, as earlier releases did: with an alarm if the directory is
+another one, and with a warning in the log if a script may merely have emptied it.
 
 Plain code that blocks, for threads.
 """
@@ -51,6 +52,10 @@ class Record:
     volume: str
     marker: str
     mount_point: str
+    real_path: str
+    """Changing a symbolic link is as deliberate as changing the configuration."""
+    inode: int
+    """Tells an emptied directory from another one. In a container, the mount point never changes."""
     former_markers: list[str]
     """Of the directories that this one has replaced at the same path. It may only be covering them."""
 
@@ -63,6 +68,7 @@ class Found:
     """None if there is none, and empty if an operator has just adopted the directory."""
     real_path: Path
     mount_point: Path
+    inode: int
     missing_mount: Path | None
     has_files: bool
     """Whether it has backups or an archive of this cluster. Releases before 0.9.0 wrote no marker."""
@@ -114,13 +120,15 @@ class Location:
             _check_access(self.path)  # for a better message
             raise
         os.statvfs(self.path)  # a file server must answer this, whereas other calls may be cached
+        status = self.path.stat()
         found = Found(
             marker=self._read_marker(),
             real_path=self.path.resolve(),
             mount_point=mounts.mount_point(self.path),
+            inode=status.st_ino,
             missing_mount=missing_mount,
             has_files=any(map(self._own_name.fullmatch, names)),
-            modified_s=self.path.stat().st_mtime,
+            modified_s=status.st_mtime,
         )
         return found if mounts.mounts_above(self.path) == before else self.look()
 
@@ -128,19 +136,30 @@ class Location:
         """Returns whether nothing on this machine tells a first use from a missing mount."""
         return self.record is None and found.marker is None and not found.has_files
 
-    def check(self, found: Found, evidence: Evidence) -> None:
-        """Raises LocationError unless the node may use the directory."""
+    def check(self, found: Found, evidence: Evidence) -> str:
+        """Raises LocationError unless the node may use the directory. Returns the message for an alarm if it
+        may only because it is not strict; the directory must then not be accepted."""
+        suspicion = ""
         if found.marker != "":
-            doubt = self._doubt(found, evidence)
-            if cause := self._missing_mount(found) or (doubt if self._is_strict else ""):
-                raise LocationError(
-                    f"{self.path} is not the expected storage: {cause}. Mount that storage. To use this "
-                    f"directory instead, run `truncate -s 0 {shlex.quote(str(self._marker_file))}`"
-                )
+            if cause := self._missing_mount(found):
+                raise LocationError(self._unexpected(cause))
+            substitute = self._substitute(found, evidence)
+            doubt = "" if substitute else self._doubt(found, evidence)
+            if self._is_strict and (substitute or doubt):
+                raise LocationError(self._unexpected(substitute or doubt))
+            if substitute:
+                suspicion = self._unexpected(f"{substitute}. The node writes there anyway")
             if doubt and doubt != self._logged_doubt:
                 logger.warning("the location for backups may be wrong", path=str(self.path), cause=doubt)
             self._logged_doubt = doubt
         _check_access(self.path)
+        return suspicion
+
+    def _unexpected(self, cause: str) -> str:
+        return (
+            f"{self.path} is not the expected storage: {cause}. Mount that storage. To use this "
+            f"directory instead, run `truncate -s 0 {shlex.quote(str(self._marker_file))}`"
+        )
 
     def _missing_mount(self, found: Found) -> str:
         """Returns which declared or recorded volume is not mounted, or an empty string."""
@@ -155,17 +174,25 @@ class Location:
         leads_there = any(each.is_relative_to(recorded) for each in (self.path, found.real_path))
         return f"{recorded} is not mounted" if leads_there and _is_below(recorded, found.mount_point) else ""
 
-    def _doubt(self, found: Found, evidence: Evidence) -> str:
-        """Returns why this may be another directory than the expected one, or an empty string."""
+    def _substitute(self, found: Found, evidence: Evidence) -> str:
+        """Returns why this is another directory than the expected one, or an empty string."""
         if (shared := _volume_of_peers(found, evidence)) is not None:
             return f"other nodes share a volume at {shared}, which is not mounted here"
+        if (record := self.record) is None or _covers(found, record):
+            return ""
+        if found.marker is None and found.inode != record.inode and str(found.real_path) == record.real_path:
+            return f"it is another directory, and lacks the marker {self._marker_file.name}"
+        return ""
+
+    def _doubt(self, found: Found, evidence: Evidence) -> str:
+        """Returns a weaker sign of that, which a script that moves the backups away can also cause."""
         if (record := self.record) is None:
             is_upgraded = self._stored is None and self.needs_evidence(found)
             if is_upgraded and found.modified_s < evidence.unlocated_backup_s:
                 return "it has none of the cluster's backups, and neither has another node"
             return ""
-        if _is_below(found.mount_point, Path(record.mount_point)):
-            return ""  # a volume was mounted after the first use
+        if _covers(found, record):
+            return ""
         if found.marker is None:
             return f"it lacks the marker {self._marker_file.name}"
         return "another directory has replaced it" if found.marker in record.former_markers else ""
@@ -179,6 +206,8 @@ class Location:
             volume=self._volume,
             marker=marker,
             mount_point=str(found.mount_point),
+            real_path=str(found.real_path),
+            inode=found.inode,
             former_markers=[each for each in former if each != marker][-_FORMER_MAX:],
         )
         if record != self.record:
@@ -244,6 +273,11 @@ def _volume_of_peers(found: Found, evidence: Evidence) -> Path | None:
         if nodes > 1 and is_another and _is_below(mount_point, found.mount_point):
             return mount_point
     return None
+
+
+def _covers(found: Found, record: Record) -> bool:
+    """Returns whether a volume was mounted over the recorded directory."""
+    return _is_below(found.mount_point, Path(record.mount_point))
 
 
 def _is_below(path: Path, other: Path) -> bool:

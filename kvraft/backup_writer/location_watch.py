@@ -58,7 +58,7 @@ class LocationWatch:
         """The same for the archive's folders in it."""
         self.epoch = 0
         """Changes whenever the path may have led to another directory."""
-        self._evidence = Evidence()
+        self._evidence, self._suspicion = Evidence(), ""
         self._checking: asyncio.Task[Exception | None] | None = None
         self._users = set[asyncio.Timeout]()
         self._is_hung = False
@@ -108,7 +108,7 @@ class LocationWatch:
             if location.needs_evidence(found) and found.missing_mount is None:
                 self._evidence = await self._gather_evidence()
                 found = await self._call(location.look)  # another node may have marked it meanwhile
-            await self._call(lambda: location.check(found, self._evidence))
+            suspicion = await self._call(lambda: location.check(found, self._evidence))
         except RequestError as error:
             return error
         except OSError as error:
@@ -116,10 +116,11 @@ class LocationWatch:
             self._note(self._described(error))
             return LocationError(self.problem)
         # These failures forbid nothing: in a full directory, old backups must still be deleted.
-        self._note(await self._problem_of(lambda: location.accept(found)))
+        self._note(suspicion or await self._problem_of(lambda: location.accept(found)))
         self.archive_problem = await self._problem_of(location.check_archive)
-        if location.record != record:
+        if (location.record, suspicion) != (record, self._suspicion):
             self.epoch += 1
+        self._suspicion = suspicion
         return None
 
     async def _problem_of(self, function: Callable[[], object]) -> str:
@@ -164,9 +165,9 @@ class LocationWatch:
         if problem == self.problem:
             return
         if problem:
-            logger.error("the location for backups is unusable", error=problem)
+            logger.error("the location for backups has failed its check", error=problem)
         else:
-            logger.info("the location for backups is usable again", path=str(self.location.path))
+            logger.info("the location for backups passes its check again", path=str(self.location.path))
         self.problem = problem
         self._report(problem)
 

@@ -6,6 +6,8 @@ import asyncio
 import os
 from pathlib import Path
 
+import pytest
+
 from kvraft.client import AlarmKind
 from tests.cluster.support.harness import Cluster, eventually
 
@@ -33,9 +35,10 @@ async def has_file(folder: Path, pattern: str) -> None:
     await eventually(has_it, f"there is a file {pattern}")
 
 
-def test_nothing_is_written_below_a_volume_that_is_not_mounted(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path, is_strict: bool) -> None:
     folder, volume = tmp_path / "backups", tmp_path / "volume"
-    flags = [*flags_for(folder), "--strict-backup-location"]
+    flags = [*flags_for(folder), "--strict-backup-location" if is_strict else "--no-strict-backup-location"]
 
     async def story() -> None:
         async with Cluster(tmp_path / "nodes", nodes=1, flags=flags) as cluster:
@@ -49,7 +52,10 @@ def test_nothing_is_written_below_a_volume_that_is_not_mounted(tmp_path: Path) -
                 await client.kv.put(b"key", b"value")
             await has_alarms(cluster, ALARMS)
             assert f"{folder} is not the expected storage" in cluster.log(1)
-            assert os.listdir(folder) == []
+            if is_strict:
+                assert os.listdir(folder) == []
+            else:
+                await has_file(folder, "*.base")
 
             (folder / ".test.location").touch()
             await has_file(folder, "*.base")

@@ -45,6 +45,7 @@ class Bucket(ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
+        self.name = "bucket"
         self.objects: dict[str, bytes] = {}
         self.uploads: dict[str, tuple[bool, dict[int, bytes]]] = {}
         """Whether each incomplete upload has checksums, and its parts."""
@@ -113,7 +114,7 @@ class _Handler(BaseHTTPRequestHandler):
         if self.server.has_expired_token:
             token = f"<Token-0>{self.headers['x-amz-security-token']}</Token-0>"
             return _error(400, "ExpiredToken", "The provided token has expired.", token)
-        if name != "bucket":
+        if name != self.server.name:
             return _error(404, "NoSuchBucket", "The specified bucket does not exist")
         if self.command != "PUT":
             return None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import stat
+import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
@@ -116,6 +117,19 @@ def test_an_error_has_its_cause_and_no_credentials(
     for call in (cloud.store.listing, cloud.store.read, cloud.store.delete):
         with pytest.raises(OSError, match=r"^[^<\n]*ExpiredToken: The provided token has expired\.$"):
             call("a")
+
+
+def test_a_missing_bucket_raises_the_alarm_until_it_exists(cloud: World, bucket: Bucket) -> None:
+    archiver = cloud.found().archiver
+    archiver._term, archiver._restorable_s = 1, time.monotonic()
+    bucket.name = "deleted"
+    cloud.tick()
+    cloud.run(archiver._attempt())
+    (alarm,) = archiver.alarms()
+    assert "NoSuchBucket" in alarm.message
+    bucket.name = "bucket"
+    cloud.run(archiver._attempt())
+    assert list(archiver.alarms()) == []
 
 
 @pytest.mark.parametrize("command", ["list", "verify"])

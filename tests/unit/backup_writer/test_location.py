@@ -202,6 +202,30 @@ def test_a_declared_mount_must_be_mounted_even_for_the_first_use(machine: Machin
     assert machine.refusal() == ""
 
 
+def test_a_writable_path_of_the_sandbox_is_not_the_declared_mount(machine: Machine) -> None:
+    """systemd mounts each of `ReadWritePaths`, which units had before 0.9.0, on itself."""
+    escaped = str(machine.root).replace(" ", r"\040")
+    table = "1 1 8:1 /@ / ro - btrfs /dev/sda1 rw\n2 1 8:1 {} {} rw - btrfs /dev/sda1 rw\n"
+    mounts.FSTAB.write_text(f"/srv/backups {escaped} none bind,nofail\n")
+    mounts.MOUNT_TABLE.write_text(table.format(f"/@{escaped}", escaped))
+    machine.mount("root")
+    machine.start()
+    assert f"{machine.root} is not mounted" in machine.refusal()
+    mounts.MOUNT_TABLE.write_text(table.format("/@/srv/backups", escaped))
+    assert machine.refusal() == ""
+    mounts.FSTAB.write_text(f"{escaped} {escaped} none bind,noexec\n")
+    mounts.MOUNT_TABLE.write_text(table.format(f"/@{escaped}", escaped))
+    assert machine.refusal() == ""
+
+
+def test_a_missing_mount_above_a_mounted_volume_is_irrelevant(machine: Machine) -> None:
+    """Cloud images declare a scratch disk at /mnt, which many machines lack."""
+    escaped = str(machine.root).replace(" ", r"\040")
+    mounts.FSTAB.write_text(f"/dev/xvdb {escaped} auto nofail\nnas:/ {escaped}/volume nfs nofail\n")
+    mounts.MOUNT_TABLE.write_text(f"2 1 0:50 / {escaped}/volume rw - nfs nas:/ rw\n")
+    use(machine, "volume")
+
+
 def test_a_mount_that_no_boot_would_mount_is_not_missing(machine: Machine) -> None:
     escaped = str(machine.root).replace(" ", r"\040")
     mounts.FSTAB.write_text(f"/dev/sdb1 {escaped} ext4 user,noauto 0 0\n")
@@ -220,32 +244,56 @@ def test_a_node_may_be_the_file_server_of_its_peers(machine: Machine) -> None:
         location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("b", machine.folder))))
 
 
-@pytest.mark.parametrize("policy", [{}, {"defaults": "0.8"}])
-@pytest.mark.parametrize(
-    "disks", [("a", "a"), ("a", "b", "a"), ("volume", "volume2")], ids=["emptied", "rotated", "replaced"]
-)
-def test_by_default_backups_continue_in_a_directory_that_a_script_has_changed(
-    machine: Machine, policy: dict[str, str], disks: tuple[str, ...]
-) -> None:
-    machine.policy = policy
-    first = use(machine, disks[0])
-    if len(set(disks)) == 1:
-        (first / MARKER).unlink()
-    for disk in disks[1:]:
-        machine.mount(disk)
-        epoch = machine.watch.epoch
-        with capture_logs() as logs:
-            assert (machine.refusal(), machine.refusal()) == ("", "")
-        assert [each["log_level"] for each in logs].count("warning") == 1
-        assert machine.watch.epoch > epoch, "the archive must not continue files that are gone"
+def test_by_default_backups_continue_without_an_alarm_in_an_emptied_directory(machine: Machine) -> None:
+    machine.policy = {}
+    (use(machine, "a") / MARKER).unlink()
+    epoch = machine.watch.epoch
+    with capture_logs() as logs:
+        assert (machine.refusal(), machine.refusal()) == ("", "")
+    assert [each["log_level"] for each in logs].count("warning") == 1
+    assert machine.watch.epoch > epoch, "the archive must not continue files that are gone"
     asyncio.run(machine.backups.run_once())
     assert len(list(machine.folder.glob("*.kvraft"))) == 1
 
 
-def test_by_default_a_node_may_have_a_directory_of_its_own_beside_peers_that_share(machine: Machine) -> None:
+@pytest.mark.parametrize("policy", [{}, {"defaults": "0.8"}])
+@pytest.mark.parametrize("disk", ["root", "volume"])
+@pytest.mark.parametrize("remedy", ["mount", "adopt"])
+def test_by_default_backups_continue_with_an_alarm_in_another_directory(
+    machine: Machine, policy: dict[str, str], disk: str, remedy: str
+) -> None:
+    machine.policy = policy
+    away = use(machine, disk).rename(machine.root / "away")
+    machine.mount(disk)
+    for _ in range(2):
+        epoch = machine.watch.epoch
+        asyncio.run(machine.backups.run_once())
+        assert len(list(machine.folder.glob("*.kvraft"))) == 1
+        assert "lacks the marker" in machine.node.jobs.failures[0]
+        assert machine.watch.epoch == epoch + 1, "the archive must not continue files that are gone"
+        machine.start()
+    asyncio.run(machine.backups.run_once())
+    epoch = machine.watch.epoch
+    if remedy == "mount":
+        (machine.root / disk).rename(machine.root / "covered")
+        away.rename(machine.root / disk)
+    else:
+        (machine.folder / MARKER).touch()
+    assert (machine.refusal(), machine.watch.epoch > epoch) == ("", True)
+
+
+def test_by_default_a_node_without_the_volume_of_its_peers_makes_backups_with_an_alarm(
+    machine: Machine,
+) -> None:
     machine.policy = {}
     machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
-    use(machine, "root")
+    machine.mount("root")
+    machine.start()
+    asyncio.run(machine.backups.run_once())
+    assert len(list(machine.folder.glob("*.kvraft"))) == 1
+    assert "other nodes share a volume" in machine.node.jobs.failures[0]
+    (machine.folder / MARKER).touch()
+    assert machine.refusal() == ""
 
 
 @pytest.mark.parametrize("was_adopted", [False, True])
