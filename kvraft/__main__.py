@@ -41,7 +41,7 @@ def _runs_until_stopped(arguments: list[str]) -> bool:
         case ["push", *others]:
             words = (word for before, word in pairwise(["", *others]) if before != "--config")
             return {"check", "test", "key"}.isdisjoint(words)
-        case ["serve" | "console" | "etcd" | "dev" | "demo", *_]:
+        case ["serve" | "console" | "etcd" | "dev", *_]:
             return True
     return False
 

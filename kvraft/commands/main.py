@@ -14,7 +14,7 @@ from kvraft.api import advice, recommended
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
-from kvraft.config.settings import as_toml
+from kvraft.config.settings import ServerConfig, as_toml
 from kvraft.config.values import ConfigError, read_directory
 from kvraft.console.commands import console
 from kvraft.etcd.commands import etcd
@@ -135,8 +135,8 @@ def config_commands() -> None:
 def check(**flags: Any) -> None:
     """Validate a configuration without starting a node.
 
-    Takes the same settings as `kvraft serve`, and also checks the certificates. Exits with 2 on an error.
-    It names the recommended settings that the configuration lacks, which are no error.
+    Takes the same settings as `kvraft serve`, and also checks the certificates and the backup key. Exits with
+    2 on an error. It names the recommended settings that the configuration lacks, which are no error.
 
     \b
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
@@ -150,11 +150,29 @@ def check(**flags: Any) -> None:
         for warning in NodeTls(config).check():
             click.echo(f"warning: {warning}", err=True)
         initial_auth.check(config)
+        _check_backup_key(config)
     except (ConfigError, TlsError) as error:
         refuse(str(error))
     for line in advice.lines("node", config.recommendations, config.defaults):
         click.echo(line, err=True)
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
+
+
+def _check_backup_key(config: ServerConfig) -> None:
+    """Raises ConfigError. A node starts with such a key, but all its backups fail."""
+    from kvraft.backup.frames import KEY_BYTES_MIN
+
+    file = config.backup_key_file
+    if file is None or (config.backup_directory is None and not config.backup_archive_interval_ms):
+        return
+    try:
+        size_bytes = len(file.read_bytes())
+    except OSError as error:
+        raise ConfigError(f"backup_key_file {file} cannot be read: {error.strerror}") from error
+    if size_bytes < KEY_BYTES_MIN:
+        raise ConfigError(
+            f"backup_key_file {file} has {size_bytes} bytes; at least {KEY_BYTES_MIN} are required"
+        )
 
 
 @config_commands.command("show", cls=ConfigCommand)

@@ -98,7 +98,7 @@ _data_directory = UserPath(exists=True, file_okay=False, path_type=Path)
 
 @click.command()
 @click.argument("directories", nargs=-1, required=True, type=_data_directory, metavar="DATA_DIR...")
-@click.option("--check", is_flag=True, help="Read the entire state and verify its checksums.")
+@click.option("--check", is_flag=True, help="Verify the checksums of the entire state and watch history.")
 @click.option(
     "-o",
     "--output",

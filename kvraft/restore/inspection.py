@@ -83,6 +83,8 @@ class Found(Log):
     """Of that state."""
     rows: int | None
     """How many were read and found as they were written; None: only a few were read."""
+    history_problem: str = ""
+    """Damage in the watch history, if that was read. A recovery does not need the history."""
     configuration: Configuration
     """The latest configuration in the log."""
     log_bytes: int
@@ -117,7 +119,7 @@ class Unreadable:
 
 
 def inspect(path: Path, *, reads_all: bool = False) -> Found | Unreadable:
-    """Describes a data directory. `reads_all` also verifies each row's checksum and the state's digest."""
+    """Describes a data directory. `reads_all` also verifies all rows, the digest and the watch history."""
     try:
         with contextlib.closing(DataDirectory.examine(path)) as directory:
             return _read(directory, reads_all=reads_all)
@@ -149,7 +151,7 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found | Unreadable:
         installed = recovered.installed_snapshot
         generation = FIRST_GENERATION if installed is None else installed.generation
         try:
-            applied, revision, rows = state_reader.read_in_child(
+            applied, revision, rows, history_problem = state_reader.read_in_child(
                 directory.state_directory, generation, reads_all=reads_all
             )
         except CorruptionError as error:
@@ -180,6 +182,7 @@ def _read(directory: DataDirectory, *, reads_all: bool) -> Found | Unreadable:
             applied=applied,
             revision=revision,
             rows=rows,
+            history_problem=history_problem,
             configuration=_configuration_after(log, applied.index) or applied.configuration,
             log_bytes=_disk_bytes(directory.log_directory),
             state_bytes=_disk_bytes(directory.state_directory),

@@ -18,24 +18,41 @@ from kvraft.machine.machine import read_revision
 from kvraft.process import children
 from kvraft.process.children import IncompleteCheckError
 from kvraft.process.descriptors import disable_core_dumps
-from kvraft.storage.errors import CorruptionError
-from kvraft.storage.interfaces import Applied
-from kvraft.storage.state import examine_state
+from kvraft.storage.errors import CorruptionError, DamagedStateError
+from kvraft.storage.interfaces import Applied, HistoryLimits
+from kvraft.storage.state import LayeredState, examine_state
 
-Summary = tuple[Applied, int, int | None]
-"""The last applied entry, the revision, and the number of rows if all were verified."""
+Summary = tuple[Applied, int, int | None, str]
+"""The last applied entry and the revision. If everything was verified, also the number of rows, and any
+damage in the watch history."""
 
 _MODULE = "kvraft.restore.state_reader"
 _READING, _RESULT = b"kvraft: reading\n", b"kvraft: result\n"
 """The child prints these before it opens the state, and before the pickled summary or exception."""
 _CRASHES = (signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal.SIGFPE)
 _ATTEMPTS = 2
+_UNUSED_LIMITS = HistoryLimits(revisions_max=0, bytes_max=0, age_ms_max=0)
+"""Only a flush applies them."""
 
 
 def read(directory: Path, generation: int, *, reads_all: bool) -> Summary:
     """Reads a state in this process. Raises DataDirectoryError, StorageError, CorruptionError."""
     with contextlib.closing(examine_state(directory, generation)) as state:
-        return state.applied, read_revision(state), state.verify() if reads_all else None
+        revision = read_revision(state)
+        if not reads_all:
+            return state.applied, revision, None, ""
+        return state.applied, revision, state.verify(), _history_problem(state, revision)
+
+
+def _history_problem(state: LayeredState, revision: int) -> str:
+    state.history.begin(revision, _UNUSED_LIMITS)
+    first = state.history.oldest_revision
+    try:
+        while revisions := state.read_history(first):
+            first = revisions[-1][0] + 1
+    except DamagedStateError as error:
+        return str(error)
+    return ""
 
 
 def read_in_child(directory: Path, generation: int, *, reads_all: bool) -> Summary:

@@ -55,11 +55,21 @@ def show_directories(paths: Sequence[Path], *, as_json: bool, reads_all: bool) -
                 click.echo(f"{each.path}: {each.problem}")
                 if each.log is not None:
                     click.echo(f"{each.path}: its log is readable up to {_last_entry(each.log)}")
-            elif each.has_mismatch:
+                continue
+            if each.has_mismatch:
                 click.echo(survivors.mismatch_warning(each))
+            if each.history_problem:
+                click.echo(f"{each.path}: {each.history_problem}")
+                click.echo(f"{each.path}: its keys and messages are intact, and `kvraft recover` can use it")
         if len(found) > 1:
             click.echo(survivors.advice(found, chosen))
-    return max((each.exit_code for each in found if isinstance(each, Unreadable)), default=exit_codes.OK)
+    return max(map(_exit_code_of, found), default=exit_codes.OK)
+
+
+def _exit_code_of(each: Found | Unreadable) -> int:
+    if isinstance(each, Unreadable):
+        return each.exit_code
+    return exit_codes.CORRUPTION if each.history_problem else exit_codes.OK
 
 
 def _row_of(node: Found) -> Mapping[str, str]:
@@ -102,6 +112,7 @@ def _object_of(each: Found | Unreadable, *, is_survivor: bool) -> dict[str, obje
         "state_digest": f"{each.applied.digest & NUMBER_MAX:016x}",
         "diverged": each.is_diverged,
         "rows_checked": each.rows,
+        "history_problem": each.history_problem or None,
         "torn_bytes": each.recovered.torn_bytes,
         "log_bytes": each.log_bytes,
         "state_bytes": each.state_bytes,

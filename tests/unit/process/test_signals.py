@@ -56,15 +56,17 @@ def test_inherited_ignored_sighup_stays_ignored() -> None:
     assert run(program, "nohup").returncode == 9
 
 
-@pytest.mark.parametrize("command", ["serve", "dev", "demo"])
-def test_a_signal_is_heard_while_the_command_is_still_being_imported(command: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("command", "code"), [("serve", 0), ("dev", 0), ("demo", 128 + signal.SIGTERM)])
+def test_a_signal_is_heard_while_the_command_is_still_being_imported(
+    command: str, code: int, tmp_path: Path
+) -> None:
     """The first process of a container would not be ended by it otherwise, nor ever."""
     words = [sys.executable, "-m", "kvraft", command, f"--data-dir={tmp_path / 'data'}"]
     with subprocess.Popen(words, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as process:
         while not _catches(process.pid, signal.SIGTERM):
             assert process.poll() is None, "ended before it had a handler"
         process.terminate()
-        assert process.wait(PATIENCE_S) == 0
+        assert process.wait(PATIENCE_S) == code
     assert not (tmp_path / "data").exists()
 
 

@@ -10,7 +10,7 @@ from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.raft.configuration import Configuration, Member, NodeId
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, SnapshotMetadata, Standing, Term
 from kvraft.storage.data_directory import DataDirectory
-from kvraft.storage.interfaces import Identity, InstalledSnapshot, LogWrite
+from kvraft.storage.interfaces import HistoryLimits, Identity, InstalledSnapshot, LogWrite
 from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import FIRST_GENERATION, open_state
 
@@ -48,6 +48,7 @@ def make_node(
     standing: Standing = Standing.MEMBER,
     next_term_from: int = 0,
     is_compacted: bool = False,
+    has_history: bool = False,
 ) -> Path:
     """A node whose log ends with entry `last`, of which `applied` are in the state on its disk."""
     identity = Identity(
@@ -66,6 +67,9 @@ def make_node(
         log.close()
         state = open_state(directory.state_directory, FIRST_GENERATION, configuration=MEMBERS)
         machine = Machine(state)
+        if has_history:
+            state.history.begin(0, HistoryLimits(revisions_max=100, bytes_max=1 << 20, age_ms_max=1_000))
+            state.history.record([(1, [(b"key", b"row", None)])], 0)
         for entry in entries[:applied]:
             list(machine.apply(entry.data, entry.term))
             state.mark_applied(entry.index, entry.term)

@@ -281,3 +281,42 @@ def test_the_charts_restore_deletes_only_the_files_of_an_interrupted_one(
         (tmp_path / "data" / "unfinished-restore").mkdir()
     ran = run_script("restore.sh", tmp_path, 'mkdir -p "$2/log" "$2/state" && : > "$2/FORMAT"')
     assert (ran.returncode, old.exists()) == ((0, False) if is_interrupted else (4, True)), ran.stderr
+
+
+@pytest.mark.parametrize("damage", ["missing", "truncated"])
+def test_a_check_reads_the_watch_history_which_a_recovery_does_not_need(tmp_path: Path, damage: str) -> None:
+    node, behind = make_node(tmp_path / "node", has_history=True), make_node(tmp_path / "behind", 2, last=8)
+    words = ["inspect", "--check", str(node), str(behind)]
+    assert CliRunner().invoke(main, words).exit_code == exit_codes.OK
+    (blocks,) = node.rglob("*.blocks")
+    if damage == "missing":
+        blocks.unlink()
+    else:
+        blocks.write_bytes(b"")
+    checked = CliRunner().invoke(main, words)
+    assert checked.exit_code == exit_codes.CORRUPTION
+    assert f"{node}: the watch history is damaged: {blocks}" in checked.output
+    described = json.loads(CliRunner().invoke(main, [*words, "-o", "json"]).output.splitlines()[0])
+    assert (described["survivor"], str(blocks) in described["history_problem"]) == (True, True)
+    assert terminal.recover(node, terminal.WORDS, None) == exit_codes.OK
+    assert CliRunner().invoke(main, words[:3]).exit_code == exit_codes.OK
+
+
+@pytest.mark.parametrize("problem", ["at least 32 are required", "Permission denied"])
+def test_a_configuration_is_not_good_if_no_backup_could_use_its_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, problem: str
+) -> None:
+    (key := tmp_path / "key").write_bytes(bytes(32))
+    words = ["config", "check", "--node-id=1", "--cluster-name=chat", f"--data-dir={tmp_path / 'data'}"]
+    words += ["--initial-member=1=127.0.0.1:7001,127.0.0.1:7002", f"--backup-key-file={key}"]
+    with_backups = [*words, f"--backup-directory={tmp_path / 'missing'}"]
+    assert CliRunner().invoke(main, with_backups).exit_code == exit_codes.OK
+    if problem == "Permission denied":
+        monkeypatch.setattr(Path, "read_bytes", failing(errno.EACCES))
+    else:
+        key.write_bytes(bytes(31))
+    checked = CliRunner().invoke(main, with_backups)
+    assert checked.exit_code == exit_codes.USAGE
+    assert f"backup_key_file {key}" in checked.output
+    assert problem in checked.output
+    assert CliRunner().invoke(main, words).exit_code == exit_codes.OK, "a node without backups reads no key"
