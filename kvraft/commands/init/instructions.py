@@ -33,10 +33,7 @@ class Instructions:
 
     def for_deployment(self, deployment: Deployment, secrets: Secrets) -> str:
         """Returns the text for a new deployment."""
-        steps = [
-            *self._start([*deployment.nodes, deployment.gateway]),
-            *self._kvctl("health --wait --timeout 60"),
-        ]
+        steps = self._steps([*deployment.nodes, deployment.gateway], "health --wait --timeout 60")
         return _text(self._summary(deployment, secrets), self._backups(deployment), steps)
 
     def for_cell(self, nodes: Sequence[Node]) -> str:
@@ -51,7 +48,7 @@ class Instructions:
             "Until `kvctl cell add`, its nodes refuse clients.",
         ]
         commands = f"cell add {cell} {peers} --timeout 60", "shard plan -f plan.json", "shard apply plan.json"
-        return _text(summary, [*self._start(nodes), *self._kvctl(*commands)])
+        return _text(summary, self._steps(nodes, *commands))
 
     def for_node(self, node: Node, *, updated_env: bool = False) -> str:
         """Returns the text for a new member."""
@@ -69,7 +66,7 @@ class Instructions:
             rest = "any other env files" if updated_env else "the env files"
             summary.append(f"Then add it to the endpoints of your services and gateways, and in {rest}.")
         check = f"member list --endpoints {shlex.quote(str(node.address))} --timeout 60"
-        return _text(summary, [*self._start([node]), *self._kvctl(check)])
+        return _text(summary, self._steps([node], check))
 
     def for_gateway(self, gateway: Gateway) -> str:
         """Returns the text for a further gateway."""
@@ -127,8 +124,10 @@ class Instructions:
             f"  Back end:  certificate and token in {self._shown / 'service'}",
             "If it replaces a lost site, also start its gateway and, with that site's media store, run",
             "`kvctl media adopt`.",
-            *(line for each in gateways for line in self._start([each]) if line.startswith(" ")),
         ]
+        if gateways:
+            _heading, *alternatives = self._start(gateways)
+            summary += alternatives
         start = ["The nodes are starting. Now run:"] if nodes[0].uses_systemd else self._start(nodes)
         commands = (f"{each} --timeout 60" for each in (*_joining(nodes, is_backup=False), "check"))
         return _text(summary, [*start, *self._kvctl(*commands)])
@@ -169,6 +168,13 @@ class Instructions:
             yield f"  Files:  mount separate storage at {directory} on all nodes. Otherwise"
             yield "          copy that directory from every node to another site regularly."
 
+    def _steps(self, processes: Sequence[Process], *commands: str) -> Iterator[str]:
+        """Yields how to start `processes`, and then to run kvctl's `commands`."""
+        yield from self._start(processes)
+        if processes[0].uses_systemd:
+            yield "In either case, then run:"
+        yield from self._kvctl(*commands)
+
     def _start(self, processes: Sequence[Process]) -> Iterator[str]:
         def path(process: Process, name: str) -> str:
             return shlex.quote(str(self._path(process.directory) / name))
@@ -176,6 +182,8 @@ class Instructions:
         if processes[0].uses_systemd:
             yield "To install it on the machines over SSH, run:"
             yield f"  {self._apply()}"
+            yield "Or, if you install kvraft in /opt/kvraft on each machine yourself, run:"
+            yield from (f"  {path(each, 'install.sh')} root@{each.address.host}" for each in processes)
             return
         hosts = [each.address for each in processes if isinstance(each, Node)] or [processes[0].address]
         yield f"Start each process{'' if is_one_machine(hosts) else ' on its host, from the same path'}:"

@@ -516,9 +516,11 @@ def test_an_added_cell_and_gateway_can_be_installed(tmp_path_factory: pytest.Tem
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1")
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
-    for kind, added, host in (("cell", "cell1/node1", "10.0.1.1"), ("gateway", "gateway2", "10.0.2.2")):
-        assert f"  kvraft apply {directory} --wheels dist\n" in init(directory, "--add", kind, host).output
-        subprocess.run([directory / added / "install.sh", f"root@{host}"], env=environment, check=True)
+    for kind, host in (("cell", "10.0.1.1"), ("gateway", "10.0.2.2")):
+        lines = init(directory, "--add", kind, host).output.splitlines()
+        assert f"  kvraft apply {directory} --wheels dist" in lines
+        (script,) = (each for each in lines if "root@" in each)
+        subprocess.run(script.split(), env=environment, check=True)
     etc = tmp_path / "hosts/10.0.1.1/etc/kvraft"
     variables = dict(each.split("=") for each in (etc / "node.env").read_text().split())
     config, _ = load_config(file=etc / "kvraft.toml", environment=variables, flags={})
@@ -541,8 +543,7 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")
-    assert init(directory, "--add=push", "10.0.3.2", "--token-days=7").exit_code == 0
-    script = [directory / "push2/install.sh", "root@10.0.3.2"]
+    script = init(directory, "--add=push", "10.0.3.2", "--token-days=7").output.splitlines()[-1].split()
     environment = os.environ | {"PATH": f"{hosts.programs}:{os.environ['PATH']}"}
     assert [subprocess.call(script, env=environment) for _ in range(2)] == [0, 1]
     ((*_, command, _, file),) = hosts.started()
