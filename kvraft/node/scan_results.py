@@ -30,6 +30,11 @@ class ScanResults:
         self.own = ScanResult(self.own.index if offset and self.own.offset else index, offset)
 
     @property
+    def _of_members(self) -> dict[NodeId, ScanResult]:
+        """The reported results, without those of nodes that have been removed since."""
+        return {peer: each for peer, each in self.reported.items() if peer in self._replica.raft.followers}
+
+    @property
     def is_scan_wanted(self) -> bool:
         """Whether the leader waits for a scan of this state, to judge another member's mismatch."""
         return (
@@ -55,9 +60,9 @@ class ScanResults:
         mismatch, it may only if a majority has reported one, and not this node alone."""
         if not self.own.offset:
             return True
-        if any(not each.offset and each.index >= self.own.index for each in self.reported.values()):
+        if any(not each.offset and each.index >= self.own.index for each in self._of_members.values()):
             return False  # that member is sound, although it may be too far behind to lead
-        affected = {self._replica.node_id, *(peer for peer, each in self.reported.items() if each.offset)}
+        affected = {self._replica.node_id, *(peer for peer, each in self._of_members.items() if each.offset)}
         return (
             self.is_accepted and len(affected) > 1 and self._replica.raft.configuration.has_quorum(affected)
         )
@@ -70,7 +75,7 @@ class ScanResults:
     def ruling_for(self, node_id: NodeId) -> Ruling:
         """Returns this leader's instructions to a member, which may be itself."""
         raft, leader = self._replica.raft, self._replica.node_id
-        results = {peer: each for peer, each in self.reported.items() if peer in raft.followers}
+        results = self._of_members
         able = {leader, *filter(raft.keeps_up, results)}
         results[leader] = self.own
         voters = {voter: results[voter] for voter in raft.configuration.voters if voter in results}

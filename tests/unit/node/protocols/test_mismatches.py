@@ -120,8 +120,11 @@ def test_a_leader_with_a_mismatch_replaces_a_lagging_state_only_if_a_majority_ha
 
 @pytest.mark.parametrize(("lagging", "may_send"), [(SOUND, False), (SOUND_BEFORE, True)])
 def test_a_state_that_was_sound_after_the_mismatch_is_not_replaced(lagging, may_send) -> None:
-    raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)))
+    raft = SimpleNamespace(configuration=Configuration.of((1, 2, 3)), followers={2, 3})
     results = ScanResults(SimpleNamespace(node_id=1, raft=raft))
     results.own, results.reported = FOUND, {2: DIFFERENT, 3: lagging}
     results.ruling = Ruling(verdict=Verdict.SERVE, scan_index=DIFFERENT.index)
     assert results.may_send_snapshot is may_send
+
+    raft.configuration, raft.followers = Configuration.of((1, 2)), {2}
+    assert results.may_send_snapshot, "a removed member has no state to protect"
