@@ -168,7 +168,7 @@ def test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready(pods: 
     guard, port = script("guard.py"), int(pods.release.address(f"{node}:9601").rpartition(":")[2])
     spec = {"containers": [{"ports": [{"name": "ops", "containerPort": port}]}]}
     metrics = guard["metrics_of"]({"spec": spec, "status": {"podIP": "127.0.0.1"}})
-    cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, ready=[1], metrics=metrics)
+    cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, image="", ready=[1], metrics=metrics)
     assert (cell.shards, cell.feature_level) == (1, LATEST), "the guard Job reads the same metrics"
 
     pods.kvctl(1, "cell", "drain", "1")
