@@ -113,6 +113,9 @@ _NEVER_FULL = '    raise AssertionError("the disk never becomes full")'
 REPLACED: dict[str, str] = {
     'values["workers"]\n': 'values["workers"], values["check"]\n',
     '"make install" in ran.stderr': '"make quickstart" in ran.stderr',
+    # A larger sample, with a lower rate: two chance events in 40 clients failed the test.
+    "range(20):\n    asyncio.run(leave_a_stream": "range(200):\n    asyncio.run(leave_a_stream",
+    'errors.count("Traceback") <= 2,': 'errors.count("Traceback") <= 12,',
     _NEVER_FULL: f"        await asyncio.sleep(0.008)\n{_NEVER_FULL}",
 }
 """Replacements in the release's Python tests: private names that they have in strings, kvctl's text for

@@ -58,7 +58,7 @@ async def read():
     async with Client(sys.argv[1]) as client:
         await client.kv.get(b"k")
 
-for _ in range(20):
+for _ in range(200):
     asyncio.run(leave_a_stream())
     asyncio.run(read())
 """
@@ -70,4 +70,4 @@ def test_a_client_leaves_nothing_for_the_next_event_loop(server: FakeServer) -> 
     server.node.put(b"k", b"v")
     command = [sys.executable, "-c", LEAVE_AND_RETURN, server.endpoint]
     errors = subprocess.run(command, capture_output=True, text=True, check=True).stderr
-    assert errors.count("Traceback") <= 2, errors
+    assert errors.count("Traceback") <= 12, errors
