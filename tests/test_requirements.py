@@ -100,7 +100,8 @@ def test_a_bare_path_has_no_optional_programs(tmp_path: Path, environment: dict[
 
 
 def test_no_test_searches_for_programs() -> None:
-    """A search or an absolute path would evade the mark. The listed modules serve commands outside pytest."""
+    """A search or an absolute path would evade the mark. The listed modules serve commands outside pytest,
+    or name paths on an imitated machine."""
     searching = re.compile(r"\bwhich\(|/usr/(local/)?s?bin|(?<![\w/}])/s?bin/(?!sh\b)")
     tests = ROOT / "tests"
     found = {
@@ -115,4 +116,5 @@ def test_no_test_searches_for_programs() -> None:
         "deploy/image.py",
         "docs/console_pictures.py",
         "powerloss/strace.py",
+        *(f"unit/commands/apply/{name}.py" for name in ("machines", "test_changes")),
     }
