@@ -694,7 +694,9 @@ class Model:
                         view.seen_index = view.log.entries[send.message].index
         for account, name in sides.items():
             if view := account.views.get(name):
-                self._import_into_view(step, account, name, view, has_grown=bool(new))
+                # A blocked peer's messages do not reach the view, so they do not move its marker.
+                has_grown = any(each.message in view.shown for each in new)
+                self._import_into_view(step, account, name, view, has_grown=has_grown)
         return len(new)
 
     def _import_into_view(
