@@ -53,8 +53,9 @@ from tests.sim.upgrades import NEW
 NEVER_US = 1 << 62
 GATHER_US = 2 * MS_US
 """How long a process lets things gather before it takes a turn."""
-COMMAND_WORK_MAX = 250
-"""What the last command of a turn may cost, unless the run sets `World.command_work_max`."""
+COMMAND_WORK_MAX = 2 * 250
+"""What the last command of a turn may cost, unless the run sets `World.command_work_max`. Half is for the
+unflushed tombstones that its scans skip, which the node charges to the turn too."""
 EPOCH_MS = 1_700_000_000_000
 CLOCKS_AHEAD_MS_MAX = 200_000
 """Further than most clocks are ever set, and than quick ones come in a run."""
