@@ -8,12 +8,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvraft.api import text_files
 from kvraft.commands.apply import targets
 from kvraft.commands.apply.prerequisites import Prerequisites
 from kvraft.commands.apply.removal import Removal
-from kvraft.commands.apply.report import Report
+from kvraft.commands.apply.report import Report, line
 from kvraft.commands.apply.rollout import Rollout
-from kvraft.commands.apply.site import Site, changing
+from kvraft.commands.apply.site import FailedError, Site, changing
 from kvraft.commands.apply.wheels import Wheels
 from kvraft.commands.init import env_files
 from kvraft.commands.init.additions import Existing
@@ -47,12 +48,14 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
                 if not report.is_dry_run:
                     software.store(store)
                 report.change("workstation", "store", f"the wheels of {software.version} in {store}")
-            _update_env_files(existing, report)
+            outdated = _update_env_files(existing, report)
         rollout = Rollout(site, software.build, report, timeout_s or 0)
         if timeout_s is None:
             rollout.install()
         else:
             rollout.run()
+    if outdated:  # only now, so that a file on the workstation delays no repair of the cluster
+        raise FailedError("\n".join(line("workstation", each) for each in outdated))
 
 
 def uninstall(request: Request, report: Report, *, deletes_data: bool) -> None:
@@ -71,21 +74,24 @@ def _stored(store: Path) -> list[Wheels]:
     return []
 
 
-def _update_env_files(existing: Existing, report: Report) -> None:
+def _update_env_files(existing: Existing, report: Report) -> list[str]:
+    """Returns a problem for each file that still names a former node."""
     known = existing.known_addresses()
     current = [str(each.address) for each in existing.nodes]
     wanted = [str(each.address) for each in existing.nodes if not each.cell]
     if not report.is_dry_run:
         existing.remember_addresses(known)
-    for file in existing.env_files:
+    problems = []
+    for file in filter(Path.exists, existing.env_files):
         try:
-            text, result = env_files.edited(file, current, wanted, known)
+            text, _ = env_files.edited(file, current, wanted, known)
         except ValueError as error:
             report.warn("workstation", str(error))
-            continue
-        if text is None and file.exists() and any(each in file.read_text() for each in known - set(current)):
-            report.warn("workstation", f"{result} It names a former node.")
+            text = None
         if text is not None:
             if not report.is_dry_run:
                 edit_file(file, text.encode())
             report.change("workstation", "update", f"the endpoints in {file}")
+        if numbers := env_files.lines_naming(text or text_files.read_text(file), known - set(current)):
+            problems.append(f"line {numbers[0]} of {file} names a former node; edit it by hand")
+    return problems

@@ -43,23 +43,46 @@ class Cell:
         self._leader_id = 0
         self._leaderless: list[Plan] = []
         """The nodes that reported no leader during the last search."""
+        self.leader_problem = ""
+        """Why the last search found no leader."""
 
     def leader(self) -> Status | None:
         """Returns the leader's status, if it responds."""
         self._leaderless, waiting = [], list(self.plans)
+        named_id, errors = 0, dict[int, str]()
         while waiting:
             plan = next((each for each in waiting if id_of(each) == self._leader_id), waiting[0])
             waiting.remove(plan)
-            with contextlib.suppress(MachineError):  # another node may respond
+            try:
                 if not plan.call(service.state, plan.target.kind.unit)["is_running"]:
                     continue
                 status = status_of(plan)
-                self._leader_id = status["leader_id"]
-                if status["id"] == self._leader_id:
-                    return status
-                if not self._leader_id:
-                    self._leaderless.append(plan)
+            except MachineError as error:  # another node may respond
+                errors[id_of(plan)] = str(error)
+                continue
+            self._leader_id = status["leader_id"]
+            if status["id"] == self._leader_id:
+                return status
+            if not self._leader_id:
+                self._leaderless.append(plan)
+            named_id = self._leader_id or named_id
+        self.leader_problem = self._explain(named_id, errors)
         return None
+
+    def _explain(self, named_id: int, errors: dict[int, str]) -> str:
+        """`named_id` is the leader according to another node."""
+        if named_id and named_id not in map(id_of, self.plans):
+            return f"the leader is node {named_id}, whose machine is unreachable or not in the directory"
+        if named_id in errors:
+            return f"the leader, node {named_id}, could not be queried ({errors[named_id]})"
+        if named_id or self._leaderless:
+            return "the cell has no leader"
+        if errors:
+            node_id, error = next(iter(errors.items()))
+            return f"node {node_id} could not be queried ({error})"
+        if len(self.plans) < self.size:
+            return "no node of the cell is running on the reachable machines"
+        return "no node of the cell is running"
 
     def leader_after_election(self) -> Status | None:
         """Like `leader`, but gives running nodes the time to elect one."""
@@ -73,6 +96,31 @@ class Cell:
         leaderless = self._leaderless if leader is None else []
         return [each for each in self.plans if each in leaderless or not each.state["is_started"]]
 
+    def obstacle(
+        self,
+        leader: Status | None,
+        stopping: Collection[int],
+        starting: Collection[int] = (),
+        *,
+        may_pause: bool = True,
+    ) -> str | None:
+        """Returns why the cell would not keep serving without these members, once those `starting` are up.
+
+        `leader` is the result of the last search. A cell of one or two voters never keeps serving. If it
+        `may_pause`, it suffices that the others are healthy.
+        """
+        if leader is None:
+            return f"{self.leader_problem}, so the cell's health is unknown"
+        others = [each for each in leader["members"] if each["is_voter"] and each["id"] not in stopping]
+        voter_count = sum(each["is_voter"] for each in leader["members"])
+        unhealthy = [each["id"] for each in others if not each["is_healthy"] and each["id"] not in starting]
+        if len(others) == voter_count or (may_pause and voter_count <= 2 and not unhealthy):
+            return None
+        if len(others) - len(unhealthy) > voter_count // 2:
+            return None
+        causes = "".join(f"; node {each} is down, behind or fenced" for each in unhealthy)
+        return f"the cell would lose its majority{causes}"
+
 
 def is_serving(leader: Status, member_id: int) -> bool:
     """Returns whether a member is healthy, and votes unless it is a standby."""
@@ -80,27 +128,3 @@ def is_serving(leader: Status, member_id: int) -> bool:
         each["id"] == member_id and each["is_healthy"] and not each["is_joining"]
         for each in leader["members"]
     )
-
-
-def obstacle(
-    leader: Status | None,
-    stopping: Collection[int],
-    starting: Collection[int] = (),
-    *,
-    may_pause: bool = True,
-) -> str | None:
-    """Returns why the cell would not keep serving without these members, once those `starting` are up.
-
-    A cell of one or two voters never does. If it `may_pause`, it suffices that the others are healthy.
-    """
-    if leader is None:
-        return "no leader responds, so the cell's health is unknown"
-    others = [each for each in leader["members"] if each["is_voter"] and each["id"] not in stopping]
-    voter_count = sum(each["is_voter"] for each in leader["members"])
-    unhealthy = [each["id"] for each in others if not each["is_healthy"] and each["id"] not in starting]
-    if len(others) == voter_count or (may_pause and voter_count <= 2 and not unhealthy):
-        return None
-    if len(others) - len(unhealthy) > voter_count // 2:
-        return None
-    causes = "".join(f"; node {each} is down, behind or fenced" for each in unhealthy)
-    return f"the cell would lose its majority{causes}"

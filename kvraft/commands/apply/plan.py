@@ -8,7 +8,7 @@ import re
 import tomllib
 from collections.abc import Iterator
 
-from kvraft.commands.apply.agent import files, service, software, storage
+from kvraft.commands.apply.agent import files, permissions, service, software, storage
 from kvraft.commands.apply.agent.files import digest_of
 from kvraft.commands.apply.connection import Connection
 from kvraft.commands.apply.targets import NODE, Target
@@ -36,6 +36,12 @@ class Plan:
         self._recorded = self.record["digests"] if self.record else {}
         self.found = self.call(files.find, sorted({*target.files, *self._recorded}))
         self.digests = {path: digest_of(file.wanted) for path, file in target.files.items()}
+        wanted = {
+            path: permissions.Permissions(owner=file.owner, mode=file.mode)
+            for path, file in target.files.items()
+        }
+        self.repairs = self.call(permissions.find_wrong, wanted)
+        """The right permissions of the paths that have wrong ones."""
 
     def refresh_state(self) -> None:
         """A unit may have started or stopped since the inspection. Raises MachineError."""
@@ -48,8 +54,13 @@ class Plan:
 
     @property
     def removals(self) -> list[str]:
-        """The installed files that have left the directory. Edited ones now belong to the machine."""
+        """The installed files that have left the directory, unless they were edited."""
         return [path for path in self.found if path not in self.digests and not self.is_edited(path)]
+
+    @property
+    def abandoned(self) -> list[str]:
+        """The edited files that have left the directory. They now belong to the machine."""
+        return [path for path in self.found if path not in self.digests and self.is_edited(path)]
 
     def is_edited(self, path: str) -> bool:
         """Returns whether the machine has a file that came from somewhere else than the directory."""
@@ -88,7 +99,7 @@ class Plan:
         """Also true if an earlier run was interrupted before the restart."""
         if self.record is None or self.record["running"] != self.fingerprint(build):
             return True
-        return any(map(self._is_read_once, self.writes))
+        return self.software["build"] != build or any(map(self._is_read_once, self.writes))
 
     def encoded(self, path: str) -> str:
         """Returns the wanted contents in base64."""

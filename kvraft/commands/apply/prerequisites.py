@@ -10,7 +10,7 @@ from kvraft.commands.apply import wheels as packaged
 from kvraft.commands.apply.agent import checks, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
 from kvraft.commands.apply.agent.system import MachineError
-from kvraft.commands.apply.cell import Cell, id_of, obstacle
+from kvraft.commands.apply.cell import Cell, id_of
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site
@@ -100,22 +100,22 @@ class Prerequisites:
         idle = cell.idle(leader)
         starting = [id_of(each) for each in selected if each in idle]
         for plan in selected:
-            if problem := self._start_problem(plan, leader):
+            if problem := self._start_problem(plan, cell, leader):
                 self._site.object_to(plan.target, problem)
                 continue
             restarts = plan not in idle and plan.needs_restart(self._wheels.build)
-            if restarts and (cause := obstacle(leader, [id_of(plan)], starting)):
-                advice = "Repair the cell first. Only to accept an outage, stop this node yourself"
+            if restarts and (cause := cell.obstacle(leader, [id_of(plan)], starting)):
+                advice = "Correct that first. Only to accept an outage, stop this node yourself"
                 self._site.object_to(plan.target, f"it needs a restart, but {cause}. {advice}")
 
-    def _start_problem(self, plan: Plan, leader: Status | None) -> str | None:
+    def _start_problem(self, plan: Plan, cell: Cell, leader: Status | None) -> str | None:
         """Returns why a node must not run."""
         target = plan.target
         if leader is None:
             if plan.has_data or plan.state["is_running"] or target.new_marker.exists():
                 return None
             return (
-                f"{target.data_directory} has lost its data, and the cell has no leader. Mount its disk, or "
+                f"{target.data_directory} has no data, and {cell.leader_problem}. Mount its disk, or "
                 "start the other nodes by name. To restore the cell, first apply with --no-start. "
                 f"If the node has never run, create the file {target.new_marker}"
             )

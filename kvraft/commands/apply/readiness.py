@@ -10,7 +10,7 @@ import click
 from kvraft.api.addresses import parse_address
 from kvraft.commands.apply.agent import service
 from kvraft.commands.apply.agent.system import MachineError
-from kvraft.commands.apply.cell import POLL_S, Cell, id_of, is_serving, obstacle, status_of
+from kvraft.commands.apply.cell import POLL_S, Cell, id_of, is_serving, status_of
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import line
 from kvraft.commands.apply.targets import GATEWAY
@@ -28,7 +28,7 @@ def wait_until_dispensable(plan: Plan, cell: Cell, timeout_s: float) -> None:
     """Waits until the cell can serve without a node. Raises MachineError."""
 
     def check() -> None:
-        if problem := obstacle(cell.leader(), [id_of(plan)]):
+        if problem := cell.obstacle(cell.leader(), [id_of(plan)]):
             raise MachineError(problem)
 
     _retry(plan, check, "it could not be restarted", timeout_s)
@@ -42,9 +42,11 @@ def wait_for_node(plan: Plan, cell: Cell, timeout_s: float) -> None:
         nonlocal committed
         _check_started(plan)
         own = status_of(plan)
-        leader = own if own["leader_id"] == own["id"] else cell.leader() if own["leader_id"] else None
-        if leader is None:
+        if not own["leader_id"]:
             raise MachineError("\n".join(["it has no leader", *own["alarms"]]))
+        leader = own if own["leader_id"] == own["id"] else cell.leader()
+        if leader is None:
+            raise MachineError(cell.leader_problem)
         committed = leader["commit_index"] if committed is None else committed
         if not is_serving(leader, own["id"]):
             raise MachineError("\n".join(["it has not caught up, or is fenced", *leader["alarms"]]))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.commands.apply.agent import files, service, software, storage
-from kvraft.commands.apply.cell import Cell, id_of, obstacle
+from kvraft.commands.apply.cell import Cell, id_of
 from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
@@ -39,8 +39,8 @@ class Removal:
             return None
         leader = cell.leader_after_election()
         if leader is None:
-            return "no leader responds, so this may be the last copy of the cell's data"
-        cause = obstacle(leader, list(map(id_of, leaving)), may_pause=False)
+            return f"{cell.leader_problem}, so this may be the last copy of the cell's data"
+        cause = cell.obstacle(leader, list(map(id_of, leaving)), may_pause=False)
         return cause and f"{cause}. Run `kvctl member remove` first"
 
     def run(self) -> None:
@@ -86,13 +86,12 @@ class Removal:
         target, unit, paths = plan.target, plan.target.kind.unit, list(plan.found)
         self._site.save_edits(plan, paths)
         if not self._report.is_dry_run:
+            plan.call(files.remove, paths)
             if plan.has_data and not self._deletes_data:
-                plan.call(
-                    files.write_record, unit, files.Record(identity=target.identity, digests={}, running="")
-                )
-                plan.call(files.remove, paths)
+                record = files.Record(identity=target.identity, digests={}, running="")
+                plan.call(files.write_record, unit, record)
             else:
-                plan.call(files.remove, [*paths, files.record_path(unit)])
+                plan.call(files.remove, [files.record_path(unit)])
             plan.call(service.reload_unit, unit, is_written=bool(paths))
             target.machine_file.unlink(missing_ok=True)
         if paths:

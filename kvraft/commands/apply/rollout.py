@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.commands.apply import readiness
-from kvraft.commands.apply.agent import files, service, software, storage
+from kvraft.commands.apply.agent import files, permissions, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
 from kvraft.commands.apply.cell import Cell, id_of, is_serving
 from kvraft.commands.apply.plan import Plan
@@ -94,18 +94,28 @@ class Rollout:
                 plan.call(service.enable, unit)
             self._report.change(target, "enable", unit)
         if plan.state["is_running"] and not plan.needs_restart(self._build):
-            self._switch(plan)
             return
         self._report_switch(plan, None if is_dry_run else plan.call(service.restart, unit, self._build))
         self._record(plan, plan.fingerprint(self._build))
         self._report.change(target, "restart" if plan.state["is_running"] else "start", unit)
 
+    def _repair_permissions(self, plan: Plan) -> None:
+        if not plan.repairs:
+            return
+        if not self._report.is_dry_run:
+            plan.call(service.add_user, plan.target.kind.owner)
+            plan.call(permissions.repair, plan.repairs)
+        self._report.change(plan.target, "repair", f"the owner or mode of {_listed(sorted(plan.repairs))}")
+
     def _write_files(self, plan: Plan) -> None:
+        """The steps are in an order in which the next run finds those that an interruption has left."""
         target, is_dry_run, is_due = plan.target, self._report.is_dry_run, plan.needs_restart(self._build)
         self._site.save_edits(plan, [*plan.writes, *plan.removals])
+        self._repair_permissions(plan)
         if not is_dry_run and (is_due or plan.writes or plan.removals):
             plan.call(service.add_user, target.kind.owner)
-            if is_due and plan.record is not None:  # in case this run ends before the restart
+            self._prepare_backups(plan)
+            if is_due and plan.record is not None:
                 plan.call(files.write_record, target.kind.unit, {**plan.record, "running": ""})
             uploads = {
                 path: files.Upload(base64=plan.encoded(path), mode=file.mode, owner=file.owner)
@@ -114,14 +124,15 @@ class Rollout:
             }
             plan.call(files.install, uploads)
             plan.call(files.remove, plan.removals)
-            if is_due:
-                is_written = f"{service.UNITS}/{target.kind.unit}" in plan.writes
-                plan.call(service.reload_unit, target.kind.unit, is_written=is_written)
-                self._prepare_backups(plan)
         self._record(plan, "" if is_due else plan.fingerprint(self._build))
         for verb, paths in (("write", plan.writes), ("delete", plan.removals)):
             if paths:
                 self._report.change(target, verb, _listed(paths))
+        for path in plan.abandoned:
+            self._report.warn(target, f"{path} has left the directory, but stays because it was edited")
+        if is_due and not is_dry_run:
+            is_written = f"{service.UNITS}/{target.kind.unit}" in plan.writes
+            plan.call(service.reload_unit, target.kind.unit, is_written=is_written)
         # Only now, because the earlier contents show that a machine without a record was not edited.
         for file in target.files.values():
             if file.wanted != file.stored:

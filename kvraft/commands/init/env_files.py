@@ -52,12 +52,19 @@ def edited(
     return None if endpoints == ",".join(listed.values()) else text, report
 
 
+def lines_naming(text: str, nodes: Collection[str]) -> list[int]:
+    """Returns the numbers of the lines that name one of the nodes, except for comments."""
+    return [
+        number
+        for number, line in enumerate(text.split("\n"), 1)
+        if not line.lstrip().startswith("#") and _names_any(line, nodes)
+    ]
+
+
 def _unedited_lines(text: str, nodes: Collection[str]) -> str:
     """Returns a warning for each line that names a node, because the shell may take its list from there."""
     return "".join(
-        f" Line {number} names a node and was not edited; check it."
-        for number, line in enumerate(text.split("\n"), 1)
-        if not line.lstrip().startswith("#") and _names_any(line, nodes)
+        f" Line {number} names a node and was not edited; check it." for number in lines_naming(text, nodes)
     )
 
 

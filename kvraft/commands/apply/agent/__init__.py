@@ -8,6 +8,7 @@ Modules:
     server       executes the workstation's calls
     system       the machine's files and programs
     files        installed files, and the record that reveals later edits
+    permissions  the owners and modes of installed files
     software     virtual environments, and the link /opt/kvraft
     service      a systemd unit
     storage      a node's data and backup directories

@@ -20,6 +20,8 @@ from typing import TypedDict
 from kvraft.commands.apply.agent.system import MachineError, System
 
 CURRENT = "/opt/kvraft"
+PREVIOUS = "/opt/kvraft.previous"
+"""A link to the build before the current one, which stays so that a rollback needs no download."""
 BUILDS = "/opt/kvraft-builds"
 _COMMANDS = {f"/usr/local/bin/{name}": f"{CURRENT}/bin/{name}" for name in ("kvraft", "kvctl")}
 _EXTRAS = "kvraft-extras"
@@ -75,14 +77,12 @@ def prepare(
 def switch(system: System, build: str) -> str | None:
     """Links /opt/kvraft to a build. Returns the new name of an installation that was made by hand."""
     current, moved = system.path(CURRENT), None
-    target = f"{Path(BUILDS).name}/{build}"
     if os.path.lexists(current) and current.resolve().parent != system.path(BUILDS).resolve():
         moved = f"{CURRENT}.replaced-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}"
         _move(current, system.path(moved))
-    link = current.with_name(".kvraft.new")
-    link.unlink(missing_ok=True)
-    link.symlink_to(target)
-    link.rename(current)
+    if current.exists() and current.resolve().name != build:
+        _link(system.path(PREVIOUS), current.resolve().name)
+    _link(current, build)
     for name, program in _COMMANDS.items():
         if not os.path.lexists(system.path(name)):
             system.path(name).symlink_to(program)
@@ -90,7 +90,8 @@ def switch(system: System, build: str) -> str | None:
 
 
 def remove_unused(system: System) -> None:
-    """Deletes the builds that neither /opt/kvraft nor a process uses."""
+    """Deletes the builds that no process uses, except for the current and the previous one."""
+    linked = [system.path(each).resolve() for each in (CURRENT, PREVIOUS)]
     command_lines = []
     for file in system.path("/proc").glob("[0-9]*/cmdline"):
         with contextlib.suppress(OSError):  # the process has ended
@@ -98,7 +99,7 @@ def remove_unused(system: System) -> None:
     with system.lock("software", waits=True):
         for directory in system.path(BUILDS).glob("*"):
             is_running = any(bytes(directory) + b"/" in each for each in command_lines)
-            if not is_running and directory.resolve() != system.path(CURRENT).resolve():
+            if not is_running and directory.resolve() not in linked:
                 (directory / _EXTRAS).unlink(missing_ok=True)
                 shutil.rmtree(directory)
 
@@ -110,8 +111,16 @@ def uninstall(system: System) -> None:
             if system.path(name).is_symlink() and os.readlink(system.path(name)) == program:
                 system.path(name).unlink()
         system.path(CURRENT).unlink()
+    system.path(PREVIOUS).unlink(missing_ok=True)
     if system.path(BUILDS).exists():
         shutil.rmtree(system.path(BUILDS))
+
+
+def _link(path: Path, build: str) -> None:
+    new = path.with_name(".kvraft.new")
+    new.unlink(missing_ok=True)
+    new.symlink_to(f"{Path(BUILDS).name}/{build}")
+    new.rename(path)
 
 
 def _move(source: Path, target: Path) -> None:

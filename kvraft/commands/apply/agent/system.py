@@ -6,6 +6,7 @@ import contextlib
 import fcntl
 import http.client
 import os
+import pwd
 import shlex
 import shutil
 import signal
@@ -92,6 +93,20 @@ class System:
     def set_owner(self, path: Path, user: str) -> None:
         """Leaves the group as it is."""
         shutil.chown(path, user)
+
+    def owner_of(self, path: Path) -> str | None:
+        """Returns None if no user has the file's ID."""
+        try:
+            return path.owner()
+        except KeyError:
+            return None
+
+    def is_in_group(self, user: str, path: Path) -> bool:
+        """Returns whether the user exists, and belongs to the file's group."""
+        try:
+            return path.stat().st_gid in os.getgrouplist(user, pwd.getpwnam(user).pw_gid)
+        except KeyError:
+            return False
 
     def lock(self, name: str, *, waits: bool) -> IO[bytes]:
         """Returns a file that is locked until it is closed. Raises BlockingIOError unless it `waits`."""

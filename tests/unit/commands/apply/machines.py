@@ -1,8 +1,8 @@
 """Machines for `kvraft apply`, whose agent runs in this process. tests/machines has real ones.
 
-Files are real, below a directory for each machine, and so are the checks of configurations. systemd, pip and
-the nodes' health are imitated. A process uses only the files and the software that it had at its start, and a
-node needs time to catch up.
+Files are real, below a directory for each machine, and so are the checks of configurations. systemd, pip,
+owners and the nodes' health are imitated. A process uses only the files and the software that it had at its
+start, and a node needs time to catch up.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ import sys
 import threading
 import zipfile
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -31,19 +30,10 @@ from kvraft.commands.main import main
 from kvraft.machine import features
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import DataDirectoryError
+from tests.unit.commands.apply.systemd import EXIT_UNAVAILABLE, EXIT_USAGE, Process, Systemd
 
 CATCH_UP_S = 3.0
 _PACKAGES = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracing": "opentelemetry"}
-
-
-@dataclass(frozen=True)
-class Process:
-    unit: str
-    """The text that systemd had loaded."""
-    version: str
-    files: dict[str, bytes]
-    """By their path in /etc/kvraft."""
-    started_s: float
 
 
 class Network:
@@ -138,6 +128,13 @@ class _Session(System):
     def set_owner(self, path: Path, user: str) -> None:
         if user not in self._machine.users:
             raise MachineError(f"no such user: {user}")
+        self._machine.other_owners.pop(path, None)
+
+    def owner_of(self, path: Path) -> str:
+        return self._machine.owner_of(path)
+
+    def is_in_group(self, user: str, path: Path) -> bool:
+        return path in self._machine.in_own_group
 
     def get(self, host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
         return self._machine.readiness(port)
@@ -151,11 +148,14 @@ class Machine(System):
         for name in ("/etc/systemd/system", "/run/systemd/system", "/opt", "/usr/local/bin", "/var/lib"):
             self.path(name).mkdir(parents=True)
         self.path("/etc/machine-id").write_text(host)
-        self.reloads = 0
         self._host, self._network = host, network
-        self._loaded: dict[str, str] = {}
-        self.users, self.enabled, self.failed = {"root"}, set[str](), set[str]()
-        self.processes: dict[str, Process] = {}
+        self.systemd = Systemd(self.path("/etc/systemd/system"), network.monotonic, self._launch)
+        self.processes, self.enabled = self.systemd.processes, self.systemd.enabled
+        self.users = {"root"}
+        self.other_owners: dict[Path, str] = {}
+        """The files that do not belong to the usual user."""
+        self.in_own_group: set[Path] = set()
+        """The files that have the group of their process."""
         self.broken: dict[str, tuple[int, str]] = {}
         """The results of the commands that contain these texts."""
         self.crashes = False
@@ -190,7 +190,8 @@ class Machine(System):
                 return _pip(Path(python).parents[1], arguments)
             case [_, "-I", "-c", _, socket]:
                 node = self.processes.get("kvraft.service")
-                if node is None or f'/{Path(socket).name}"'.encode() not in node.files["kvraft.toml"]:
+                listens = self.systemd.is_active("kvraft.service")
+                if not listens or f'/{Path(socket).name}"'.encode() not in node.files["kvraft.toml"]:
                     return 1, "connection refused"
                 return 0, json.dumps(self._network.status(int(self._host.rpartition(".")[2])))
             case [program, *arguments] if program.endswith("/bin/kvraft") and Path(program).exists():
@@ -202,70 +203,42 @@ class Machine(System):
     def readiness(self, port: int) -> tuple[int, str]:
         """A gateway or push worker needs a node among the endpoints that it had at its start."""
         unit, config = ("gateway", "gateway.toml") if port == 443 else ("push", "push/push.toml")
-        if (process := self.processes.get(f"kvraft-{unit}.service")) is None:
+        if not self.systemd.is_active(f"kvraft-{unit}.service"):
             raise MachineError(f"port {port} does not respond")
+        process = self.processes[f"kvraft-{unit}.service"]
         listed = set(map(int, re.findall(r"10\.0\.0\.(\d):7001", process.files[config].decode())))
         return (200, "ok") if listed & self._network.healthy() else (503, "no node is available")
 
-    def _systemctl(self, arguments: list[str]) -> tuple[int, str]:
-        unit = arguments[-1]
-        match arguments[:-1]:
-            case [] if unit == "--version":
-                return 0, "systemd 252 (252.39-1~deb12u1)"
-            case [] if unit == "daemon-reload":
-                self._loaded.clear()
-                self.reloads += 1
-            case ["show", "--property=NeedDaemonReload", "--value"]:
-                file = self.path(f"/etc/systemd/system/{unit}")
-                text = file.read_text() if file.exists() else None
-                return 0, "no" if self._loaded.get(unit, text) == text else "yes"
-            case ["show", _]:
-                state = (
-                    "active" if unit in self.processes else "failed" if unit in self.failed else "inactive"
-                )
-                enabled = "enabled" if unit in self.enabled else ""
-                return 0, f"ActiveState={state}\nSubState=any\nUnitFileState={enabled}"
-            case _ if not self.path(f"/etc/systemd/system/{unit}").exists():
-                return 5, f"Unit {unit} not found."
-            case ["enable"]:
-                self.enabled.add(unit)
-            case ["disable", "--now"]:
-                self.enabled.discard(unit)
-                self.stop(unit)
-            case ["stop"]:
-                self.stop(unit)
-            case ["reset-failed"]:
-                self.failed.discard(unit)
-            case ["start", "--no-block"]:
-                self.start(unit)
-            case _:
-                return 1, "Unknown command verb."
-        return 0, ""
+    def owner_of(self, path: Path) -> str:
+        name = path.relative_to(self.path("/etc")).as_posix()
+        is_roots = re.match(r"systemd|kvraft$|kvraft/(gateway|policy|applied|replaced)", name)
+        usual = "root" if is_roots else "kvraft-push" if name.startswith("kvraft/push") else "kvraft"
+        return self.other_owners.get(path, usual)
 
     def stop(self, unit: str = "kvraft.service") -> None:
-        if self.processes.pop(unit, None) and unit == "kvraft.service":
-            network = self._network
-            network.fewest_healthy = min(network.fewest_healthy, len(network.healthy() - network.fenced))
+        self._systemctl(["stop", unit])
 
     def start(self, unit: str = "kvraft.service") -> None:
-        if unit in self.processes:
-            return
+        self.systemd.start(unit)
+
+    def _systemctl(self, arguments: list[str]) -> tuple[int, str]:
+        network, had_node = self._network, "kvraft.service" in self.processes
+        result = self.systemd.systemctl(arguments)
+        if had_node and "kvraft.service" not in self.processes:
+            network.fewest_healthy = min(network.fewest_healthy, len(network.healthy() - network.fenced))
+        return result
+
+    def _launch(self, unit: str, text: str) -> Process | int:
         self._network.starts.append(self._host)
-        text = self._loaded.setdefault(unit, self.path(f"/etc/systemd/system/{unit}").read_text())
         installed = list(self.path("/opt/kvraft").glob("lib/*/site-packages/kvraft-*.dist-info"))
-        has_user = self.users.issuperset(re.findall("(?m)^User=(.*)", text))
-        if (
-            self.crashes
-            or not installed
-            or not has_user
-            or (unit == "kvraft.service" and not self._open_data())
-        ):
-            self.failed.add(unit)
-            return
+        if self.crashes or not installed or not self.users.issuperset(re.findall("(?m)^User=(.*)", text)):
+            return EXIT_UNAVAILABLE
+        if unit == "kvraft.service" and not self._open_data():
+            return EXIT_USAGE
         etc = self.path("/etc/kvraft")
         files = {str(each.relative_to(etc)): each.read_bytes() for each in etc.rglob("*") if each.is_file()}
         version = installed[0].stem.removeprefix("kvraft-")
-        self.processes[unit] = Process(text, version, files, self._network.monotonic())
+        return Process(text, version, files, self._network.monotonic())
 
     def _open_data(self) -> bool:
         try:

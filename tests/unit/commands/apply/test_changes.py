@@ -194,7 +194,6 @@ def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
         first, third = (network[NODES[each]].processes["kvraft.service"] for each in (0, 2))
         assert (first.version, first.unit, third.unit) == (version, text, f"{packaged}# mine\n")
         assert network[GATEWAY].processes["kvraft-gateway.service"].version == version
-        assert len(list(network[NODES[0]].path("/opt/kvraft-builds").iterdir())) == 1
     assert network.fewest_healthy == 2
 
     outdated = shutil.copytree(new.chat, new.chat.with_name("copy"))
@@ -202,6 +201,56 @@ def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
     assert "choose with --wheels" in kvraft("apply", outdated, exit_code=2)
     network.feature_level = 8
     assert "was finalized" in new.refused("--wheels", old)
+
+
+def test_the_previous_build_stays_so_that_a_rollback_needs_no_index(
+    installed: Workstation, network: Network
+) -> None:
+    machine, store = network[NODES[0]], installed.chat / "wheels"
+    installed.apply("node1", "--wheels", installed.wheels(changed={"second": ""}))
+    second = shutil.copytree(store, installed.chat.with_name("second"))
+    installed.apply("node1", "--wheels", installed.wheels(changed={"third": ""}))
+    installed.apply("node1")
+    assert len(list(machine.path("/opt/kvraft-builds").iterdir())) == 2
+    machine.broken["pip"] = 1, "No matching distribution found"
+    assert "restarted kvraft.service" in installed.apply("node1", "--wheels", second)
+
+
+def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Network) -> None:
+    node, gateway = network[NODES[0]], network[GATEWAY]
+    modes = {
+        node.path("/etc/kvraft/backup.key"): (0o644, 0o600),
+        node.path("/etc/kvraft/node.env"): (0o200, 0o600),
+        node.path("/etc/kvraft/tls/server.pem"): (0o640, 0o640),
+        node.path("/etc/systemd/system/kvraft.service"): (0o666, 0o644),
+        gateway.path("/etc/kvraft"): (0o700, 0o755),
+        gateway.path("/etc/kvraft/gateway.toml"): (0o600, 0o644),
+    }
+    for path, (mode, _) in modes.items():
+        path.chmod(mode)
+    shared = node.path("/etc/kvraft/tls/server.pem")
+    node.in_own_group.add(shared)
+    owners = {"kvraft.toml": "root", "tls": "root", "tls/peer-key.pem": "op", "tls/server.pem": "root"}
+    node.other_owners = {node.path(f"/etc/kvraft/{name}"): user for name, user in owners.items()}
+    assert "would repair the owner or mode of /etc/kvraft/{backup.key," in installed.apply("--dry-run")
+    assert len(node.other_owners) == len(owners)
+    installed.apply()
+    assert [stat.S_IMODE(each.stat().st_mode) for each in modes] == [mode for _, mode in modes.values()]
+    assert (node.other_owners, network.starts) == ({shared: "root"}, [])
+    assert installed.apply() == "Nothing to change.\n"
+
+
+@pytest.mark.parametrize("endpoints", ["10.0.0.3:7001", '"$OTHERS,10.0.0.1:7001,10.0.0.3:7001"'])
+def test_an_env_file_that_keeps_a_former_node_is_no_success(
+    installed: Workstation, network: Network, endpoints: str
+) -> None:
+    (file := installed.chat / "service/env").write_text(f"KVRAFT_ENDPOINTS={endpoints}\n")
+    network.members.remove(3)
+    shutil.rmtree(installed.chat / "node3")
+    assert f"line 1 of {file} names a former node" in installed.apply(exit_code=1)
+    assert network.starts == [GATEWAY]
+    file.write_text('# not 10.0.0.3:7001\nKVRAFT_ENDPOINTS="$OTHERS,10.0.0.1:7001"\n')
+    installed.apply()
 
 
 def test_a_failed_restart_spares_the_others_and_is_resumed(installed: Workstation, network: Network) -> None:
@@ -223,6 +272,36 @@ def test_a_restart_that_was_interrupted_is_not_forgotten(installed: Workstation,
     installed.apply(exit_code=1)
     network[GATEWAY].broken.clear()
     assert "restarted kvraft-gateway.service" in installed.apply()
+
+
+def test_an_interrupted_change_is_completed_or_undone(installed: Workstation, network: Network) -> None:
+    machine, config = network[NODES[0]], installed.chat / "node1/kvraft.toml"
+    original = config.read_text()
+    installed.append("node1/kvraft.service", "# mine")
+    machine.broken["daemon-reload"] = 1, "Connection timed out"
+    for text in (original.replace("/mnt/backups", "/srv/backups"), original):
+        config.write_text(text)
+        assert "Connection timed out" in installed.apply("node1", exit_code=1)
+    assert machine.path("/srv/backups").is_dir()
+    machine.broken.clear()
+    installed.apply("node1")
+    process = machine.processes["kvraft.service"]
+    assert (process.unit.endswith("# mine\n"), process.files["kvraft.toml"]) == (True, original.encode())
+
+
+def test_the_way_back_from_an_interrupted_upgrade_restarts_all_processes_of_a_machine(
+    new: Workstation, network: Network
+) -> None:
+    machine, current = network[NODES[0]], new.wheels()
+    (new.chat / "gateway/host").write_text(NODES[0])
+    new.apply("--wheels", current)
+    machine.broken["systemctl stop"] = 1, "Connection timed out"
+    new.apply("node1", "gateway", "--wheels", new.wheels("0.8.0"), exit_code=1)
+    machine.broken.clear()
+    machine.stop("kvraft-gateway.service")  # it crashes, and returns with the other software
+    machine.start("kvraft-gateway.service")
+    new.apply("--wheels", current)
+    assert {each.version for each in machine.processes.values()} == {__version__}
 
 
 def test_a_gateway_that_is_not_ready_is_no_success(installed: Workstation) -> None:
@@ -260,9 +339,10 @@ def test_an_installation_that_cannot_be_renamed_is_kept(
 def test_a_new_admin_socket_rolls_without_reloading_systemd(installed: Workstation, network: Network) -> None:
     for file in installed.chat.glob("node*/kvraft.toml"):
         file.write_text(file.read_text().replace("admin.sock", "other.sock"))
-    reloads = network[NODES[0]].reloads
+    systemd = network[NODES[0]].systemd
+    reloads = systemd.reloads
     installed.apply()
-    assert (sorted(network.starts), network.fewest_healthy, network[NODES[0]].reloads) == (NODES, 2, reloads)
+    assert (sorted(network.starts), network.fewest_healthy, systemd.reloads) == (NODES, 2, reloads)
 
 
 def test_a_writable_path_that_was_added_to_a_unit_stays(installed: Workstation, network: Network) -> None:

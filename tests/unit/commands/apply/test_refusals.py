@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 from pathlib import Path
 
@@ -93,7 +94,7 @@ def test_a_certificate_that_the_machine_renews_is_left_alone(
 def test_no_node_stops_while_another_is_unhealthy(installed: Workstation, network: Network) -> None:
     installed.append("node*/kvraft.toml", QUIET)
     network.fenced = {3}
-    assert "majority; node 3 is down, behind or fenced. Repair the cell" in installed.refused()
+    assert "majority; node 3 is down, behind or fenced. Correct that first" in installed.refused()
     network.fenced, network.unreachable = set(), {NODES[2]}
     network[NODES[2]].stop()
     assert "name the others after DIR: node1 node2 gateway" in installed.refused()
@@ -107,7 +108,35 @@ def test_unknown_health_is_not_taken_for_an_outage(installed: Workstation, netwo
     installed.append("node*/kvraft.toml", QUIET)
     for host in NODES:
         network[host].broken["admin.sock"] = -9, ""
-    assert "health is unknown" in installed.refused()
+    assert "node 1 could not be queried" in installed.refused()
+
+
+def test_a_leader_that_cannot_be_queried_is_not_called_missing(
+    installed: Workstation, network: Network
+) -> None:
+    installed.append("node2/kvraft.toml", QUIET)
+    network[NODES[0]].broken["admin.sock"] = 1, "Permission denied"
+    assert re.search("the leader, node 1, could not be queried.*Permission denied", installed.refused())
+    network.unreachable = {NODES[0]}
+    assert "the leader is node 1, whose machine is unreachable" in installed.refused("node2")
+    network.wipe(NODES[2])
+    assert "has no data, and the leader is node 1" in installed.refused("node3")
+
+
+def test_an_edited_env_file_is_refused_without_showing_it(installed: Workstation, network: Network) -> None:
+    (installed.chat / "node1/media.env").write_text("AWS_ACCESS_KEY_ID=id\n")
+    installed.apply("node1")
+    edited = {"node.env": NODES[0], "media.env": NODES[0], "gateway.env": GATEWAY}
+    for name, host in edited.items():
+        with network[host].path(f"/etc/kvraft/{name}").open("a") as file:
+            file.write("KEY=secret\n")
+    output = installed.refused()
+    assert ([each for each in edited if f"{each} was edited" not in output], "secret" in output) == (
+        [],
+        False,
+    )
+    (installed.chat / "node1/media.env").unlink()
+    assert "media.env has left the directory, but stays" in installed.apply("node1", "--overwrite")
 
 
 def test_a_cell_without_a_majority_can_be_repaired(installed: Workstation, network: Network) -> None:
@@ -121,7 +150,7 @@ def test_a_cell_without_a_majority_can_be_repaired(installed: Workstation, netwo
 def test_lost_machines_do_not_start_an_empty_cluster(installed: Workstation, network: Network) -> None:
     for host in NODES:
         network.wipe(host)
-    assert "has lost its data" in installed.refused()
+    assert "has no data, and no node of the cell is running" in installed.refused()
     installed.apply("--no-start")
     assert (network.starts, network[NODES[0]].enabled) == ([], set())
     for host in NODES:  # as a restore does
