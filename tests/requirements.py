@@ -31,7 +31,7 @@ UTILITIES = (
     # From coreutils and the C library.
     *("basename", "cat", "chmod", "cp", "cut", "date", "dirname", "echo", "env", "false", "getconf", "head"),
     *("install", "ln", "ls", "mkdir", "mktemp", "mv", "nohup", "printf", "rm", "sleep", "sort", "tail"),
-    *("tee", "test", "touch", "tr", "true", "uname", "wc", "chown", "nice", "sync", "timeout"),
+    *("tee", "test", "touch", "tr", "true", "uname", "wc", "chown", "nice", "sync", "timeout", "realpath"),
 )
 """The programs that every system with make is assumed to have."""
 

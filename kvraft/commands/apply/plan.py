@@ -12,6 +12,7 @@ from kvraft.commands.apply.agent import files, permissions, service, software, s
 from kvraft.commands.apply.agent.files import digest_of
 from kvraft.commands.apply.connection import Connection
 from kvraft.commands.apply.targets import NODE, Target
+from kvraft.commands.init.unit_storage import directories_in
 
 _SECRET = re.compile(r"""(Environment=|SetCredential=|\bjoin *= *|://[^/\s"']*:(?=[^/\s]*@)).*""")
 """What follows its group may be a secret."""
@@ -22,8 +23,11 @@ class Plan:
 
     def __init__(self, target: Target, connection: Connection) -> None:
         """Changes nothing. Raises MachineError."""
-        self.target, self.call = target, connection.call
+        self.call = connection.call
         self.call(service.claim, target.kind.unit)
+        if target.kind is NODE:
+            target = target.with_storage_in(self.call(storage.follow_links, directories_in(target.settings)))
+        self.target = target
         self.state = self.call(service.state, target.kind.unit)
         self.machine_id = self.call(service.machine_id)
         self.software = self.call(software.inspect)

@@ -8,8 +8,7 @@ from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
 from kvraft.commands.apply.targets import NODE
-
-_STORES = ("backup_directory", "backup_archive_store", "media_store")
+from kvraft.commands.init.unit_storage import STORAGE_KEYS, directories_in
 
 
 class Removal:
@@ -67,8 +66,8 @@ class Removal:
                 self._report.note(target, f"the data stays in {target.data_directory}")
             return
         if not self._report.is_dry_run:
-            wanted = [str(target.settings.get(each, "")) for each in _STORES]
-            stores = [each for each in (*wanted, *map(plan.installed_setting, _STORES)) if each[:1] == "/"]
+            installed = {key: plan.installed_setting(key) for key in STORAGE_KEYS}
+            stores = [*directories_in(target.settings), *directories_in(installed)]
             kept = plan.call(storage.delete_data, target.data_directory, stores)
             if any(
                 cell.size == len(set(cell.plans) & set(self._site.plans))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from kvraft.commands.apply.agent.service import UNITS
 from kvraft.commands.apply.wheels import Wheels
 from kvraft.commands.init.additions import Existing, read_toml, read_variables
 from kvraft.commands.init.deployment import BACKUP_KEY, HOOK_SECRET, HOST, NEW, POLICY, Node, destination_of
+from kvraft.commands.init.unit_storage import allow_storage
 from kvraft.tls import validation
 
 _PUSH = f"{ETC}/push"
@@ -81,6 +82,14 @@ class Target:
 
     def __str__(self) -> str:
         return f"{self.name} ({self.destination})"
+
+    def with_storage_in(self, directories: Collection[str]) -> Target:
+        """Returns one whose unit can write there, unless the operator has edited it."""
+        if self.has_edited_unit:
+            return self
+        path = f"{UNITS}/{self.kind.unit}"
+        wanted = allow_storage(self.files[path].wanted.decode(), directories).encode()
+        return replace(self, files=self.files | {path: replace(self.files[path], wanted=wanted)})
 
     @property
     def extras(self) -> list[str]:

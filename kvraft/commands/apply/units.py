@@ -11,7 +11,7 @@ from pathlib import Path
 from kvraft.api import text_files
 from kvraft.commands import init
 from kvraft.commands.apply.wheels import Wheels
-from kvraft.commands.init.unit_storage import READ_ONLY_LINES, allow_storage
+from kvraft.commands.init.unit_storage import DISABLED, allow_storage, directories_in
 
 _RELEASED = {
     "4ed5a78d99ca1df9",  # kvraft.service of 0.4.0
@@ -53,7 +53,7 @@ def _for_settings(text: str, settings: Mapping[str, object]) -> str:
         if paths := [path for key in keys if (path := str(settings.get(key))).startswith("/")]:
             quoted = " ".join(json.dumps(f"-{each}", ensure_ascii=False) for each in paths).replace("%", "%%")
             text = text.replace(f"{_WRITABLE}-{usual}", f"{_WRITABLE}{quoted}")
-    return allow_storage(text, settings)
+    return allow_storage(text, directories_in(settings))
 
 
 def _template(name: str, wheels: Wheels) -> str:
@@ -61,10 +61,6 @@ def _template(name: str, wheels: Wheels) -> str:
 
 
 def _digest(unit: str) -> str:
-    """Ignores the lines that follow from a node's settings."""
-    lines = [
-        each
-        for each in unit.splitlines()
-        if not each.startswith(_WRITABLE) and f"{each}\n" not in READ_ONLY_LINES.values()
-    ]
+    """Ignores the differences that follow from a node's storage."""
+    lines = [each.removeprefix(DISABLED) for each in unit.splitlines() if not each.startswith(_WRITABLE)]
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()[:16]

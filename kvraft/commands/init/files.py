@@ -28,7 +28,7 @@ from kvraft.commands.init.deployment import (
     is_one_machine,
 )
 from kvraft.commands.init.secrets import Secrets
-from kvraft.commands.init.unit_storage import allow_storage
+from kvraft.commands.init.unit_storage import allow_storage, directories_in
 from kvraft.config.settings import environment_variable
 from kvraft.push.keys import create_p256
 from kvraft.tls.authority import NODE_FILES, Authorities
@@ -245,7 +245,7 @@ def write_token(worker: PushWorker, token: str) -> None:
 
 def _copy_installer(directory: Path, unit: str, settings: Mapping[str, object]) -> None:
     packaged = resources.files(__package__)
-    _write(directory / unit, allow_storage((packaged / unit).read_text("utf-8"), settings))
+    _write(directory / unit, allow_storage((packaged / unit).read_text("utf-8"), directories_in(settings)))
     _write(directory / "install.sh", (packaged / "install.sh").read_text("utf-8"), 0o700)
     write_renewal_script(directory)
 

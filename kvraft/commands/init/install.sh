@@ -86,6 +86,21 @@ if [ -n "${backups:-}" ]; then
     echo "install.sh: warning: backups will fail until the user $owner can write to $backups" >&2
 fi
 install -m 644 $unit /etc/systemd/system
+# A symbolic link may lead the storage into a directory that the unit makes read-only.
+allow_storage() {
+  case $1/ in /usr/* | /etc/* | /boot/* | /efi/*) disable_line ProtectSystem=full ;; esac
+  sed -n 's/^ReadOnlyPaths=-//p' $unit | while read -r protected; do
+    case $1/ in "$protected"/*) disable_line "ReadOnlyPaths=-$protected" ;; esac
+  done
+}
+disable_line() {
+  sed -i "s|^$1\$|# Disabled for the storage of backups or media: &|" /etc/systemd/system/$unit
+}
+if [ -e kvraft.toml ]; then
+  sed -nE 's#^(backup_directory|backup_archive_store|media_store) *= *"(/[^"]*)".*#\2#p' kvraft.toml | while read -r store; do
+    allow_storage "$(timeout 5 realpath -m "$store")"
+  done
+fi
 # The first start of a node waits for the other nodes.
 [ -n "${KVRAFT_INSTALL_ONLY:-}" ] || systemctl enable --now --no-block $unit
 trap - EXIT

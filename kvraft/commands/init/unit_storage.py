@@ -1,34 +1,32 @@
 """Lets a node's unit write to storage inside a system directory, which it otherwise makes read-only.
 
-systemd inspects each path in a unit before the start, and waits if it hangs. `ProtectSystem=strict` would
-need the storage or one of its parents in `ReadWritePaths`, and any of those can be the mount point.
+systemd inspects each path in a unit before the start, and waits if it hangs. `ReadWritePaths` would have to
+name the storage or one of its parents, and any of those can be the mount point. The line that protects the
+directory is therefore turned into a comment. install.sh does the same for a symbolic link.
 """
 
 from __future__ import annotations
 
-import json
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import PurePosixPath
 
-READ_ONLY_LINES = {each: f"ReadOnlyPaths=-{each}\n" for each in ("/opt/kvraft", "/run", "/var/lib")}
-"""The lines that a unit lacks if storage is inside their directory."""
-_KEYS = ("backup_directory", "backup_archive_store", "media_store")
-_PROTECTION = "ProtectSystem=full\n"
-_PROTECTED = [PurePosixPath(each) for each in ("/usr", "/etc", "/boot", "/efi")]
+DISABLED = "# Disabled for the storage of backups or media: "
+"""Tells such a line from one that the operator has disabled."""
+STORAGE_KEYS = ("backup_directory", "backup_archive_store", "media_store")
+_PROTECTIONS = {
+    "ProtectSystem=full": ("/usr", "/etc", "/boot", "/efi"),
+    **{f"ReadOnlyPaths=-{each}": (each,) for each in ("/etc/kvraft", "/opt/kvraft", "/run", "/var/lib")},
+}
 
 
-def allow_storage(unit: str, settings: Mapping[str, object]) -> str:
-    """Returns the text of a unit for a node's settings. Inside the directories of `ProtectSystem`, it names
-    only the first level, which is the least likely to hang."""
-    locations = [PurePosixPath(str(settings.get(key, ""))) for key in _KEYS]
-    for directory, line in READ_ONLY_LINES.items():
-        if any(each.is_relative_to(directory) for each in locations):
-            unit = unit.replace(line, "")
-    paths = {
-        system.joinpath(*location.relative_to(system).parts[:1])
-        for location in locations
-        for system in _PROTECTED
-        if location.is_relative_to(system)
-    }
-    quoted = (json.dumps(f"-{each}", ensure_ascii=False).replace("%", "%%") for each in sorted(paths))
-    return unit.replace(_PROTECTION, _PROTECTION + "".join(f"ReadWritePaths={each}\n" for each in quoted))
+def directories_in(settings: Mapping[str, object]) -> list[str]:
+    """Returns those in which a node stores backups or media."""
+    return [path for key in STORAGE_KEYS if (path := str(settings.get(key))).startswith("/")]
+
+
+def allow_storage(unit: str, directories: Collection[str]) -> str:
+    """Returns the text of a unit whose node can write to these directories."""
+    for line, protected in _PROTECTIONS.items():
+        if any(PurePosixPath(each).is_relative_to(top) for each in directories for top in protected):
+            unit = unit.replace(f"\n{line}\n", f"\n{DISABLED}{line}\n")
+    return unit

@@ -342,16 +342,15 @@ def test_no_unit_waits_for_the_storage_of_backups_or_media(tmp_path: Path) -> No
     for unit in (tmp_path / "chat/node1/kvraft.service", template):
         assert storage_lines(unit) == [
             "ProtectSystem=full",
-            *(f"ReadOnlyPaths=-{each}" for each in ("/opt/kvraft", "/run", "/var/lib")),
+            *(f"ReadOnlyPaths=-{each}" for each in ("/etc/kvraft", "/opt/kvraft", "/run", "/var/lib")),
         ]
         assert "\nRestrictSUIDSGID" not in unit.read_text(), "a shared directory needs the setgid bit"
 
 
 def test_the_unit_may_write_to_storage_in_a_system_directory(tmp_path: Path) -> None:
-    init(tmp_path / "chat", "a", "--media-store=/usr/100% media/a", "--backup-directory=/var/lib/backups")
+    init(tmp_path / "chat", "a", "--media-store=/usr/media", "--backup-directory=/var/lib/backups")
     assert storage_lines(tmp_path / "chat/node1/kvraft.service") == [
-        "ProtectSystem=full",
-        'ReadWritePaths="-/usr/100%% media"',
+        "ReadOnlyPaths=-/etc/kvraft",
         "ReadOnlyPaths=-/opt/kvraft",
         "ReadOnlyPaths=-/run",
     ]
@@ -480,7 +479,7 @@ def test_an_added_node_can_reach_the_stores_of_the_others(tmp_path: Path) -> Non
     output = init(directory, "--add=cell", "b").output
     for step in ("Mount /usr/archive", "Mount /mnt/backups", "credentials for s3://media"):
         assert step in output
-    assert 'ReadWritePaths="-/usr/archive"' in storage_lines(directory / "cell1/node1/kvraft.service")
+    assert "ProtectSystem=full" not in storage_lines(directory / "cell1/node1/kvraft.service")
 
 
 def test_saved_copies_of_a_directory_are_not_members(tmp_path: Path) -> None:

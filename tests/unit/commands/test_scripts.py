@@ -6,12 +6,14 @@ import os
 import re
 import shlex
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from kvraft.commands.init import restoring
 from kvraft.commands.init.additions import Existing, read_variables
+from kvraft.commands.init.unit_storage import DISABLED
 from tests.docs.blocks import ROOT
 from tests.docs.systemd_hosts import Hosts
 from tests.unit.commands.test_init import contents, init
@@ -45,6 +47,21 @@ def test_a_new_disk_is_empty_but_an_unreadable_one_is_not(chat: Path) -> None:
     assert "already contains data" in run(chat, "install.sh").stderr
     data.unlink()
     assert run(chat, "install.sh").returncode == 0
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="it follows links to the directories of Linux")
+@pytest.mark.parametrize(
+    ("target", "disabled"),
+    [("/var/lib", ["ReadOnlyPaths=-/var/lib"]), ("/usr/lib", ["ProtectSystem=full"]), ("/var", [])],
+)
+def test_the_unit_follows_a_symbolic_link_to_the_storage(
+    chat: Path, target: str, disabled: list[str]
+) -> None:
+    (chat.parent / "a/mnt").mkdir()
+    (chat.parent / "a/mnt/backups").symlink_to(target)
+    assert run(chat, "install.sh").returncode == 0
+    unit = (chat.parent / "a/etc/systemd/system/kvraft.service").read_text()
+    assert re.findall(f"(?m)^{DISABLED}(.*)", unit) == disabled
 
 
 def test_a_restore_gives_a_new_disk_to_the_node(chat: Path) -> None:

@@ -5,10 +5,14 @@ from __future__ import annotations
 import os
 import re
 import shutil
+from pathlib import PurePosixPath
 
 from kvraft.commands.apply.agent.system import MachineError, System
 
 _MOUNT_TIMEOUT_S = 10.0
+_LOCAL_TYPES = {"btrfs", "ext2", "ext3", "ext4", "f2fs", "overlay", "tmpfs", "xfs", "zfs"}
+_LINKS_MAX = 40
+"""As in Linux."""
 _OWN_NAME = re.compile(
     r"(LOCK|FORMAT|CELL|MIGRATION|REMOVED|SCANNED|CRASHES|\w+_LOCATION|new)(\.tmp)?"
     r"|log|state|media|restored|(archive-)?rehearsal|replaced(-.*)?"
@@ -50,6 +54,30 @@ def delete_data(system: System, directory: str, stores: list[str]) -> list[str]:
     if not kept:  # otherwise a new node would refuse the directory
         (path / "FORMAT").unlink()
     return kept
+
+
+def follow_links(system: System, directories: list[str]) -> list[str]:
+    """Returns where they are. It enters only local file systems, because any other may hang."""
+    table = os.fsdecode(system.path("/proc/self/mounts").read_bytes())
+    remote = {
+        re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), point)
+        for _, point, kind, *_ in (each.split(" ") for each in table.splitlines())
+        if kind not in _LOCAL_TYPES
+    }
+    return [_resolved(system, each, remote) for each in directories]
+
+
+def _resolved(system: System, directory: str, remote: set[str]) -> str:
+    reached, names, link_count = PurePosixPath("/"), list(PurePosixPath(directory).parts[1:]), 0
+    while names and link_count < _LINKS_MAX:
+        name = names.pop(0)
+        reached = reached.parent if name == ".." else reached / name
+        if reached != reached.parent and str(reached) in remote:
+            break
+        if os.path.islink(path := system.path(str(reached))):
+            names[:0] = path.readlink().parts
+            reached, link_count = reached.parent, link_count + 1
+    return str(reached.joinpath(*names))
 
 
 def prepare_backups(system: System, directory: str, user: str) -> str | None:

@@ -148,6 +148,8 @@ class Machine(System):
         for name in ("/etc/systemd/system", "/run/systemd/system", "/opt", "/usr/local/bin", "/var/lib"):
             self.path(name).mkdir(parents=True)
         self.path("/etc/machine-id").write_text(host)
+        self.path("/proc/self").mkdir(parents=True)
+        self.path("/proc/self/mounts").write_text("/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\n")
         self._host, self._network = host, network
         self.systemd = Systemd(self.path("/etc/systemd/system"), network.monotonic, self._launch)
         self.processes, self.enabled = self.systemd.processes, self.systemd.enabled
