@@ -340,6 +340,10 @@ fault-drill: install ## Measure failover from partitions, stalled disks and hang
 kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root)
 	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/kube
 
+.PHONY: systemd-drill
+systemd-drill: install ## Follow the manual's deployment, upgrade and recovery on real systemd under a checked load (needs root; OPTIONS="-k reboot")
+	@$(BIN)/python -m pytest -s --durations=0 tests/machines $(OPTIONS)
+
 .PHONY: expo-drill
 expo-drill: install ## Bundle the manual's Expo app, and test and measure it on imitated phones (needs Node; STEPS="build test bench")
 	@$(BIN)/python -m tests.clients.chat.expo $(STEPS)

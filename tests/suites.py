@@ -6,10 +6,11 @@
     release      `make test-release test-simulated`: those marked `release`
     nightly      `make nightly`: those marked `nightly`, and all but the first case of those marked `sampled`
     kubernetes   `make kube-drill`: the directory `kube`
+    systemd      `make systemd-drill`: the directory `machines`
 
 `make test` does not compile the nodes, so `--suite=acceptance` also repeats the main suite's `ON_NODES`.
 
-The landing gate runs the first two suites, and the release gate `release` and `kubernetes`. `release` and
+The landing gate runs the first two suites, and the release gate the others except `nightly`. `release` and
 `nightly` only add cases to what the earlier suites check. A function without a case there names a test that
 has one: `release(covered_by="test_x")`, or `nightly(covered_by="folder/test_file.py::test_x")`.
 
@@ -28,7 +29,9 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parent
-SUITES = ("main", "acceptance", "release", "nightly", "kubernetes")
+DRILLS = {"kube": "kubernetes", "machines": "systemd"}
+"""The directories that are a suite of their own."""
+SUITES = ("main", "acceptance", "release", "nightly", *DRILLS.values())
 
 REAL_PROCESSES = ("clients", "cluster", "compat", "crashpoints", "docs", "golden", "hostile", "powerloss")
 """The directories whose tests may start nodes. They are in the acceptance suite, apart from `MAIN`."""
@@ -109,8 +112,8 @@ _MARKS = {"acceptance": re.compile(r"mark\.(acceptance|needs)"), "release": re.c
 
 def suite_of(item: pytest.Item) -> str:
     """Returns the name of a test's suite."""
-    if _needs_kubernetes(item.path):
-        return "kubernetes"
+    if drill := _drill(item.path):
+        return drill
     for suite in ("nightly", "release"):
         if item.get_closest_marker(suite):
             return suite
@@ -122,8 +125,8 @@ def _name(file: Path) -> str:
     return file.relative_to(TESTS).as_posix()
 
 
-def _needs_kubernetes(file: Path) -> bool:
-    return _name(file).startswith("kube/")
+def _drill(file: Path) -> str | None:
+    return DRILLS.get(_name(file).partition("/")[0])
 
 
 @cache
@@ -140,8 +143,8 @@ def _is_repeated(suite: str, file: Path) -> bool:
 
 
 def _is_collected(suite: str | None, file: Path) -> bool:
-    if suite and (suite == "kubernetes" or _needs_kubernetes(file)):
-        return suite == "kubernetes" and _needs_kubernetes(file)
+    if suite and (suite in DRILLS.values() or _drill(file)):
+        return suite == _drill(file)
     if suite == "main":
         return not _starts_in_acceptance(file)
     if suite in _MARKS:

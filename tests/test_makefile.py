@@ -153,7 +153,8 @@ def gate(*command: str, failing: str = "", slow: str = "") -> tuple[int, dict[st
 TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
     ".ci/release": "extensions test-release demo test test-fallback test-newest test-oldest test-client "
-    "mutants test-simulated year-drill expo-drill fault-drill kube-drill bench-replay bench-hub",
+    "mutants test-simulated year-drill expo-drill fault-drill kube-drill systemd-drill "
+    "bench-replay bench-hub",
 }
 
 

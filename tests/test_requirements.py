@@ -113,6 +113,7 @@ def test_no_test_searches_for_programs() -> None:
         "crashpoints/strace.py",
         *(f"kube/{name}.py" for name in ("cluster", "images")),
         "lab/preparation.py",
+        *(f"machines/{name}.py" for name in ("file_server", "manual", "site", "test_scaling")),
         "deploy/image.py",
         "docs/console_pictures.py",
         "powerloss/strace.py",

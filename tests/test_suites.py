@@ -72,11 +72,12 @@ def pytest_in(
         ("release", {"unit story", "crashes story"}),
         ("nightly", {"unit longer", "crashes longer"}),
         ("kubernetes", {"chart plain"}),
+        ("systemd", {"units plain"}),
     ],
 )
 def test_each_suite_selects_its_own_tests(tmp_path: Path, suite: str, expected: set[str]) -> None:
     files = dict.fromkeys(("unit/test_unit.py", "cluster/faults/test_crashes.py"), MARKED)
-    plain = ("cluster/test_other.py", "unit/test_omitted.py", "kube/test_chart.py")
+    plain = ("cluster/test_other.py", "unit/test_omitted.py", "kube/test_chart.py", "machines/test_units.py")
     files |= dict.fromkeys(plain, "def test_plain(): pass")
     ran = pytest_in(tmp_path, files, suite)
     assert set(map(" ".join, re.findall(r"test_(\w+)\.py::test_(\w+)", ran.stdout))) == expected

@@ -12,8 +12,8 @@ jobs:
   release:
     runs-on: ubuntu-latest
     timeout-minutes: 360
-    # .ci/tools installs Debian's packages as root. The drills create network namespaces, loop devices and containers.
-    # The test cluster's cgroup must be beside the container's. Its cache is in HOME, which is a volume, and not an overlay.
+    # .ci/tools installs Debian's packages as root. The drills create network namespaces, loop devices and containers, and boot systemd.
+    # The test cluster's cgroup must be beside the container's. The drills' caches are in HOME, which is a volume, and not an overlay.
     container:
       image: buildpack-deps:bookworm
       options: --init --privileged --cgroupns=host --shm-size=1g
@@ -28,8 +28,8 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - run: git config --system --add safe.directory '*'
-      - name: Load the kernel module that the test cluster's Services need
-        run: apt-get update -qq && apt-get install -qq kmod && modprobe br_netfilter
+      - name: Load the kernel modules that the drills need
+        run: apt-get update -qq && apt-get install -qq kmod && modprobe --all br_netfilter fuse loop
       - run: .ci/release
       - uses: actions/upload-artifact@v4
         if: always() # a stall is also reported by a run that passes

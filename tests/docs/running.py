@@ -175,17 +175,17 @@ class Page:
         assert looks_like(output, stdout + stderr), f"{command}: it prints\n{stdout}{stderr}"
 
 
-def commands_of(code: str) -> list[tuple[str, str]]:
+def commands_of(code: str, prompt: str = "$ ") -> list[tuple[str, str]]:
     """Returns the commands of a console block ("$ ..."), each with the output that is shown for it. A command
-    goes on after a backslash, and up to the end of its here-document."""
+    goes on after a backslash, and up to the end of its here-document. An `sh` block has no prompt."""
     found: list[tuple[str, str]] = []
     lines = iter(code.splitlines())
     for line in lines:
-        if not line.startswith("$ "):
+        if not line.startswith(prompt):
             command, output = found.pop()
             found.append((command, f"{output}{line}\n"))
             continue
-        command = line.removeprefix("$ ")
+        command = line.removeprefix(prompt)
         while command.endswith("\\"):
             command += "\n" + next(lines)
         if (document := re.search(r"<<'?(\w+)'?", command)) is not None:

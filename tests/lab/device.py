@@ -9,7 +9,6 @@ import ssl
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cache
 from typing import Any
 
 from google.protobuf import message_factory
@@ -32,7 +31,6 @@ FINAL_REASONS = (
 )
 
 _METHODS = {rpc.request: rpc.method for rpc in unary_methods().values()}
-_trusted = cache(ssl.create_default_context)
 
 
 class Refused(Exception):
@@ -49,12 +47,14 @@ class Device:
     def __init__(
         self,
         url: str,
+        trusted: ssl.SSLContext,
         device_id: str,
         token: Callable[[], str],
         on_message: Callable[[Any], None],
         log: Callable[[str], None],
     ) -> None:
         self._url, self._token, self._on_message, self._log = url, token, on_message, log
+        self._trusted = trusted
         self._hello = ConnectDeviceRequest.Hello(device_id=device_id, previous_epoch=0)
         self._ids = itertools.count(1)
         self._calls: dict[int, asyncio.Future[Any]] = {}
@@ -111,7 +111,9 @@ class Device:
 
     async def _connect(self) -> DeviceError:
         options = {"open_timeout": HANDSHAKE_S, "close_timeout": 0.1, "ping_interval": None, "proxy": None}
-        async with connect(self._url, subprotocols=["kvraft.v1.proto"], ssl=_trusted(), **options) as socket:
+        async with connect(
+            self._url, subprotocols=["kvraft.v1.proto"], ssl=self._trusted, **options
+        ) as socket:
             self._socket = socket
             try:
                 self._hello.token = self._token()

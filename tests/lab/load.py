@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import secrets
+import ssl
 import threading
 import time
 from collections.abc import Coroutine, Iterator
@@ -52,7 +53,8 @@ class Issuer:
 class Load:
     """Runs in its own thread. A `with` block starts it, and at its end checks only the phases' pauses."""
 
-    def __init__(self, issuer: Issuer, users: int = 3, url: str = URL) -> None:
+    def __init__(self, issuer: Issuer, users: int = 3, url: str = URL, ca_file: Path | None = None) -> None:
+        trusted = ssl.create_default_context(cafile=ca_file)
         run = secrets.token_hex(2)
         self.users = [f"{run}-{number}" for number in range(users)]
         self.group, self.offline_user = f"{run}-all", f"{run}-off"
@@ -67,6 +69,7 @@ class Load:
         self._devices = {
             name: Device(
                 url,
+                trusted,
                 name.partition("/")[2],
                 partial(issuer.token, *name.split("/")),
                 partial(self._on_message, name),

@@ -92,13 +92,16 @@ class Reader:
         """Runs a command and returns its output, which must look like `shown`. Raises AssertionError."""
         started = time.monotonic()
         print(f"$ {command}", flush=True)
-        code = self._execute(command)
-        output = self._output.read_text(errors="replace")
+        code, output = self.attempt(command)
         print(f"{output}[{time.monotonic() - started:.0f} s]", flush=True)
         expected = int(match[1]) if (match := _EXIT_CODE.search(command)) else 0
         assert code == expected, f"{command}: exit code {code}\n{output}"
         assert looks_like(shown, output), f"{command}: it prints\n{output}instead of\n{shown}"
         return output
+
+    def attempt(self, command: str) -> tuple[int | str, str]:
+        """Returns a command's exit code, or why it has none, and its output."""
+        return self._execute(command), self._output.read_text(errors="replace")
 
     def _follow(self, block: Block, replacing: Mapping[str, str]) -> str:
         code = block.code
