@@ -16,6 +16,7 @@ from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site
 from kvraft.commands.apply.targets import GATEWAY, NODE, PUSH
 from kvraft.commands.apply.wheels import Wheels, release_of
+from kvraft.commands.init.unit_storage import directories_in
 
 _PARALLEL_MAX = 16
 
@@ -37,6 +38,7 @@ class Prerequisites:
                     self._check_node(plan)
             except MachineError as error:
                 self._site.object_to(plan.target, str(error))
+        self._on_all(self._check_storage, [each for each in self._site.plans if each.target.kind is NODE])
         for cell in self._site.cells if starts else ():
             self._check_cell(cell, cell.leader_after_election())
         self._site.refuse_problems()
@@ -94,6 +96,13 @@ class Prerequisites:
         if not plan.has_data and plan.call(storage.has_data, earlier):
             problem = f"its data is in {earlier}. Stop the node, and move it to {target.data_directory} first"
             self._site.object_to(target, problem)
+
+    def _check_storage(self, plan: Plan) -> None:
+        """A restart ends a node's alarm, and the node needs longer than this run to raise it again."""
+        for directory in sorted(set(directories_in(plan.target.settings))):
+            if not plan.call(storage.responds, directory):
+                problem = f"{directory} does not respond; check its mount and its file server"
+                self._report.warn(plan.target, problem)
 
     def _check_cell(self, cell: Cell, leader: Status | None) -> None:
         selected = [each for each in cell.plans if each in self._site.plans]

@@ -80,6 +80,15 @@ def _resolved(system: System, directory: str, remote: set[str]) -> str:
     return str(reached.joinpath(*names))
 
 
+def responds(system: System, directory: str) -> bool:
+    """Returns False if its file system hangs. NFS never answers this query from its cache."""
+    try:
+        system.run(["stat", "--file-system", system.path(directory)], timeout_s=_MOUNT_TIMEOUT_S)
+    except MachineError:
+        return False
+    return True
+
+
 def prepare_backups(system: System, directory: str, user: str) -> str | None:
     """Creates the directory if it is missing. Returns a warning, because a node also serves without it."""
     path = system.path(directory)

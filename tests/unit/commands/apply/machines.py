@@ -160,9 +160,12 @@ class Machine(System):
         """The files that have the group of their process."""
         self.broken: dict[str, tuple[int, str]] = {}
         """The results of the commands that contain these texts."""
+        self.hung_mounts: set[str] = set()
         self.crashes = False
 
     def execute(self, words: list[str], variables: Mapping[str, str]) -> tuple[int, str]:
+        if any(Path(words[-1]).is_relative_to(self.path(each)) for each in self.hung_mounts):
+            raise MachineError(f"`{words[0]}` did not finish")
         for part, result in self.broken.items():
             if part in " ".join(words):
                 return result
@@ -177,6 +180,8 @@ class Machine(System):
                 self.users.add(user)
             case ["test", "-d", path] | ["runuser", "-u", _, "--", "test", "-w", path]:
                 return int(not Path(path).is_dir()), ""
+            case ["stat", "--file-system", path]:
+                return int(not Path(path).exists()), ""
             case ["runuser", "-u", "nobody", "--", "test", "-r", path]:
                 return int(not all(_is_public(each) for each in (Path(path), Path(path).parent))), ""
             case ["install", "-d", *_, path]:

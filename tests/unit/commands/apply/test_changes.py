@@ -253,6 +253,18 @@ def test_an_env_file_that_keeps_a_former_node_is_no_success(
     installed.apply()
 
 
+def test_hung_storage_is_reported_although_a_restart_ends_its_alarm(
+    installed: Workstation, network: Network
+) -> None:
+    installed.append("node*/kvraft.toml", QUIET)
+    network[NODES[1]].hung_mounts.add("/mnt/backups")
+    warnings = [each for each in installed.apply().splitlines() if "warning" in each]
+    assert warnings == [
+        f"node2 ({NODES[1]}): warning: /mnt/backups does not respond; check its mount and its file server"
+    ]
+    assert sorted(network.starts) == NODES
+
+
 def test_a_failed_restart_spares_the_others_and_is_resumed(installed: Workstation, network: Network) -> None:
     installed.append("node*/kvraft.toml", QUIET)
     network[NODES[1]].crashes = True
