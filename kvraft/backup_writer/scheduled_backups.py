@@ -271,6 +271,8 @@ class ScheduledBackups:
                 self.testing, resources = asyncio.create_task(self._test(job, path, opened)), stack.pop_all()
                 self.testing.add_done_callback(lambda _: resources.close())
         await self._hand_on(path)
+        if await blocking.call(self._erasures.version) is None:
+            await self._note_erasures(follows_backup=True)
 
     async def _save(self) -> tuple[Path, dict[Path, Backup]]:
         key = await self._key()
@@ -326,7 +328,7 @@ class ScheduledBackups:
             logger.warning("backup has a future timestamp and is retained until then", file=str(path))
         self._ahead = ahead
 
-    async def _note_erasures(self) -> None:
+    async def _note_erasures(self, *, follows_backup: bool = False) -> None:
         """Keeps the list of erased users beside the backups, which still have them, and hands it on."""
         if self._is_sharded:
             self._erasures = ErasureList(self._cell_shelf.erasures, self._identity.node_id)
@@ -336,9 +338,10 @@ class ScheduledBackups:
             after = self._noted if before == self._noted_in else 0
             entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
             noted = read_revision(view)
-        # A restore names the list of every cell, so that a missing one is noticed.
+        # A restore needs the list of every cell, even an empty one, so that a missing one is noticed.
+        creates = self._is_sharded or follows_backup
         damaged = await blocking.call(
-            self._erasures.note, entries, origin.deployment_id if origin else 0, creates=self._is_sharded
+            self._erasures.note, entries, origin.deployment_id if origin else 0, creates=creates
         )
         if damaged:
             logger.warning("skipped truncated lines in the erasure list", lines=damaged)

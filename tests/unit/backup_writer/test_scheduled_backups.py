@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from kvraft.api.errors import RequestError, shutting_down
+from kvraft.backup import audit_files
+from kvraft.backup.erasures import lists_in
 from kvraft.backup.origin import Origin
 from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
@@ -25,6 +27,7 @@ from tests.unit.rpc.fake_node import FakeNode
 
 DAY = timedelta(days=1)
 LAST = Retention(last=1, daily=0, weekly=0)
+LIST = "chat-erasures.jsonl"
 NOW = datetime(2026, 12, 20, tzinfo=UTC)
 IDENTITY = Identity(
     cluster_id=1, cluster_name="chat", node_id=1, incarnation=1, founders=Configuration.of((1,))
@@ -105,7 +108,7 @@ def test_new_backup_is_kept_despite_future_dated_files(tmp_path: Path) -> None:
         (at.folder / "chat-20300101T000000Z.kvraft").touch()
         (at.folder / "chat-20261201T000000Z.kvraft").touch()
         await at.backups.run_once()
-        assert at.files == ["chat-20261220T000000Z.kvraft", "chat-20300101T000000Z.kvraft"]
+        assert at.files == ["chat-20261220T000000Z.kvraft", "chat-20300101T000000Z.kvraft", LIST]
         assert (at.backups.done, at.backups.failures) == (NOW, 0)
 
     asyncio.run(story())
@@ -125,7 +128,7 @@ def test_the_backups_of_another_deployment_stay(tmp_path: Path, has_other_key: b
         await original.backups.run_once()
         (original.folder / original.files[0]).rename(rehearsal.folder / original.files[0])
         await rehearsal.backups.run_once()
-        assert rehearsal.files == ["chat-20261219T230000Z.kvraft", "chat-20261220T000000Z.kvraft"]
+        assert rehearsal.files == ["chat-20261219T230000Z.kvraft", "chat-20261220T000000Z.kvraft", LIST]
 
     asyncio.run(story())
 
@@ -163,7 +166,7 @@ def test_an_overdue_backup_under_an_earlier_key_is_deleted(tmp_path: Path) -> No
             (tmp_path / "key").write_text(key * 32)
             await at.backups.run_once()
             at.node.wall_ms += 86_400_000
-        assert at.files == ["chat-20261223T000000Z.kvraft"]
+        assert at.files == ["chat-20261223T000000Z.kvraft", LIST]
 
     asyncio.run(story())
 
@@ -242,7 +245,7 @@ def test_backups_of_another_cluster_are_kept(tmp_path: Path) -> None:
             (at.folder / f"{name}-20261220T000000Z.kvraft.part").touch()
         at.node.wall_ms += 1_000
         await at.backups.run_once()
-        assert at.files == ["chat-20261220T000001Z.kvraft", "chat-eu-20261220T000000Z.kvraft.part"]
+        assert at.files == ["chat-20261220T000001Z.kvraft", LIST, "chat-eu-20261220T000000Z.kvraft.part"]
 
     asyncio.run(story())
 
@@ -308,6 +311,20 @@ def test_missing_backup_directory_is_reported(tmp_path: Path) -> None:
         await at.expire()
         await at.backups.run_once()
         assert at.backups.done is not None
+
+    asyncio.run(story())
+
+
+def test_a_backup_gets_an_erasure_list_although_nobody_was_erased(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        await at.backups.run_once()
+        (listed,) = lists_in([at.folder], "chat")
+        assert [line.action for _, line in audit_files.read(listed)].count(audit_files.ERASURE) == 0
+
+        listed.unlink()  # as by a command that moves the files away
+        await at.backups.run_once()
+        assert not listed.exists()
 
     asyncio.run(story())
 
