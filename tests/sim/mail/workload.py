@@ -27,7 +27,8 @@ GOODBYE_US = 2_500 * MS_US
 class MailWorkload:
     """Implements `tests.sim.workload.Workload`."""
 
-    rest_us = 3 * SECOND_US
+    rest_us = GOODBYE_US + 2 * SECOND_US
+    """A slow device needs several reads for the last messages, and may reconnect meanwhile."""
 
     def __init__(self, world: World, stream: Callable[[str], random.Random], *, pace_us: int) -> None:
         self._world = world
