@@ -208,6 +208,14 @@ SETTINGS = (
         remedy="Set `queue_by_timeout = true`.",
     ),
     Setting(
+        component="gateway",
+        key="hook_confirm_outage",
+        value=True,
+        release="0.9",
+        reason="Without it, content that stalls or crashes an authorization hook that fails open is allowed.",
+        remedy="Make the hook respond to probes, and then set `hook_confirm_outage = true`.",
+    ),
+    Setting(
         component="push",
         key="per_conversation",
         value=True,

@@ -50,6 +50,8 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     if settings.metrics_address is not None:
         parse_address(settings.metrics_address)
     given = given | asdict(settings.read_policy()) | ({"require_auth": True} if settings.has_hook else {})
+    if not (settings.hook_fail_open or settings.hook_fail_open_on_outage):
+        given["hook_confirm_outage"] = True  # it would change nothing
     for line in advice.lines("gateway", advice.states("gateway", given), settings.defaults):
         click.echo(line, err=True)
     click.echo(f"good: gateway on {settings.listen}, nodes at {settings.endpoints}")
@@ -137,6 +139,11 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "--hook-fail-open-on-outage",
     is_flag=True,
     help="Allow a request only if the hook does not respond, or responds with 5xx or 429.",
+)
+@click.option(
+    "--hook-confirm-outage/--no-hook-confirm-outage",
+    help="In both fail-open modes, allow a request only if a probe without its content fails too. "
+    "Default: false.",
 )
 @click.option(
     "--cache",

@@ -40,6 +40,8 @@ class GatewaySettings(WebSettings):
     hook_content: bool = False
     hook_fail_open: bool = False
     hook_fail_open_on_outage: bool = False
+    hook_confirm_outage: bool = False
+    """Whether the hook fails open only if a probe fails too."""
 
     def read_policy(self) -> Policy:
         """Raises ValueError."""

@@ -78,6 +78,8 @@ class Authorizer:
         self._prober: asyncio.Task[None] | None = None
         self._probes = 0
         """The number of probes sent since the back end's last response. All but the last have timed out."""
+        self._next_probe: asyncio.Future[NoDecision | None] | None = None
+        """The result of the probe in flight, if a request waits for it."""
         self._rate_limits = _Cache[Pace | None]()
         """By user. Each has the rate of the nodes' limit, but counts only requests to the hook."""
         self._approvals, self._users = _Cache[bool](), _Cache[str]()
@@ -183,9 +185,9 @@ class Authorizer:
             decision = await self._ask(user_id, action, request, place)
         except NoDecision as error:
             self.results["failed"] += 1
-            # A few accounts can fill all slots, which must not bypass a back end that works.
-            is_allowed = self._settings.hook_fail_open and self._has_last_call_failed
-            is_allowed |= self._settings.hook_fail_open_on_outage and isinstance(error, Unavailable)
+            is_allowed = self._fails_open(error)
+            if is_allowed and self._settings.hook_confirm_outage:
+                is_allowed = await self._is_outage()
             with suppress(RequestError):
                 self._log_pace.take(10)  # one line in 10 s
                 _log.warning("authorization hook failed", error=str(error), allowed=is_allowed)
@@ -201,15 +203,41 @@ class Authorizer:
             approvals.put((user_id, action), True, decision.cache_s)
         return None
 
+    def _fails_open(self, error: NoDecision) -> bool:
+        if self._settings.hook_fail_open:
+            # A few accounts can fill all slots, which must not bypass a back end that works.
+            return self._has_last_call_failed
+        return self._settings.hook_fail_open_on_outage and isinstance(error, Unavailable)
+
+    async def _is_outage(self) -> bool:
+        """Returns whether a probe also fails. Concurrent callers share one."""
+        if self._probes > 1:
+            return True
+        if self._next_probe is None:
+            self._next_probe = asyncio.get_running_loop().create_future()
+        self._start_probing()
+        error = await asyncio.shield(self._next_probe)
+        return error is not None and self._fails_open(error)
+
+    def _start_probing(self) -> None:
+        if self._prober is None:
+            self._prober = asyncio.create_task(self._probe())
+
     async def _probe(self) -> None:
-        """Sends probes until the back end responds. A user's request may stall a handler that works, so only
-        the timeout of a request that no user has written shows an outage."""
+        """Sends probes until the back end responds. A user's request may stall or crash a handler that works,
+        so only the failure of a request that no user has written shows an outage."""
         try:
             while True:
                 self._probes += 1
                 request = SendMessageRequest(message={"message_id": uuid.uuid4().hex})
-                with suppress(NoDecision):
+                failure = None
+                try:
                     await self._ask("", Action("probe", (), ""), request, b"")
+                except NoDecision as error:
+                    failure = error
+                if self._next_probe is not None:
+                    self._next_probe.set_result(failure)
+                    self._next_probe = None
                 if not self._probes:
                     return
         finally:
@@ -225,8 +253,8 @@ class Authorizer:
             self._has_last_call_failed = True
             if not isinstance(error, TimedOut):
                 self._probes = 0
-            elif self._settings.hook_fail_open_on_outage and self._prober is None:
-                self._prober = asyncio.create_task(self._probe())
+            elif self._settings.hook_fail_open_on_outage:
+                self._start_probing()
             raise
         else:
             self._has_last_call_failed, self._probes = False, 0

@@ -203,6 +203,15 @@ def test_a_hook_counts_as_require_auth(run, tmp_path):
     }
 
 
+@pytest.mark.parametrize("mode", ["--hook-fail-open", "--hook-fail-open-on-outage"])
+def test_a_hook_that_fails_open_should_confirm_an_outage(run, gateway, tmp_path, mode):
+    (tmp_path / "secret").write_text("whsec_" + "A" * 44)
+    flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret", mode]
+    assert named(run("gateway", DEFAULTS, *flags)) == {"queue_by_timeout", "hook_confirm_outage"}
+    assert not gateway(DEFAULTS, *flags).hook_confirm_outage
+    assert gateway('defaults = "0.9"', *flags).hook_confirm_outage
+
+
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

@@ -279,8 +279,8 @@ class Moderator:
 
     HANGS_S = 999
 
-    def __init__(self, back_end: BackEnd, flag: str) -> None:
-        self.hook = Authorizer(settings(*back_end.flags, flag, "--hook-timeout=2s"))
+    def __init__(self, back_end: BackEnd, flags: str) -> None:
+        self.hook = Authorizer(settings(*back_end.flags, *flags.split(), "--hook-timeout=2s"))
         self.hook.webhook.ask = self._ask
         self.delay_s, self.asked = 0.3, 0
 
@@ -306,10 +306,10 @@ class Moderator:
 def moderate(
     back_end: BackEnd,
     story: Callable[[Moderator], Awaitable[None]],
-    flag: str = "--hook-fail-open-on-outage",
+    flags: str = "--hook-fail-open-on-outage",
 ) -> None:
     with asyncio.Runner(loop_factory=SkippingLoop) as runner:
-        runner.run(story(Moderator(back_end, flag)))
+        runner.run(story(Moderator(back_end, flags)))
 
 
 def test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage(back_end: BackEnd) -> None:
@@ -360,6 +360,53 @@ def test_content_that_stalls_the_handler_lets_no_other_content_pass(back_end: Ba
         await pending
 
     moderate(back_end, story)
+
+
+FAIL_OPEN_MODES = pytest.mark.parametrize("mode", ["--hook-fail-open", "--hook-fail-open-on-outage"])
+
+
+@FAIL_OPEN_MODES
+def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: BackEnd, mode: str) -> None:
+    async def story() -> None:
+        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        for failure in (500, 429, None):
+            back_end.decide = lambda event, failure=failure: failure if event["userId"] == "eve" else REFUSE
+            assert await outcome(hook, user="eve") == "HOOK_UNAVAILABLE", failure
+            assert await outcome(hook) == "HOOK_REFUSED"
+            back_end.always(failure)
+            assert await outcome(hook) == "OK", failure
+
+    asyncio.run(story())
+
+
+@FAIL_OPEN_MODES
+def test_confirmed_outage_allows_no_content_that_stalls_the_handler(back_end: BackEnd, mode: str) -> None:
+    async def story(moderator: Moderator) -> None:
+        async def stall(user: str, after_s: float) -> str:
+            await asyncio.sleep(after_s)
+            return await outcome(moderator.hook, send(message_id="slow"), user)
+
+        for _ in range(2):
+            results = await asyncio.gather(*(stall(f"eve{number}", number / 10) for number in range(50)))
+            assert set(results) == {"HOOK_UNAVAILABLE"}
+            moderator.delay_s = Moderator.HANGS_S
+            assert [await moderator.wait_s() for _ in range(5)] == [4, 0, 0, 0, 0]
+            moderator.delay_s = 0.3
+            await asyncio.sleep(3)
+
+    moderate(back_end, story, f"{mode} --hook-confirm-outage")
+
+
+def test_requests_share_a_probe_even_if_one_is_cancelled(back_end: BackEnd) -> None:
+    async def story(moderator: Moderator) -> None:
+        moderator.delay_s = Moderator.HANGS_S
+        first, *others = (asyncio.create_task(moderator.wait_s(user=f"user{number}")) for number in range(10))
+        await asyncio.sleep(3)
+        first.cancel()
+        assert moderator.asked == 11
+        assert await asyncio.gather(*others) == [4] * 9
+
+    moderate(back_end, story, "--hook-fail-open-on-outage --hook-confirm-outage")
 
 
 def test_released_fail_open_waits_for_every_timeout_and_sends_no_probe(back_end: BackEnd) -> None:
