@@ -23,8 +23,10 @@ _PATIENCE_MS = {
     cluster_pb2.ALARM_KIND_LEADER_UNREACHABLE: 5_000,
     cluster_pb2.ALARM_KIND_MEMBER_BEHIND: 10_000,
     cluster_pb2.ALARM_KIND_OVERLOADED: 5_000,
+    cluster_pb2.ALARM_KIND_CLOCK_SKEW: 3_000,
 }
-"""How long a condition must last: a restart or an election needs no operator."""
+"""How long a condition must last. A restart or an election needs no operator, and a leader that has hung
+first reads old heartbeat responses, which make their senders' clocks seem slow."""
 
 ADVISORY = frozenset(
     {
@@ -172,7 +174,7 @@ class Alarms:
         # A former leader's information about the other members may be out of date.
         if replica.leads:
             yield from self._others(now_ms)
-            yield from _clocks(replica, now_ms)
+            yield from _clocks(replica)
             yield from _divergence(replica)
 
     @staticmethod
@@ -212,9 +214,9 @@ def _faults(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
             yield cluster_pb2.Alarm(kind=kind, member_id=node_id, message=message)
 
 
-def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:
+def _clocks(replica: Replica) -> Iterator[cluster_pb2.Alarm]:
     """Yields the leader's alarms about voters' clocks, and about replicated time that is off their median."""
-    for node_id, ahead_ms in replica.clock_skews(now_ms).items():
+    for node_id, ahead_ms in replica.clock_skews().items():
         yield cluster_pb2.Alarm(
             kind=cluster_pb2.ALARM_KIND_CLOCK_SKEW,
             member_id=node_id,
@@ -222,7 +224,7 @@ def _clocks(replica: Replica, now_ms: int) -> Iterator[cluster_pb2.Alarm]:
             f"{'ahead of' if ahead_ms > 0 else 'behind'} the voters' median and is ignored; correct "
             "it and enable NTP",
         )
-    ahead_ms = replica.time_ahead_ms(now_ms)
+    ahead_ms = replica.time_ahead_ms()
     if abs(ahead_ms) > SKEW_MS_MAX:
         side = "ahead of" if ahead_ms > 0 else "behind"
         hours = abs(ahead_ms) * calendar_time.SLEW_PERIOD_MS / 3_600_000

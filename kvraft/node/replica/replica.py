@@ -482,19 +482,21 @@ class Replica:
         """Returns replicated time in Unix milliseconds. It keeps advancing between entries."""
         return max(self.machine.clock_ms, self._clock.running_ms(self.raft.term, now_ms))
 
-    def clock_skews(self, now_ms: int) -> dict[NodeId, int]:
-        """Returns the offsets of the voters' clocks that are too far from the median. Only a leader knows
-        them."""
+    def clock_skews(self) -> dict[NodeId, int]:
+        """Returns the offsets of the voters' clocks that were too far from the median in the last turn. Only
+        a leader knows them."""
         if not self.leads:
             return {}
-        return self._clock.skews(self.raft.configuration, now_ms=now_ms, wall_ms=self._wall_ms)
+        return self._clock.skews(self.raft.configuration, now_ms=self.now_ms, wall_ms=self._wall_ms)
 
-    def time_ahead_ms(self, now_ms: int) -> int:
+    def time_ahead_ms(self) -> int:
         """Returns how far replicated time is ahead of the voters' clocks, or 0 unless this node leads and
         knows those clocks."""
         if not self.leads or self._stamp_ms(self.now_ms, self._wall_ms) is None:
             return 0
-        return self._clock.replicated_ahead_ms(self.raft.configuration, now_ms=now_ms, wall_ms=self._wall_ms)
+        return self._clock.replicated_ahead_ms(
+            self.raft.configuration, now_ms=self.now_ms, wall_ms=self._wall_ms
+        )
 
     def _handle_ready(self, ready: Ready, now_ms: int) -> None:
         """Performs the effects of a `Ready`, in the order that `kvraft.raft.ready` prescribes."""

@@ -45,8 +45,8 @@ class Asked:
                 jobs=Jobs(),
             ),
             time_ms=lambda now_ms: now_ms,
-            clock_skews=lambda _: {},
-            time_ahead_ms=lambda _: 0,
+            clock_skews=dict,
+            time_ahead_ms=lambda: 0,
             leader_id=OTHER,
             leads=False,
         )
@@ -96,6 +96,18 @@ def test_an_erasure_that_is_in_the_files_after_7_days_raises_an_alarm(node: Aske
     node.replica.maintenance.erasures.applied(5, node.now_ms)
     assert node.alarms(after_ms=7 * 86_400_000) == []
     assert named(node.alarms(after_ms=1)) == [("ERASURE_OVERDUE", OWN)]
+
+
+def test_one_late_heartbeat_response_is_no_clock_skew(node: Asked) -> None:
+    node.lead()
+    del node.replica.raft.followers[THIRD]
+    node.replica.clock_skews = lambda: {OTHER: -20_000}
+    assert node.alarms() == []
+    node.replica.clock_skews = dict
+    assert node.alarms(after_ms=1_000) == []
+    node.replica.clock_skews = lambda: {OTHER: -20_000}
+    node.alarms(after_ms=1_000)
+    assert named(node.alarms(after_ms=5_000)) == [("CLOCK_SKEW", OTHER)]
 
 
 def test_an_alarm_has_the_time_when_it_began_and_ends_with_its_cause(node: Asked) -> None:

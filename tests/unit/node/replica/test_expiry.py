@@ -19,6 +19,7 @@ from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.queues import queues
 from kvraft.node.protocols.divergence import DigestMessage
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
+from kvraft.node.replica.alarms import Alarms
 from kvraft.node.replica.expiry import CANDIDATES_MAX, CHECK_INTERVAL_MS, CLIENTS_INTERVAL_MS
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.replica.replica import Replica
@@ -30,6 +31,7 @@ from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, Index, NodeId, Term
 from kvraft.storage.interfaces import Cleaned, Identity, LogWrite, StateStore, StateView
 from kvraft.storage.state import LayeredState
+from kvraft.v1.cluster_pb2 import ALARM_KIND_CLOCK_SKEW
 from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
 
@@ -528,9 +530,17 @@ def test_one_clock_a_month_ahead_expires_nothing(cluster: Cluster) -> None:
         for member in cluster.members.values():
             time_ms = member.replica.time_ms(cluster.now_ms)
             assert time_ms == pytest.approx(EPOCH_MS + cluster.now_ms, abs=1_000), "whoever is asked"
-        (skew,) = wrong.replica.clock_skews(cluster.now_ms).items()
+        (skew,) = wrong.replica.clock_skews().items()
         assert skew[0] == wrong.replica.node_id
         assert skew[1] == pytest.approx(MONTH_MS, abs=1_000)
+
+
+def test_leader_that_has_hung_reports_no_clock_skew(cluster: Cluster) -> None:
+    alarms = Alarms(cluster.leader.replica)
+    cluster.run(1_000)
+    for hung_ms in (20_000, 30_000):
+        found = alarms.evaluate(cluster.now_ms + hung_ms, EPOCH_MS + cluster.now_ms + hung_ms)
+        assert ALARM_KIND_CLOCK_SKEW not in {each.kind for each in found}
 
 
 @pytest.mark.parametrize("others", [{2: 0}, {2: 0, 3: MONTH_MS}, {2: 0, 3: 0}, {2: -MONTH_MS}])
@@ -552,4 +562,4 @@ def test_majority_of_clocks_sets_replicated_time(cluster: Cluster) -> None:
     cluster.run(2 * CHECK_INTERVAL_MS)
     assert cluster.leader.lease_ids() == []
     cluster.lead_anew()
-    assert cluster.leader.replica.time_ahead_ms(cluster.now_ms) == pytest.approx(MONTH_MS, abs=1_000)
+    assert cluster.leader.replica.time_ahead_ms() == pytest.approx(MONTH_MS, abs=1_000)
