@@ -159,6 +159,7 @@ def status(settings: Settings, *, conversation: dict[str, Any], consistency: Con
         f"unread        {found.conversation.unread_count}",
         f"read through  {found.conversation.read_revision}",
         f"last message  {last.revision if last else 0}",
+        *([f"delivered     {revision}"] if (revision := found.conversation.delivered_revision) else []),
         *([f"settings      {text}"] if (text := settings_text(found.conversation.settings)) else []),
         *([Table(_MARKERS, found.read_markers)] if found.read_markers else []),
     )

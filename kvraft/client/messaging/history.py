@@ -81,6 +81,9 @@ class Conversation:
     be too high."""
     settings: ConversationSettings = field(default_factory=ConversationSettings)
     """The user's settings for this conversation."""
+    delivered_revision: int = 0
+    """Revision of the user's last message that another participant has received (0: none). It is recorded
+    only while one of the user's devices asks for receipt markers, as the chat SDK does."""
 
     @classmethod
     def of(cls, message: history_pb2.Conversation) -> Conversation:

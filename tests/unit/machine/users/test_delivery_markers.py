@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvraft.client import Conversation
 from kvraft.machine import features
 from kvraft.machine.users.core import exports, keys, row_kinds
 from kvraft.machine.users.core.rows import find_user, receipt_options
@@ -68,6 +69,12 @@ def test_the_first_receipt_raises_the_marker_and_a_consumer_gets_all(store: Stor
     store.receive("bob", "tablet")
     assert store.events() == store.receipts("web") == []
     assert store.receipts("phone") == ["+a+b"] * (3 if to == GROUP else 2)
+
+
+def test_the_python_client_has_the_marker(store: Store) -> None:
+    revision = store.ask("bob", "a")
+    store.receive("bob", "phone")
+    assert Conversation.of(store.conversation("ada", "bob").summary()).delivered_revision == revision
 
 
 def test_one_acknowledgement_raises_the_marker_of_each_conversation(store: Store) -> None:
