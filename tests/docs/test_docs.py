@@ -56,6 +56,7 @@ NOT_RUN = {
     "deploying.md: tests/cluster/operations/test_init.py does",
     "grpc.md: tests/clients/test_one_channel.py does",
     "README.md: each has a test of its own",
+    "README.md: tests/clients/chat/test_package.py does",
     "benchmarks.md: a benchmark",
     "recommended-settings.md: tests/unit/config/test_defaults.py does",
     "rest.md: needs a browser",

@@ -19,6 +19,16 @@ from tools.codegen import chat_api
 pytestmark = [
     pytest.mark.needs("node"),
 ]
+README_APP = """
+const url = process.env.GATEWAY;
+const getToken = () => process.env.JWT;
+function render(messages) {
+  const message = messages.find(({ text }) => text === "Hello, Bob");
+  if (!message || message.status === "pending") return;
+  console.log(message.status);
+  process.exit();
+}
+"""
 TYPED = """
 import { ChatError, connect, type Message } from "kvraft-chat";
 
@@ -87,6 +97,10 @@ def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pyte
         for user_id, outcome in (("ann", "failed USER_NOT_FOUND"), ("bob", "sent"), ("ann", "sent")):
             monkeypatch.setenv("JWT", cluster.user_token(user_id))
             assert run(tmp_path, "node", "app.js").strip() == outcome
+
+        (example,) = (each for each in blocks_of(ROOT / "README.md") if each.language == "javascript")
+        (tmp_path / "readme.js").write_text(README_APP + example.code)
+        assert run(tmp_path, "node", "readme.js").strip() == "sent"
 
 
 def test_the_encrypted_example_is_linted_tested_and_runs() -> None:
