@@ -105,7 +105,7 @@ FOREIGN = (
 
 
 @pytest.mark.needs("git")
-def test_repository_text_has_no_references_to_the_work_environment() -> None:
+def test_no_file_has_a_ticket_number_a_private_path_or_a_todo() -> None:
     patterns = [argument for pattern in FOREIGN for argument in ("-e", pattern)]
     command = ["git", "grep", "-nIE", *patterns, "--", ".", ":!tests/test_tidy.py"]
     found = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
