@@ -75,7 +75,7 @@ groups:
           summary: "{{ $labels.instance }} lags by {{ $value }} entries."
           runbook: docs/operating/monitoring.md#kvraftnodebehind
 
-      # For `no-space`, [free disk space](capacity.md#freeing-space). For `diverged`,
+      # For `no-space`, [free disk space](disk-space.md#freeing-space). For `diverged`,
       # [reseed the node](recovery.md#diverged-state).
       - alert: KvraftAlarm
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) == 1
@@ -93,7 +93,7 @@ groups:
           summary: "{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member }}."
           runbook: docs/operating/monitoring.md#kvraftalarm
 
-      # At the last hour's rate, the disk reaches its reserve within 4 hours. [Free space](capacity.md#freeing-space) before
+      # At the last hour's rate, the disk reaches its reserve within 4 hours. [Free space](disk-space.md#freeing-space) before
       # writes are rejected.
       - alert: KvraftDiskFullSoon
         expr: predict_linear(kvraft_disk_free_bytes[1h], 4 * 3600) < kvraft_disk_reserve_bytes
@@ -136,7 +136,7 @@ groups:
           runbook: docs/operating/monitoring.md#kvraftcallsfail
 
       # A node has been refusing calls for 5 minutes, even if they are a small share. The cell is
-      # [overloaded](capacity.md#overload), a client's deadlines are too short, or a [limit](../reference/limits.md#nodes) is reached.
+      # [overloaded](overload.md), a client's deadlines are too short, or a [limit](../reference/limits.md#nodes) is reached.
       - alert: KvraftNodeRefuses
         expr: |
           sum by (job, instance) (rate(kvraft_overload_refusals_total[2m])) > 0

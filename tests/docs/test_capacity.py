@@ -57,5 +57,6 @@ def test_the_published_size_of_day_37_is_current() -> None:
 
 
 def test_every_kind_of_data_is_described() -> None:
-    described = [kind for row in table("Measuring a running cluster") for kind in re.findall(r"\w+", row[0])]
+    rows = table("Measuring a running cluster", (DOCS / "operating" / "disk-space.md").read_text())
+    described = [kind for row in rows for kind in re.findall(r"\w+", row[0])]
     assert sorted(described) == sorted(KINDS)

@@ -39,7 +39,7 @@ _GUIDES = {
     "Cluster": "operating/membership.md",
     "Network": "operating/connections.md",
     "Security": "operating/tls.md",
-    "Storage": "operating/capacity.md",
+    "Storage": "operating/disk-space.md",
     "Watch history": "guides/watch.md",
     "Backups": "operating/backups.md",
     "Media": "operating/media-store.md",

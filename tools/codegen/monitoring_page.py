@@ -27,8 +27,8 @@ To set up scraping, see [Metrics, logs and traces](observability.md).
 Nodes raise and clear alarms automatically, and log both. `kvctl alarm list` shows each with its remedy.
 An advisory alarm fails `kvctl status --check`, but does not stop a rolling restart or a shard move."""
 _GUIDES = {
-    "NO_SPACE": "capacity.md#thresholds",
-    "SPACE_LOW": "capacity.md#thresholds",
+    "NO_SPACE": "disk-space.md#thresholds",
+    "SPACE_LOW": "disk-space.md#thresholds",
     "DIVERGED": "recovery.md#diverged-state",
     "PEER_REFUSED": "troubleshooting.md#nodes",
     "CLOCK_SKEW": "clocks.md",
@@ -46,9 +46,9 @@ _GUIDES = {
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
     "ISSUERS_OVERLAP": "../guides/jwts.md",
     "CELL_LEADER_UNREACHABLE": "sharding.md#failures",
-    "OVERLOADED": "capacity.md#overload",
+    "OVERLOADED": "overload.md",
     "MEDIA_STORE_UNUSABLE": "media-store.md#errors",
-    "JOB_FAILED": "capacity.md#background-jobs",
+    "JOB_FAILED": "disk-space.md#background-jobs",
     "ARCHIVE_STALLED": "backups.md",
 }
 _RUNBOOK = re.compile(r"((?:^ +# .*\n)+) +- alert: (\w+)$", re.MULTILINE)

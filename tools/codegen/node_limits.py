@@ -47,7 +47,7 @@ def _nodes() -> list[Row]:
             "for a write in flight",
         ),
         (
-            "A write's [wait to be proposed](../operating/capacity.md#overload)",
+            "A write's [wait to be proposed](../operating/overload.md)",
             "Its deadline, or else `queue_timeout_ms`",
             _OVERLOADED,
         ),
