@@ -1,5 +1,5 @@
-"""The commands of `kvraft` that run a node, a cluster on this machine, or the demonstration. Others lie with
-what they are for."""
+"""The `kvraft` command line. It defines the commands that run a node, a local cluster or the demo, and
+imports the others from their packages."""
 
 from __future__ import annotations
 

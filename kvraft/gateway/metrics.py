@@ -1,5 +1,5 @@
-"""What is counted of requests, and the table by which it is read: a new metric is a new row here, and
-docs/reference/metrics.md follows (`make docs`)."""
+"""The gateway's request counters and its table of metrics. `make docs` generates docs/reference/metrics.md
+from that table."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ from kvraft.proxy.problems import Problem
 from kvraft.tls import expiry
 
 GONE = "CANCELLED"
-"""The caller did not wait for an answer."""
+"""The caller did not wait for a response."""
 METHOD = "kvraft.method"
-"""Where the scope of a request has the name of its method of the contract, once it is known."""
+"""The key in a request's ASGI scope that holds the name of its RPC, once that is known."""
 _STATUSES = {b"%d" % code.value[0]: code.name for code in grpc.StatusCode}
 
 
@@ -45,7 +45,7 @@ class Meters:
         self.seconds: defaultdict[str, Histogram] = defaultdict(lambda: Histogram(REQUEST_SECONDS))
 
     def note(self, method: str, code: str, after_s: float | None) -> None:
-        """Counts a request that has ended. `after_s`: when its answer began; None: it had none."""
+        """Counts a finished request. `after_s` is the time until its response began, or None without one."""
         self.ended[method, code] += 1
         if after_s is not None:
             self.seconds[method].note(after_s)
@@ -60,12 +60,12 @@ class Told:
         self._send = send
         self._began_s = time.perf_counter()
         self.code = GONE
-        """The status: a number of HTTP, or a name of gRPC."""
+        """An HTTP status code, or the name of a gRPC status."""
         self.after_s: float | None = None
-        """When the answer began."""
+        """When the response began."""
 
     async def __call__(self, event: Message) -> None:
-        """Sends a part of the answer."""
+        """Sends a part of the response."""
         kind = event["type"]
         if kind != "http.response.body":
             if kind == "http.response.start":
@@ -80,7 +80,7 @@ class Told:
 
 @dataclass(frozen=True, slots=True)
 class GatewaySample:
-    """A gateway at one moment."""
+    """The sources of one scrape."""
 
     meters: Meters
     streams: OpenStreams

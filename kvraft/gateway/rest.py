@@ -1,11 +1,11 @@
-"""REST: a request finds its route, becomes a message, is asked of the cluster, and its answer becomes JSON.
+"""REST: routes an HTTP request, converts it to an RPC, and returns the response as JSON.
 
-POST /kvraft.v1.KvService/Put              and all other unary calls, as Connect has them (`connect`)
-GET /v1/...  Accept: text/event-stream     goes on until the caller leaves (`streams`)
+POST /kvraft.v1.KvService/Put              any unary RPC, in the Connect protocol (`connect`)
+GET /v1/...  Accept: text/event-stream     server-sent events (`streams`)
 /v1/users/U/media...  Tus-Resumable: 1.0.0 resumable uploads (`tus`)
-/openapi.json                              what there is
+/openapi.json                              the OpenAPI document
 /v1/chat.js                                the chat SDK (`chat_module`)
-/livez, /readyz                            whether this process responds; see `readiness`
+/livez, /readyz                            health probes (`readiness`)
 """
 
 from __future__ import annotations
@@ -56,10 +56,10 @@ _PROTOCOLS = (
 
 
 class Rest:
-    """Answers what is no gRPC."""
+    """Serves the HTTP requests that are not gRPC."""
 
     def __init__(self, shared: Shared, origins: Sequence[str], *, sse_online: bool = False) -> None:
-        """`origins`: of pages that may call. `sse_online`: the default of the `online` parameter."""
+        """`origins` are allowed by CORS. `sse_online` is the default of the `online` parameter."""
         self._sse_online = sse_online
         self._shared = shared
         self._origins = origins
@@ -191,7 +191,7 @@ def _refusal(request: Request, problem: Problem) -> Response:
 
 
 async def _once(call: GatewayCall, route: Route, asked: Message, request: Request) -> Response:
-    """Answers a call that has one answer."""
+    """Serves a unary call."""
     reads = route.verb == "GET"
     answer = await (call.invoke(asked) if reads else conditions.write(call, request, asked))
     body, media_type = transcoding.body_of(route, answer)

@@ -91,8 +91,10 @@ class BatchStream:
         self, failover: Failover, leader: LeaderTracker, *, registers: bool, keyed: bool = False
     ) -> None:
         self._failover = failover
-        self._registers = registers and not keyed
-        self._keyed = keyed
+        self.registers = registers and not keyed
+        """Whether batches are deduplicated by a registered client ID."""
+        self.is_keyed = keyed
+        """Whether they are deduplicated by idempotency keys instead."""
         self._registration = Registration(failover, self._on_registered)
         self._leader = leader
         self.writes: deque[WriteCall] = deque()
@@ -186,7 +188,7 @@ class BatchStream:
         if maybe_applied:
             if isinstance(failure, OutcomeUnknown):
                 return failure
-            if failure is not None and not (self._registers or self._keyed):
+            if failure is not None and not (self.registers or self.is_keyed):
                 return _in_doubt(failure, maybe_applied=True)
             return OutcomeUnknown(
                 f"{waited} [DEADLINE_EXCEEDED]. It may have been applied: read before writing again.",
@@ -204,9 +206,9 @@ class BatchStream:
         if self.reads and self._is_due(self.reads, ReadBatch) and (reads := self._take_reads()):
             return self._begin(ReadBatch(self._next_tag, reads))
         if self.writes and self._is_due(self.writes, WriteBatch):
-            if not self._registers:
+            if not self.registers:
                 if writes := self._take_writes():
-                    return self._begin(WriteBatch(self._next_tag, writes, None, keyed=self._keyed))
+                    return self._begin(WriteBatch(self._next_tag, writes, None, keyed=self.is_keyed))
             elif self._registration.client_id is None:
                 self._registration.register()
             elif writes := self._take_writes():

@@ -51,11 +51,14 @@ class _Nodes(Failover):
 class _CellStream(BatchStream):
     """A batch stream whose endpoints can be replaced. Batches in flight keep their request IDs."""
 
-    def __init__(self, nodes: _Nodes, base: BatchStream, on_timeout: Callable[[], None]) -> None:
-        super().__init__(nodes, nodes.leader, registers=base._registers, keyed=base._keyed)
+    def __init__(
+        self, nodes: _Nodes, configured: Failover, base: BatchStream, on_timeout: Callable[[], None]
+    ) -> None:
+        """`configured` has the client's own endpoints, and `base` is its stream to them."""
+        super().__init__(nodes, nodes.leader, registers=base.registers, keyed=base.is_keyed)
         # Its own client ID: one stalled batch holds back the acknowledgement of all later sequence numbers.
-        self._registration = Registration(base._failover, lambda _: None)
-        self._wants_registration = base._registers
+        self._registration = Registration(configured, lambda _: None)
+        self._wants_registration = base.registers
         self._on_timeout = on_timeout
         self._nodes = nodes
         self._is_streaming = False
@@ -93,9 +96,9 @@ class _CellStream(BatchStream):
     def _next_batch(self) -> Batch | None:
         if self._wants_registration:
             # Cell 0 registers clients. Idempotency keys keep this cell usable while it is unavailable.
-            self._registers = self._registration.client_id is not None
-            self._keyed = not self._registers
-            if self._keyed and self.writes:
+            self.registers = self._registration.client_id is not None
+            self.is_keyed = not self.registers
+            if self.is_keyed and self.writes:
                 self._registration.register()
         return super()._next_batch()
 
@@ -126,7 +129,7 @@ class CellRoute:
         self._interval_s = PROBE_MIN_S
         self._leaderless_since_s: float | None = None
         self._is_closed = False
-        self.stream = _CellStream(self._nodes, stream, self.suspect)
+        self.stream = _CellStream(self._nodes, configured, stream, self.suspect)
         self.stream.cell_id = cell_id
 
     @property

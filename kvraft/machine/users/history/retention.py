@@ -2,6 +2,10 @@
 
 An append deletes the oldest entry if the log is too long. Everything else is done in bounded steps by the
 thread's timer, which may fire early but never late. A thread is deleted with its last entry.
+
+A group's entries are stored once, in its log, and each member has a view of them. The log's *floor* is the
+revision up to which it has deleted its entries. A view's timer finds the floor and drops what is below it. If
+the group is in another cell, the timer asks for the floor by an effect, and the reply trims the view.
 """
 
 from __future__ import annotations
@@ -199,8 +203,9 @@ def floor_effect(space: UserSpace, group_id: str) -> Effect:
 
 
 @effects.handler("log_floor", always_posted=True)
-def _receive_floor(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
-    """Trims a view to the floor that its group has reported, and replaces its timer."""
+def _trim_to_reported_floor(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> None:
+    """Trims a member's view when the reply of `_report_floor` arrives. The view's timer was set to ask again,
+    so it is replaced with the one that the trimming needs."""
     place = history_rows.group_view(user_ids[0], effect.body.group_id)
     if (previous := space.get(place.thread())) is not None:
         view = history_rows.decode_thread(previous)
