@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// limitsByTimeout keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on
-// an idle node, and so says nothing about a longer one.
+// limitsByTimeout keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on an
+// idle node, so its expiry is no evidence about a longer one.
 type limitsByTimeout [64]batchLimits
 
 // of returns the limits of a batch that begins with this call.
@@ -19,12 +19,12 @@ func (l *limitsByTimeout) of(first *call) *batchLimits {
 type batchLimits struct {
 	callsMax      int           // 0: unknown
 	latency, last time.Duration // latency is the shorter of the last two, so that an election does not count
-	isRefused     bool          // since an OVERLOADED, until the queue fits in a batch
+	isOverloaded  bool          // set from an OVERLOADED error until the queue fits in one batch
 }
 
 // note adapts to a response, in which resent commands have failed with TOO_MUCH_WORK.
-func (l *batchLimits) note(executed, resent int, took time.Duration) {
-	l.latency, l.last = min(took, l.last), took
+func (l *batchLimits) note(executed, resent int, latency time.Duration) {
+	l.latency, l.last = min(latency, l.last), latency
 	if resent > 0 {
 		l.callsMax = max(1, executed)
 	} else if l.callsMax > 0 {
@@ -34,7 +34,7 @@ func (l *batchLimits) note(executed, resent int, took time.Duration) {
 
 // noteOverload adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue.
 func (l *batchLimits) noteOverload(calls int) {
-	l.callsMax, l.isRefused = max(1, calls/2), true
+	l.callsMax, l.isOverloaded = max(1, calls/2), true
 }
 
 // noteTimeout adapts to a batch whose calls have all timed out. A node may still be working on it.
@@ -45,14 +45,14 @@ func (l *batchLimits) noteTimeout(calls int) {
 	l.last = max(l.last, l.latency)
 }
 
-// late returns how many of the oldest queued writes would probably time out in flight, or be refused. They are
+// countLate returns how many of the oldest queued writes would probably time out in flight, or be refused. They are
 // left to time out. The last batch of a queue is always sent.
-func (l *batchLimits) late(waiting []*call, most int) (count int) {
-	l.isRefused = l.isRefused && len(waiting) > most
-	for now := time.Now(); len(waiting)-count > most; count++ {
+func (l *batchLimits) countLate(waiting []*call, sizeMax int) (count int) {
+	l.isOverloaded = l.isOverloaded && len(waiting) > sizeMax
+	for now := time.Now(); len(waiting)-count > sizeMax; count++ {
 		each := waiting[count]
 		needed := min(3*l.latency, each.timeout/2)
-		if l.isRefused {
+		if l.isOverloaded {
 			needed = each.timeout * 3 / 4
 		}
 		if each.timeout <= 0 || each.deadline.Sub(now) >= needed {

@@ -15,31 +15,31 @@ import (
 )
 
 const (
-	batchesMax    = 2 // of a kind, under way: one on the disks while the next one travels
+	batchesMax    = 2 // in flight, for reads and for writes: one is being persisted while the next is in transit
 	batchCallsMax = 1_000
 	batchBytesMax = 1 << 20
-	// Of more calls each batch has its share. Otherwise one would have nearly all of a crowd for ever, since
-	// those who are answered together call again together.
+	// Above this number, calls are split evenly between the batches in flight. Otherwise one batch would keep
+	// nearly all callers, because callers that get their responses together send their next calls together.
 	sharedCallsMin = 256
 )
 
-// batch is calls that travel together.
+// batch is a group of reads or writes that are sent in one request.
 type batch struct {
 	calls            []*call
-	client, sequence uint64 // of writes: the number under which they are applied once
+	client, sequence uint64 // writes only: the request ID, which deduplicates retries
 	request          *kvraftv1.PipelineRequest
 	sent             time.Time
-	isOpen           bool // it was sent over this stream, and is not answered
-	maybeApplied     bool // by an earlier attempt, of which nobody knows
-	isStalled        bool // it waits for an unavailable cell, and does not hold back further batches
+	isPending        bool // sent on the current stream, and awaiting a response
+	maybeApplied     bool // an earlier attempt has an unknown outcome
+	isStalled        bool // waits for an unavailable cell, and does not hold back further batches
 }
 
 func (b *batch) isWrite() bool { return b.calls[0].isWrite() }
 
-// isUnknown tells whether it may have been applied.
-func (b *batch) isUnknown() bool { return b.isWrite() && (b.isOpen || b.maybeApplied) }
+// isInDoubt reports whether the batch may have been applied.
+func (b *batch) isInDoubt() bool { return b.isWrite() && (b.isPending || b.maybeApplied) }
 
-// timeoutMs returns how long after sending its last caller still waits.
+// timeoutMs returns the time from sending to the latest deadline of the batch's calls.
 func (b *batch) timeoutMs() uint32 {
 	longest := time.Millisecond
 	for _, each := range b.calls {
@@ -48,82 +48,80 @@ func (b *batch) timeoutMs() uint32 {
 	return uint32(min(longest.Milliseconds(), math.MaxUint32))
 }
 
-// isWanted tells whether somebody waits for it.
-func (b *batch) isWanted() bool {
-	return slices.ContainsFunc(b.calls, func(each *call) bool { return !each.isGone })
+// hasWaiters reports whether any caller is still waiting for the batch.
+func (b *batch) hasWaiters() bool {
+	return slices.ContainsFunc(b.calls, func(each *call) bool { return !each.isFinished })
 }
 
-// batches has what a client asks, and knows nothing of the network: what is to be sent, and what an answer
-// means.
+// batches is the pipeline's state: it decides which batch to send and handles responses. It performs no I/O.
 type batches struct {
-	reads, writes []*call  // that wait
-	underWay      []*batch // in the order in which they were made
-	unsent        []*batch // of these: what a new stream has to see first
+	reads, writes []*call  // queued calls
+	inFlight      []*batch // in order of creation
+	unsent        []*batch // the batches in flight that a new stream must resend first
 	limits        limitsByTimeout
-	dropped       uint32 // late writes that the node has not been told of
+	dropped       uint32 // late writes not yet reported to the node
 	tag           uint64
-	client        uint64 // its id; 0: it has none
-	sequence      uint64 // the latest number
+	client        uint64 // the client ID; 0 until registered
+	sequence      uint64 // the last sequence number assigned
 }
 
-// isWanted tells whether somebody waits for anything.
-func (q *batches) isWanted() bool {
-	q.reads, q.writes = wanted(q.reads), wanted(q.writes)
-	return len(q.reads)+len(q.writes)+len(q.underWay) > 0
+// hasWaiters discards abandoned calls, and reports whether any call is queued or in flight.
+func (q *batches) hasWaiters() bool {
+	q.reads, q.writes = withoutAbandoned(q.reads), withoutAbandoned(q.writes)
+	return len(q.reads)+len(q.writes)+len(q.inFlight) > 0
 }
 
-// wanted takes out the calls that nobody waits for any more.
-func wanted(calls []*call) []*call {
-	return slices.DeleteFunc(calls, func(each *call) bool { return each.isGone })
+// withoutAbandoned removes the calls whose callers have stopped waiting.
+func withoutAbandoned(calls []*call) []*call {
+	return slices.DeleteFunc(calls, func(each *call) bool { return each.isFinished })
 }
 
-// waiting returns the calls of a kind that wait.
-func (q *batches) waiting(writes bool) *[]*call {
+// queue returns the queue of writes or of reads.
+func (q *batches) queue(writes bool) *[]*call {
 	if writes {
 		return &q.writes
 	}
 	return &q.reads
 }
 
-// restart notes that a stream has ended. What may have been applied goes out again over the next one, as it
-// is. All else is dissolved, and its calls wait again: but not those whose callers gave up, and were told that
-// nothing was applied.
+// restart prepares for a new stream. Batches that may have been applied are resent unchanged. The calls of all
+// other batches are requeued, except abandoned ones: their callers were told that nothing was applied.
 func (q *batches) restart() {
-	q.unsent = slices.Clone(q.underWay)
+	q.unsent = slices.Clone(q.inFlight)
 	for _, each := range slices.Backward(q.unsent) {
-		each.isOpen, each.maybeApplied = false, each.isUnknown()
+		each.isPending, each.maybeApplied = false, each.isInDoubt()
 		if !each.maybeApplied {
 			q.drop(each)
-			q.again(each.calls)
+			q.requeue(each.calls)
 		}
 	}
 }
 
-// next returns what is to be sent now; nil: nothing. Once the stream is to be left nothing new is begun.
-func (q *batches) next(isLeaving bool) *kvraftv1.PipelineRequest {
+// next returns the request to send now, or nil. While the stream is draining, it creates no new batch.
+func (q *batches) next(isDraining bool) *kvraftv1.PipelineRequest {
 	for len(q.unsent) > 0 {
-		again := q.unsent[0]
+		resend := q.unsent[0]
 		q.unsent = q.unsent[1:]
-		if slices.Contains(q.underWay, again) {
-			return q.send(again)
+		if slices.Contains(q.inFlight, resend) {
+			return q.send(resend)
 		}
 	}
-	if isLeaving {
+	if isDraining {
 		return nil
 	}
 	for _, writes := range []bool{false, true} {
-		if calls := q.gather(writes); calls != nil {
+		if calls := q.dequeue(writes); calls != nil {
 			return q.send(q.newBatch(calls))
 		}
 	}
 	return nil
 }
 
-// gather takes the calls of the next batch of a kind from those that wait; nil: there is none now.
-func (q *batches) gather(writes bool) []*call {
-	waiting := q.waiting(writes)
+// dequeue removes the calls of the next read or write batch from their queue. It returns nil if no batch is due.
+func (q *batches) dequeue(writes bool) []*call {
+	waiting := q.queue(writes)
 	count, calls, limit := 0, 0, 0
-	for _, each := range q.underWay {
+	for _, each := range q.inFlight {
 		if each.isWrite() == writes && !each.isStalled {
 			count, calls, limit = count+1, calls+len(each.calls), q.limits.of(each.calls[0]).callsMax
 		}
@@ -131,7 +129,7 @@ func (q *batches) gather(writes bool) []*call {
 	if count == batchesMax || (writes && q.client == 0) {
 		return nil
 	}
-	if *waiting = wanted(*waiting); len(*waiting) == 0 {
+	if *waiting = withoutAbandoned(*waiting); len(*waiting) == 0 {
 		return nil
 	}
 	calls += len(*waiting)
@@ -139,20 +137,20 @@ func (q *batches) gather(writes bool) []*call {
 	if writes && 0 < limit && limit < calls && calls <= sharedCallsMin {
 		return nil
 	}
-	if underWay := calls - len(*waiting); 2*len(*waiting) < underWay {
-		return nil // a few let many pass: a batch costs the nodes as much as dozens of its calls
+	if inFlight := calls - len(*waiting); 2*len(*waiting) < inFlight {
+		return nil // let more calls accumulate: a batch costs the nodes as much as dozens of its calls
 	}
-	most := min(batchCallsMax, max(sharedCallsMin, (calls+batchesMax-1)/batchesMax), len(*waiting))
+	sizeMax := min(batchCallsMax, max(sharedCallsMin, (calls+batchesMax-1)/batchesMax), len(*waiting))
 	if writes {
 		limits := q.limits.of((*waiting)[0])
 		if limits.callsMax > 0 {
-			most = min(most, limits.callsMax)
+			sizeMax = min(sizeMax, limits.callsMax)
 		}
-		late := limits.late(*waiting, most)
+		late := limits.countLate(*waiting, sizeMax)
 		*waiting, q.dropped = (*waiting)[late:], q.dropped+uint32(late)
 	}
 	size, taken := 0, 0
-	for taken < most {
+	for taken < sizeMax {
 		each := (*waiting)[taken]
 		size += len(each.command) + len(each.key)
 		if taken > 0 && (size > batchBytesMax || each.consistency != (*waiting)[0].consistency) {
@@ -174,7 +172,7 @@ func (q *batches) newBatch(calls []*call) *batch {
 		writes := &kvraftv1.WriteBatch{RequestId: &kvraftv1.RequestId{ClientId: b.client, Sequence: b.sequence}}
 		writes.AllowPartial, writes.AllowInterim = true, true
 		writes.TracksAttempts = proto.Bool(true)
-		// The commands are encoded already: they stand where this message has its field 2.
+		// The commands are already encoded, so they are attached as raw bytes of field 2.
 		var commands []byte
 		for _, each := range calls {
 			commands = protowire.AppendBytes(protowire.AppendTag(commands, 2, protowire.BytesType), each.command)
@@ -191,12 +189,12 @@ func (q *batches) newBatch(calls []*call) *batch {
 	for _, each := range calls {
 		each.batch = b
 	}
-	q.underWay = append(q.underWay, b)
+	q.inFlight = append(q.inFlight, b)
 	return b
 }
 
 func (q *batches) send(b *batch) *kvraftv1.PipelineRequest {
-	b.isOpen, b.sent = true, time.Now()
+	b.isPending, b.sent = true, time.Now()
 	if writes := b.request.GetWrites(); writes != nil {
 		writes.RequestId.FirstUnacknowledged = q.firstUnacknowledged(b.client)
 		b.request.TimeoutMs, b.request.DroppedWrites, q.dropped = b.timeoutMs(), q.dropped, 0
@@ -204,44 +202,44 @@ func (q *batches) send(b *batch) *kvraftv1.PipelineRequest {
 	return b.request
 }
 
-// firstUnacknowledged returns the lowest number for which somebody waits, of those under this id.
+// firstUnacknowledged returns the lowest sequence number in flight for a client ID.
 func (q *batches) firstUnacknowledged(client uint64) uint64 {
-	first := slices.IndexFunc(q.underWay, func(each *batch) bool { return each.client == client })
-	return q.underWay[first].sequence
+	first := slices.IndexFunc(q.inFlight, func(each *batch) bool { return each.client == client })
+	return q.inFlight[first].sequence
 }
 
-// drop forgets a batch: it is answered, or nobody waits for it, and then no node applies it once it has seen
-// the next one.
+// drop removes a batch that is complete or abandoned. No node applies an abandoned batch after receiving the next
+// one.
 func (q *batches) drop(b *batch) {
-	q.underWay = slices.DeleteFunc(q.underWay, func(each *batch) bool { return each == b })
+	q.inFlight = slices.DeleteFunc(q.inFlight, func(each *batch) bool { return each == b })
 }
 
-// again puts calls that were certainly not applied before all others.
-func (q *batches) again(calls []*call) {
+// requeue puts calls that are known not to have been applied at the front of their queue.
+func (q *batches) requeue(calls []*call) {
 	if len(calls) > 0 {
 		for _, each := range calls {
 			each.batch = nil
 		}
-		waiting := q.waiting(calls[0].isWrite())
+		waiting := q.queue(calls[0].isWrite())
 		*waiting = slices.Concat(calls, *waiting)
 	}
 }
 
-// take gives an answer to those who wait for it. It returns why the stream has to be left, if it has to be.
-func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
-	place := slices.IndexFunc(q.underWay, func(each *batch) bool { return each.request.Tag == response.Tag })
-	if place < 0 {
+// handleResponse completes the calls of a batch. It returns an error if the stream must be closed.
+func (q *batches) handleResponse(response *kvraftv1.PipelineResponse) *Error {
+	index := slices.IndexFunc(q.inFlight, func(each *batch) bool { return each.request.Tag == response.Tag })
+	if index < 0 {
 		return nil
 	}
-	b := q.underWay[place]
+	b := q.inFlight[index]
 	if response.Error != nil {
-		return q.refused(b, response.Error)
+		return q.handleError(b, response.Error)
 	}
 	if response.Interim {
 		b.isStalled = true
 		for i, at := range response.Positions {
 			if i < len(response.Results) && int(at) < len(b.calls) {
-				b.answer(b.calls[at], response.Header, response.Results[i])
+				b.complete(b.calls[at], response.Header, response.Results[i])
 			}
 		}
 		return nil
@@ -251,48 +249,47 @@ func (q *batches) take(response *kvraftv1.PipelineResponse) *Error {
 		b.fail(newError(Internal, codes.Internal, "the response does not match its batch"))
 		return nil
 	}
-	var left []*call
+	var toResend []*call
 	for i, each := range b.calls {
 		if b.isWrite() {
-			if !b.answer(each, response.Header, response.Results[i]) {
-				left = append(left, each)
+			if !b.complete(each, response.Header, response.Results[i]) {
+				toResend = append(toResend, each)
 			}
 		} else if each.header, each.value = response.Header, response.Values[i]; each.value.Omitted {
-			left = append(left, each)
+			toResend = append(toResend, each)
 		} else {
 			each.end(nil)
 		}
 	}
 	if b.isWrite() && !b.isStalled {
-		q.limits.of(b.calls[0]).note(len(b.calls)-len(left), len(left), time.Since(b.sent))
+		q.limits.of(b.calls[0]).note(len(b.calls)-len(toResend), len(toResend), time.Since(b.sent))
 	}
-	q.again(left)
+	q.requeue(toResend)
 	return nil
 }
 
-// answer ends a write with its result, unless it has ended. It returns false if the write must be sent again.
-func (b *batch) answer(c *call, header *kvraftv1.ResponseHeader, result *kvraftv1.WriteResult) bool {
-	if c.isGone {
+// complete ends a write with its result, unless it has already ended. It returns false if the write must be resent.
+func (b *batch) complete(c *call, header *kvraftv1.ResponseHeader, result *kvraftv1.WriteResult) bool {
+	if c.isFinished {
 		return true
 	}
 	var failure *Error
-	if said := result.GetError(); said != nil {
-		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !isStored(said))
-		if failure = ofBatch(said); failure.Reason == TooMuchWork {
+	if reported := result.GetError(); reported != nil {
+		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !isStored(reported))
+		if failure = batchError(reported); failure.Reason == TooMuchWork {
 			return false
 		}
 	}
 	c.header, c.result = header, result
 	c.end(failure)
-	c.isGone = true
+	c.isFinished = true
 	return true
 }
 
-// refused deals with a batch that failed as a whole. It returns why the stream has to be left, if it has to
-// be.
-func (q *batches) refused(b *batch, said *kvraftv1.PipelineError) *Error {
-	failure := ofBatch(said)
-	b.isOpen = false
+// handleError handles a batch that failed as a whole. It returns an error if the stream must be closed.
+func (q *batches) handleError(b *batch, reported *kvraftv1.PipelineError) *Error {
+	failure := batchError(reported)
+	b.isPending = false
 	if failure.Reason == Overloaded && b.isWrite() {
 		q.limits.of(b.calls[0]).noteOverload(len(b.calls))
 	}
@@ -304,57 +301,57 @@ func (q *batches) refused(b *batch, said *kvraftv1.PipelineError) *Error {
 		if b.maybeApplied {
 			b.fail(failure)
 		} else {
-			q.again(b.calls)
+			q.requeue(b.calls)
 		}
 		return nil
 	}
-	// Asked again, the number would be answered the same.
-	isGone := b.maybeApplied && (failure.Reason == AnswerErased || failure.Reason == AnswerTooLarge)
-	if !isGone && (failure.repeats() || b.maybeApplied) {
-		// A refusal says nothing of an earlier attempt; only an answer to the number does.
-		b.maybeApplied = b.isWrite() && (b.maybeApplied || said.MaybeApplied)
+	// A retry with the same request ID would get the same error.
+	isResponseLost := b.maybeApplied && (failure.Reason == AnswerErased || failure.Reason == AnswerTooLarge)
+	if !isResponseLost && (failure.isRetryable() || b.maybeApplied) {
+		// A rejection does not settle an earlier attempt; only the stored response for the request ID does.
+		b.maybeApplied = b.isWrite() && (b.maybeApplied || reported.MaybeApplied)
 		return failure
 	}
 	q.drop(b)
-	var others []*call
+	var unaffected []*call
 	for i, each := range b.calls {
-		if isGuilty(i, said) {
+		if causedError(i, reported) {
 			each.end(failure)
 		} else {
-			others = append(others, each)
+			unaffected = append(unaffected, each)
 		}
 	}
-	q.again(others)
+	q.requeue(unaffected)
 	return nil
 }
 
-// isGuilty tells whether a batch was refused because of the call at this place in it.
-func isGuilty(place int, said *kvraftv1.PipelineError) bool {
-	if len(said.RefusedPositions) > 0 {
-		return slices.Contains(said.RefusedPositions, uint32(place))
+// causedError reports whether the call at this index caused its batch to be rejected.
+func causedError(index int, reported *kvraftv1.PipelineError) bool {
+	if len(reported.RefusedPositions) > 0 {
+		return slices.Contains(reported.RefusedPositions, uint32(index))
 	}
-	// As in writes.commands[3].put.key.
-	_, rest, isNamed := strings.Cut(said.Field, "[")
+	// The field has the form writes.commands[3].put.key.
+	_, rest, isNamed := strings.Cut(reported.Field, "[")
 	number, _, _ := strings.Cut(rest, "]")
-	return !isNamed || number == strconv.Itoa(place)
+	return !isNamed || number == strconv.Itoa(index)
 }
 
-// fail tells all callers of a batch why it failed, and whether it was applied.
+// fail ends all calls of a batch with an error that reports whether the batch may have been applied.
 func (b *batch) fail(err *Error) {
-	told := *err
-	told.MaybeApplied = b.isUnknown()
+	failure := *err
+	failure.MaybeApplied = b.isInDoubt()
 	for _, each := range b.calls {
-		each.end(&told)
+		each.end(&failure)
 	}
 }
 
-// failAll tells all callers why they are not served any more.
+// failAll fails every call that is queued or in flight.
 func (q *batches) failAll(err *Error) {
-	for _, each := range q.underWay {
+	for _, each := range q.inFlight {
 		each.fail(err)
 	}
 	for _, each := range slices.Concat(q.reads, q.writes) {
 		each.end(err)
 	}
-	q.reads, q.writes, q.underWay = nil, nil, nil
+	q.reads, q.writes, q.inFlight = nil, nil, nil
 }

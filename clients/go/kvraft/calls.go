@@ -10,22 +10,22 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// call is one that travels with others, and who waits for it.
+// call is a read or write that is sent in a batch.
 type call struct {
-	command     []byte // of a write, as it is sent
-	key         []byte // of a read
+	command     []byte // the encoded WriteCommand; nil for a read
+	key         []byte // reads only
 	consistency kvraftv1.Consistency
 
 	deadline time.Time
 	timeout  time.Duration
 
-	reply  proto.Message
-	batch  *batch // in which it is under way; nil: in none
-	isGone bool   // nobody waits any more
+	reply      proto.Message
+	batch      *batch // the batch in flight that holds the call, or nil
+	isFinished bool   // the caller has its result or has stopped waiting
 
 	isInDoubt bool // its batch has ended without settling an attempt that may have been applied
 
-	done   chan struct{} // closed when these are there
+	done   chan struct{} // closed once the fields below are set
 	err    *Error
 	header *kvraftv1.ResponseHeader
 	result *kvraftv1.WriteResult
@@ -35,35 +35,35 @@ type call struct {
 func (c *call) isWrite() bool { return c.command != nil }
 
 func (c *call) end(err *Error) {
-	if !c.isGone {
+	if !c.isFinished {
 		if err != nil && c.isInDoubt {
-			doubted := *err // other calls may share it
-			doubted.MaybeApplied = true
-			err = &doubted
+			inDoubt := *err // other calls may share it
+			inDoubt.MaybeApplied = true
+			err = &inDoubt
 		}
 		c.batch, c.err = nil, err
 		close(c.done)
 	}
 }
 
-// newCall returns the call that a request is in a pipeline; nil if it has to go by itself.
+// newCall returns the batched form of a request, or nil if it must be sent as a unary RPC.
 func newCall(request, reply any) *call {
 	message, isMessage := request.(proto.Message)
-	answer, isAnswer := reply.(proto.Message)
+	response, isResponse := reply.(proto.Message)
 	// A pipeline would ignore the wait of a long poll.
-	if !isMessage || !isAnswer || isNumbered(request) || isEphemeral(request) || waitField(request) != nil {
+	if !isMessage || !isResponse || hasRequestID(request) || isEphemeral(request) || waitField(request) != nil {
 		return nil
 	}
-	found := &call{reply: answer, done: make(chan struct{})}
+	found := &call{reply: response, done: make(chan struct{})}
 	if get, ok := request.(*kvraftv1.GetRequest); ok && get.MinRevision == 0 {
 		found.key, found.consistency = append([]byte{}, get.Key...), get.Consistency
 		return found
 	}
-	path, isCommand := places[message.ProtoReflect().Descriptor().FullName()]
+	path, isCommand := commandPaths[message.ProtoReflect().Descriptor().FullName()]
 	if !isCommand {
 		return nil
 	}
-	// Encoded here, by the goroutine that calls, which may change its message afterwards.
+	// Encode in the caller's goroutine, because the caller may modify the message afterwards.
 	encoded, err := proto.Marshal(message)
 	if err != nil {
 		return nil
@@ -75,8 +75,8 @@ func newCall(request, reply any) *call {
 	return found
 }
 
-// places says of each request that can travel in a WriteCommand in which field it does, the innermost first.
-var places = func() map[protoreflect.FullName][]protowire.Number {
+// commandPaths maps each batchable request type to its field numbers in a WriteCommand, innermost first.
+var commandPaths = func() map[protoreflect.FullName][]protowire.Number {
 	found := map[protoreflect.FullName][]protowire.Number{}
 	fields := (&kvraftv1.WriteCommand{}).ProtoReflect().Descriptor().Fields()
 	userData := (&kvraftv1.UserDataCommand{}).ProtoReflect().Descriptor()
@@ -94,16 +94,16 @@ var places = func() map[protoreflect.FullName][]protowire.Number {
 	return found
 }()
 
-// take fills the reply with what a batch had for the call.
-func (c *call) take() {
+// fillReply copies the call's result into its reply.
+func (c *call) fillReply() {
 	revision := c.header.Revision
 	if c.value != nil {
 		c.reply.(*kvraftv1.GetResponse).Kv = c.value.Kv
 	} else {
 		revision = c.result.Revision
-		found := theOne(c.result.ProtoReflect())
+		found := oneofValue(c.result.ProtoReflect())
 		if found != nil && found.Descriptor().FullName() == "kvraft.v1.UserDataResponse" {
-			found = theOne(found)
+			found = oneofValue(found)
 		}
 		if found != nil {
 			proto.Merge(c.reply, found.Interface())
@@ -112,18 +112,18 @@ func (c *call) take() {
 	reply := c.reply.ProtoReflect()
 	field := reply.Descriptor().Fields().ByName("header")
 	header := reply.Mutable(field).Message().Interface().(*kvraftv1.ResponseHeader)
-	if header.Revision == 0 { // else it says when a message was accepted
+	if header.Revision == 0 { // otherwise it is the revision at which a message was first accepted
 		header.Revision = revision
 	}
 	header.ClusterId, header.MemberId = c.header.ClusterId, c.header.MemberId
 	header.LeaderId, header.Term = c.header.LeaderId, c.header.Term
 }
 
-// theOne returns the message that is set in the only oneof of another; nil: none is.
-func theOne(carrier protoreflect.Message) protoreflect.Message {
-	field := carrier.WhichOneof(carrier.Descriptor().Oneofs().Get(0))
+// oneofValue returns the message that is set in a message's only oneof, or nil.
+func oneofValue(parent protoreflect.Message) protoreflect.Message {
+	field := parent.WhichOneof(parent.Descriptor().Oneofs().Get(0))
 	if field == nil {
 		return nil
 	}
-	return carrier.Get(field).Message()
+	return parent.Get(field).Message()
 }

@@ -133,14 +133,14 @@ func (c *Client) Invoke(
 		ctx, cancel = context.WithTimeout(ctx, c.nodes.timeout+waitOf(request))
 		defer cancel()
 	}
-	if revoke, ok := request.(*kvraftv1.RevokeSessionsRequest); ok && revoke != nil && !isNumbered(revoke) {
+	if revoke, ok := request.(*kvraftv1.RevokeSessionsRequest); ok && revoke != nil && !hasRequestID(revoke) {
 		// Not batched: the node may hold the response for a second, which would delay other writes.
 		revoke = proto.CloneOf(revoke)
 		revoke.RequestId = &kvraftv1.RequestId{IdempotencyKey: []byte(rand.Text())}
 		request = revoke
 	}
-	if together := newCall(request, reply); together != nil {
-		return c.pipeline.do(ctx, together)
+	if batched := newCall(request, reply); batched != nil {
+		return c.pipeline.do(ctx, batched)
 	}
 	return c.nodes.invoke(ctx, method, request, reply, options...)
 }

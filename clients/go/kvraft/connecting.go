@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	connectWait    = time.Second     // until a call tries the next node, while the handshake continues
+	connectWait    = time.Second     // before a call tries the next node; the handshake continues
 	connectTimeout = 5 * time.Second // a TLS connection takes three round trips
 )
 

@@ -20,7 +20,7 @@ func (emptyStatus) Status(context.Context, *kvraftv1.StatusRequest) (*kvraftv1.S
 	return &kvraftv1.StatusResponse{}, nil
 }
 
-// delayedClient returns a client of one node at several addresses, each with its time to connect.
+// delayedClient returns a client of one node that has several addresses, each with its own connection delay.
 func delayedClient(t *testing.T, endpoints []string, delays map[string]time.Duration) *Client {
 	node := grpc.NewServer()
 	kvraftv1.RegisterClusterServiceServer(node, emptyStatus{})
@@ -46,7 +46,7 @@ func delayedClient(t *testing.T, endpoints []string, delays map[string]time.Dura
 	return client
 }
 
-func TestADistantNodeIsReached(t *testing.T) {
+func TestHighLatencyNodeIsReached(t *testing.T) {
 	t.Parallel()
 	client := delayedClient(t, []string{"127.0.0.1:1"}, map[string]time.Duration{"127.0.0.1:1": 1500 * time.Millisecond})
 	if _, err := kvraftv1.NewClusterServiceClient(client).Status(t.Context(), &kvraftv1.StatusRequest{}); err != nil {
@@ -54,13 +54,13 @@ func TestADistantNodeIsReached(t *testing.T) {
 	}
 }
 
-func TestASilentNodeIsLeftBeforeItsHandshakeTimesOut(t *testing.T) {
+func TestFailoverDoesNotWaitForTheHandshakeTimeout(t *testing.T) {
 	t.Parallel()
 	client := delayedClient(t, []string{"127.0.0.1:1", "127.0.0.1:2"}, map[string]time.Duration{"127.0.0.1:1": time.Hour})
 	if _, err := kvraftv1.NewClusterServiceClient(client).Status(t.Context(), &kvraftv1.StatusRequest{}); err != nil {
 		t.Fatal(err)
 	}
-	if state := client.nodes.given[0].conn.GetState(); state != connectivity.Connecting {
-		t.Errorf("the silent node's connection is %v", state)
+	if state := client.nodes.endpoints[0].conn.GetState(); state != connectivity.Connecting {
+		t.Errorf("the unresponsive node's connection is %v", state)
 	}
 }

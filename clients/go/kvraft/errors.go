@@ -80,12 +80,12 @@ func (e *Error) Is(target error) bool { return target == e.Reason }
 // GRPCStatus supports status.FromError and status.Code.
 func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Message) }
 
-// failed returns the error of a call at a node. What was sent, and of which the node says nothing, may have
-// been applied.
-func failed(err error, address string, sent bool) *Error {
-	said := status.Convert(err)
-	found := newError("", said.Code(), address+": "+said.Message())
-	for _, detail := range said.Details() {
+// rpcError converts the error of an RPC. A request that was sent may have been applied, unless the node reports
+// otherwise.
+func rpcError(err error, address string, sent bool) *Error {
+	rpcStatus := status.Convert(err)
+	found := newError("", rpcStatus.Code(), address+": "+rpcStatus.Message())
+	for _, detail := range rpcStatus.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
 			if detail.Domain == "kvraft" {
@@ -99,11 +99,11 @@ func failed(err error, address string, sent bool) *Error {
 	}
 	switch {
 	case found.Reason != "":
-	case said.Code() == codes.Unimplemented:
+	case rpcStatus.Code() == codes.Unimplemented:
 		found.Reason = Unimplemented
-	case !sent && said.Code() == codes.ResourceExhausted:
+	case !sent && rpcStatus.Code() == codes.ResourceExhausted:
 		found.Reason = MessageTooLarge
-	case !sent || strings.Contains(said.Message(), "REFUSED_STREAM"): // which HTTP/2 promises to be untouched
+	case !sent || strings.Contains(rpcStatus.Message(), "REFUSED_STREAM"): // HTTP/2 guarantees that it was not processed
 		found.Reason = ConnectFailed
 	default:
 		found.Reason, found.MaybeApplied = ConnectionLost, true
@@ -111,28 +111,28 @@ func failed(err error, address string, sent bool) *Error {
 	return found
 }
 
-// broken returns the error of a stream that only reads.
-func broken(err error, address string) *Error {
-	found := failed(err, address, true)
+// readError converts the error of a read-only RPC or stream.
+func readError(err error, address string) *Error {
+	found := rpcError(err, address, true)
 	found.MaybeApplied = false
 	return found
 }
 
-// told returns the error that a stream has told of one of the things it carries.
-func told(code int32, reason, message string, maybeApplied bool) *Error {
+// itemError returns an error that a stream reported for one of its batches, attachments or watches.
+func itemError(code int32, reason, message string, maybeApplied bool) *Error {
 	found := newError(Reason(reason), codes.Code(code), message)
 	found.MaybeApplied = maybeApplied
 	return found
 }
 
-func ofBatch(e *kvraftv1.PipelineError) *Error {
-	found := told(e.Code, e.Reason, e.Message, e.MaybeApplied)
+func batchError(e *kvraftv1.PipelineError) *Error {
+	found := itemError(e.Code, e.Reason, e.Message, e.MaybeApplied)
 	found.RetryAfter = time.Duration(e.RetryAfterMs) * time.Millisecond
 	found.Details = detailsOf(e.Metadata)
 	return found
 }
 
-// isStored tells whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say.
+// isStored reports whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag.
 func isStored(e *kvraftv1.PipelineError) bool {
 	if e.Stored != nil {
 		return *e.Stored
@@ -145,15 +145,14 @@ func isStored(e *kvraftv1.PipelineError) bool {
 	return codes.Code(e.Code) != codes.Unavailable
 }
 
-// repeats tells whether another attempt may succeed. Of a reason that is newer than this package its code
-// decides.
-func (e *Error) repeats() bool {
+// isRetryable reports whether another attempt may succeed. For a reason that is newer than this package, the status
+// code decides.
+func (e *Error) isRetryable() bool {
 	return e.Reason.repeats() || e.Code == codes.Unavailable
 }
 
-// late returns the error of a call whose time is up, or that was cancelled. `last` is what went wrong before
-// it, or nil.
-func late(ctx context.Context, last *Error, maybeApplied bool) *Error {
+// contextError returns the error of a call that timed out or was canceled. last is the previous failure, or nil.
+func contextError(ctx context.Context, last *Error, maybeApplied bool) *Error {
 	found := newError(DeadlineExceeded, codes.DeadlineExceeded, "timed out waiting for a response")
 	if errors.Is(ctx.Err(), context.Canceled) {
 		found.Code, found.Message = codes.Canceled, "the call was cancelled"

@@ -63,7 +63,7 @@ func ExampleError() {
 }
 
 func ExampleClient_Receive() {
-	// Sending the same message again, under its id, delivers it once.
+	// Resending with the same message ID is deduplicated.
 	_, err := client.Messages.SendMessage(ctx, &kvraftv1.SendMessageRequest{Message: &kvraftv1.Message{
 		MessageId:   "1f0c2a",
 		SenderId:    "ann",

@@ -10,27 +10,26 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-const ephemeralMax = 1_000 // with so many waiting, messages that are stored nowhere are dropped
+const ephemeralMax = 1_000 // ephemeral messages are dropped while this many messages are buffered
 
-// inbox is what is known of the messages of one device that is attached. The node delivers a message again to
-// every new attachment until its acknowledgement is applied; what was handed out and comes again is passed
-// over here.
+// inbox tracks the messages of one attached device. The node redelivers a message to every new attachment until its
+// acknowledgement is applied. The inbox skips those that the application has already received.
 type inbox struct {
-	all       *inboxes // whose mutex guards all of it
-	id        uint64   // on the stream
-	device    Device
-	ready     chan struct{} // has something when next may return
-	waiting   []*Message    // to be handed out
-	messages  map[uint64]*Message
-	delivered uint64 // the highest number of this attachment: no later one can be acknowledged
-	revision  uint64 // of the device's registration, with which its numbers began
-	isLeaving bool
-	left      chan struct{} // closed at the end
-	err       error
+	all         *inboxes // its mutex guards this inbox
+	id          uint64   // the attachment ID on the stream
+	device      Device
+	ready       chan struct{} // signaled when next may be able to return
+	waiting     []*Message    // not yet passed to the application
+	messages    map[uint64]*Message
+	delivered   uint64 // the highest sequence number of this attachment; later ones cannot be acknowledged
+	revision    uint64 // of the device's registration, at which its sequence numbers started
+	isDetaching bool
+	ended       chan struct{} // closed when the attachment ends
+	err         error
 }
 
-// first returns the next message that is there, or why there will be none.
-func (i *inbox) first() (*Message, error) {
+// poll returns the next buffered message, or the error that ended the inbox. It does not block.
+func (i *inbox) poll() (*Message, error) {
 	i.all.mu.Lock()
 	defer i.all.mu.Unlock()
 	if len(i.waiting) == 0 {
@@ -41,7 +40,7 @@ func (i *inbox) first() (*Message, error) {
 	return message, nil
 }
 
-func (i *inbox) look() {
+func (i *inbox) notify() {
 	select {
 	case i.ready <- struct{}{}:
 	default:
@@ -50,21 +49,21 @@ func (i *inbox) look() {
 
 func (i *inbox) isOpen() bool { return i.all.open[i.id] != nil }
 
-// settle notes what the application says of a message, once.
+// settle records the application's ack or nack. Only the first one for a message counts.
 func (i *inbox) settle(m *Message, state messageState, nack *kvraftv1.Nack) {
 	i.all.mu.Lock()
 	defer i.all.mu.Unlock()
-	if m.state != handedOut || m.Seq == 0 {
+	if m.state != unsettled || m.Seq == 0 {
 		return
 	}
-	m.state, m.isNew, m.nack = state, true, nack
+	m.state, m.needsSend, m.nack = state, true, nack
 	switch {
 	case !i.isOpen():
 		m.end(i.err)
-	case i.messages[m.Seq] != m: // it has left the queue since
+	case i.messages[m.Seq] != m: // no longer in the queue
 		m.end(nil)
 	default:
-		i.all.say(i)
+		i.all.markDue(i)
 	}
 }
 
@@ -73,18 +72,18 @@ func (m *Message) end(err error) {
 	close(m.done)
 }
 
-// attach returns the command that begins anew: what was on its way is lost, and everything that is open comes
-// again.
+// attach returns the command that starts a new attachment. Commands in flight are lost, and every unacknowledged
+// message will be redelivered.
 func (i *inbox) attach() *kvraftv1.ReceiveCommand {
 	for seq, m := range i.messages {
-		m.isNew = m.state == acknowledged
-		if m.state == refused {
+		m.needsSend = m.state == acknowledged
+		if m.state == nacked {
 			delete(i.messages, seq)
 		}
 	}
-	i.delivered = 0 // until the node says where it begins, nothing can be acknowledged
-	if i.isLeaving {
-		i.all.say(i)
+	i.delivered = 0 // nothing can be acknowledged until the node reports the ack floor
+	if i.isDetaching {
+		i.all.markDue(i)
 	}
 	attach := &kvraftv1.ReceiveCommand_Attach{
 		AttachmentId: i.id, UserId: i.device.UserID, DeviceId: i.device.DeviceID, Epoch: i.device.Epoch,
@@ -93,52 +92,52 @@ func (i *inbox) attach() *kvraftv1.ReceiveCommand {
 	return &kvraftv1.ReceiveCommand{Command: &kvraftv1.ReceiveCommand_Attach_{Attach: attach}}
 }
 
-// commands returns what is to be said now.
+// commands returns the commands that are ready to send.
 func (i *inbox) commands() []*kvraftv1.ReceiveCommand {
-	said := &kvraftv1.ReceiveCommand_Acknowledge{AttachmentId: i.id}
-	isOpen := false  // whether a message before this one was not acknowledged
-	hasMore := false // whether something can be said only when its message has come again
+	ack := &kvraftv1.ReceiveCommand_Acknowledge{AttachmentId: i.id}
+	hasGap := false  // whether an earlier message is unacknowledged
+	hasMore := false // whether an ack or nack must wait for its message to be redelivered
 	for _, seq := range slices.Sorted(maps.Keys(i.messages)) {
 		m := i.messages[seq]
-		isOpen = isOpen || m.state != acknowledged
-		if !m.isNew {
+		hasGap = hasGap || m.state != acknowledged
+		if !m.needsSend {
 			continue
 		}
 		if seq > i.delivered {
 			hasMore = true
 			continue
 		}
-		m.isNew = false
+		m.needsSend = false
 		switch {
-		case m.state == refused:
-			said.Nacks = append(said.Nacks, m.nack)
-		case isOpen:
-			said.Seqs = append(said.Seqs, seq)
+		case m.state == nacked:
+			ack.Nacks = append(ack.Nacks, m.nack)
+		case hasGap:
+			ack.Seqs = append(ack.Seqs, seq)
 		default:
-			said.ThroughSeq = seq
+			ack.ThroughSeq = seq
 		}
 	}
 	var commands []*kvraftv1.ReceiveCommand
-	if said.ThroughSeq != 0 || said.Seqs != nil || said.Nacks != nil {
-		acknowledge := &kvraftv1.ReceiveCommand_Acknowledge_{Acknowledge: said}
+	if ack.ThroughSeq != 0 || ack.Seqs != nil || ack.Nacks != nil {
+		acknowledge := &kvraftv1.ReceiveCommand_Acknowledge_{Acknowledge: ack}
 		commands = append(commands, &kvraftv1.ReceiveCommand{Command: acknowledge})
 	}
-	if i.isLeaving && !hasMore {
+	if i.isDetaching && !hasMore {
 		detach := &kvraftv1.ReceiveCommand_Detach_{Detach: &kvraftv1.ReceiveCommand_Detach{AttachmentId: i.id}}
 		commands = append(commands, &kvraftv1.ReceiveCommand{Command: detach})
 	}
 	return commands
 }
 
-// take deals with what the node says of the device, but for its end.
-func (i *inbox) take(event *kvraftv1.ReceiveEvent) {
-	if i.isLeaving {
-		i.all.say(i) // afterwards there may be nothing left to say
+// handleEvent handles every event of the attachment except Closed.
+func (i *inbox) handleEvent(event *kvraftv1.ReceiveEvent) {
+	if i.isDetaching {
+		i.all.markDue(i) // the event may allow the Detach to be sent
 	}
 	switch event := event.Event.(type) {
 	case *kvraftv1.ReceiveEvent_Attached_:
 		if event.Attached.DeviceRevision != i.revision {
-			// Another life of the device: its numbers began anew, and what was there before is gone.
+			// The device was registered again: its sequence numbers restarted, and its old queue is gone.
 			i.confirm(func(uint64) bool { return true })
 			i.revision = event.Attached.DeviceRevision
 		}
@@ -152,11 +151,11 @@ func (i *inbox) take(event *kvraftv1.ReceiveEvent) {
 		})
 	case *kvraftv1.ReceiveEvent_CommandRefused_:
 		refused := event.CommandRefused
-		i.end(told(refused.Code, refused.Reason, refused.Message, false))
+		i.end(itemError(refused.Code, refused.Reason, refused.Message, false))
 	}
 }
 
-// confirm lets go of messages that are not in the queue any more.
+// confirm removes the messages that are no longer in the queue, and completes their acknowledgements.
 func (i *inbox) confirm(isGone func(uint64) bool) {
 	for seq, m := range i.messages {
 		if isGone(seq) {
@@ -171,13 +170,13 @@ func (i *inbox) confirm(isGone func(uint64) bool) {
 func (i *inbox) deliver(delivery *kvraftv1.Delivery) {
 	seq := delivery.Seq
 	if seq != 0 {
-		// What was acknowledged and did not come again before this one is gone.
+		// An acknowledged message that was not redelivered before this one has left the queue.
 		i.confirm(func(each uint64) bool {
 			return i.delivered < each && each < seq && i.messages[each].state == acknowledged
 		})
 		i.delivered = max(i.delivered, seq)
-		if known := i.messages[seq]; known != nil && known.state != refused {
-			i.all.say(i) // it was acknowledged and lost, perhaps, and can be said again now
+		if known := i.messages[seq]; known != nil && known.state != nacked {
+			i.all.markDue(i) // its acknowledgement may have been lost, and can be resent now
 			return
 		}
 	} else if len(i.waiting) >= ephemeralMax {
@@ -190,11 +189,11 @@ func (i *inbox) deliver(delivery *kvraftv1.Delivery) {
 		close(message.done)
 	}
 	i.waiting = append(i.waiting, message)
-	i.look()
+	i.notify()
 }
 
-// end notes that the attachment is over; nil: in good order. Which acknowledgements reached the log nobody
-// says any more.
+// end closes the attachment; err is nil after a clean detach. The outcome of unconfirmed acknowledgements remains
+// unknown.
 func (i *inbox) end(err error) {
 	if !i.isOpen() {
 		return
@@ -210,18 +209,18 @@ func (i *inbox) end(err error) {
 			m.end(unknown)
 		}
 	}
-	close(i.left)
-	i.look()
+	close(i.ended)
+	i.notify()
 }
 
-// leave says what is still to be said, and waits for the node's word.
-func (i *inbox) leave(ctx context.Context) {
+// detach flushes pending acknowledgements, and waits for the node to close the attachment.
+func (i *inbox) detach(ctx context.Context) {
 	i.all.mu.Lock()
-	i.isLeaving = true
-	i.all.say(i)
+	i.isDetaching = true
+	i.all.markDue(i)
 	i.all.mu.Unlock()
 	select {
-	case <-i.left:
+	case <-i.ended:
 	case <-ctx.Done():
 	}
 	i.all.mu.Lock()

@@ -12,23 +12,23 @@ import (
 )
 
 const (
-	commandsMax    = 1_000                   // of a frame
-	receiveSilence = 1500 * time.Millisecond // a stream that has received something more recently stays at its node
+	commandsMax    = 1_000                   // per frame
+	receiveSilence = 1500 * time.Millisecond // a stream that was active more recently does not fail over
 )
 
-// inboxes are those of all devices for which a client receives, over one stream to the leader. When that
-// ends, each is attached anew.
+// inboxes multiplexes all receiving devices of a client over one stream to the leader. When the stream ends, each
+// device is reattached on the next one.
 type inboxes struct {
 	nodes *nodes
 	ctx   context.Context
 	stop  context.CancelFunc
-	wake  chan struct{} // has something when there may be a frame to send
+	wake  chan struct{} // signaled when there may be a frame to send
 
 	mu     sync.Mutex
 	open   map[uint64]*inbox
 	lastID uint64 // 0: no device was ever attached
 	attach []*inbox
-	due    map[*inbox]struct{} // have something to say
+	due    map[*inbox]struct{} // inboxes that may have commands to send
 }
 
 func newInboxes(nodes *nodes) *inboxes {
@@ -44,7 +44,7 @@ func (s *inboxes) close() {
 	s.failAll(closed())
 }
 
-// add attaches a device from now on.
+// add creates an inbox for a device and schedules its attachment.
 func (s *inboxes) add(device Device) *inbox {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -57,7 +57,7 @@ func (s *inboxes) add(device Device) *inbox {
 	if s.ctx.Err() != nil {
 		added.end(closed())
 	}
-	s.look()
+	s.notify()
 	return added
 }
 
@@ -65,17 +65,17 @@ func (s *inboxes) newInbox(device Device) *inbox {
 	s.lastID++
 	return &inbox{
 		all: s, id: s.lastID, device: device, messages: map[uint64]*Message{},
-		ready: make(chan struct{}, 1), left: make(chan struct{}),
+		ready: make(chan struct{}, 1), ended: make(chan struct{}),
 	}
 }
 
-// say notes that a device has something to say.
-func (s *inboxes) say(of *inbox) {
-	s.due[of] = struct{}{}
-	s.look()
+// markDue schedules the sending of an inbox's commands.
+func (s *inboxes) markDue(i *inbox) {
+	s.due[i] = struct{}{}
+	s.notify()
 }
 
-func (s *inboxes) look() {
+func (s *inboxes) notify() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -96,68 +96,67 @@ func (s *inboxes) isEmpty() bool {
 	return len(s.open) == 0
 }
 
-// run keeps a stream to the leader while there are devices, for as long as the client is open.
+// run maintains a stream to the leader whenever there are devices, until the client is closed.
 func (s *inboxes) run() {
-	pause, until := s.nodes.pacing(), time.Now().Add(s.nodes.timeout)
+	backOff, deadline := s.nodes.newBackoff(), time.Now().Add(s.nodes.timeout)
 	for s.ctx.Err() == nil {
 		if s.isEmpty() {
 			select {
 			case <-s.wake:
 			case <-s.ctx.Done():
 			}
-			pause, until = s.nodes.pacing(), time.Now().Add(s.nodes.timeout)
+			backOff, deadline = s.nodes.newBackoff(), time.Now().Add(s.nodes.timeout)
 			continue
 		}
-		leader, err := s.nodes.find(s.ctx)
+		leader, err := s.nodes.findLeader(s.ctx)
 		if err == nil {
 			var hasServed bool
 			if hasServed, err = s.stream(leader); hasServed {
-				pause, until = s.nodes.pacing(), time.Now().Add(s.nodes.timeout)
+				backOff, deadline = s.nodes.newBackoff(), time.Now().Add(s.nodes.timeout)
 			}
 			s.nodes.forget(leader)
 		}
-		if !err.repeats() || time.Now().After(until) {
+		if !err.isRetryable() || time.Now().After(deadline) {
 			s.failAll(err)
 		}
-		pause(s.ctx)
+		backOff(s.ctx)
 	}
 }
 
-// stream receives from a node until it does not serve any more. It tells whether a device was attached, and
-// what went wrong.
+// stream receives from a node until the stream fails. It returns whether any device was attached, and the error.
 func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
-	ctx, leave := context.WithCancel(s.ctx)
-	defer leave()
-	ctx, isRelayed := s.nodes.through(ctx, at)
+	ctx, cancel := context.WithCancel(s.ctx)
+	defer cancel()
+	ctx, isRelayed := s.nodes.withRelay(ctx, at)
 	stream, err := kvraftv1.NewMessageServiceClient(at.conn).ReceiveMessages(ctx)
 	if err != nil {
-		return false, failed(err, at.address, false)
+		return false, rpcError(err, at.address, false)
 	}
 	s.mu.Lock()
 	s.attach, s.due = nil, map[*inbox]struct{}{}
 	for _, each := range s.open {
 		s.attach = append(s.attach, each)
 	}
-	s.look()
+	s.notify()
 	s.mu.Unlock()
-	began := time.Now()
-	var heard atomic.Int64 // since began
+	start := time.Now()
+	var lastResponse atomic.Int64 // time of the last response, relative to start
 	defer s.nodes.onStall(at, func() {
-		if time.Since(began)-time.Duration(heard.Load()) >= receiveSilence {
-			leave()
+		if time.Since(start)-time.Duration(lastResponse.Load()) >= receiveSilence {
+			cancel()
 		}
 	})()
 	if isRelayed {
-		go s.leaveRelay(ctx, at, leave)
+		go s.leaveRelay(ctx, at, cancel)
 	}
-	sent := make(chan struct{})
-	defer func() { leave(); <-sent }() // what it takes next belongs to the next stream
+	senderDone := make(chan struct{})
+	defer func() { cancel(); <-senderDone }() // the sender must not take commands meant for the next stream
 	go func() {
-		defer close(sent)
+		defer close(senderDone)
 		for ctx.Err() == nil {
 			if commands := s.commands(); commands != nil {
 				if stream.Send(&kvraftv1.ReceiveMessagesRequest{Commands: commands}) != nil {
-					return // what is received says why
+					return // Recv reports the cause
 				}
 				continue
 			}
@@ -170,23 +169,23 @@ func (s *inboxes) stream(at *node) (hasServed bool, _ *Error) {
 	for {
 		response, err := stream.Recv()
 		if err != nil {
-			return hasServed, broken(err, at.address)
+			return hasServed, readError(err, at.address)
 		}
-		heard.Store(int64(time.Since(began)))
+		lastResponse.Store(int64(time.Since(start)))
 		for _, event := range response.Events {
 			hasServed = hasServed || event.GetAttached() != nil
-			if moved := s.take(event); moved != nil {
-				return hasServed, moved
+			if failure := s.handleEvent(event); failure != nil {
+				return hasServed, failure
 			}
 		}
 	}
 }
 
 // leaveRelay ends a relayed stream once the leader is reachable.
-func (s *inboxes) leaveRelay(ctx context.Context, at *node, leave context.CancelFunc) {
+func (s *inboxes) leaveRelay(ctx context.Context, at *node, cancel context.CancelFunc) {
 	for sleep(ctx, receiveSilence) {
 		if s.nodes.isDirect(at) && !s.hasWorkers() {
-			leave()
+			cancel()
 		}
 	}
 }
@@ -203,7 +202,7 @@ func (s *inboxes) hasWorkers() bool {
 	return false
 }
 
-// commands returns what is to be said next; nil: nothing.
+// commands returns the commands of the next frame, or nil.
 func (s *inboxes) commands() []*kvraftv1.ReceiveCommand {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -227,27 +226,27 @@ func (s *inboxes) commands() []*kvraftv1.ReceiveCommand {
 	return found
 }
 
-// take gives an event to its device. It returns an error if this node does not serve any more.
-func (s *inboxes) take(event *kvraftv1.ReceiveEvent) *Error {
+// handleEvent passes an event to its inbox. It returns an error if the stream must fail over.
+func (s *inboxes) handleEvent(event *kvraftv1.ReceiveEvent) *Error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	to := s.open[event.AttachmentId]
-	if to == nil {
+	target := s.open[event.AttachmentId]
+	if target == nil {
 		return nil
 	}
 	end := event.GetClosed()
 	if end == nil {
-		to.take(event)
+		target.handleEvent(event)
 		return nil
 	}
-	failure := told(end.Code, end.Reason, end.Message, false)
+	failure := itemError(end.Code, end.Reason, end.Message, false)
 	switch {
-	case failure.repeats():
+	case failure.isRetryable():
 		return failure
 	case failure.Code == codes.OK:
-		to.end(nil) // it was detached
+		target.end(nil) // it was detached
 	default:
-		to.end(failure)
+		target.end(failure)
 	}
 	return nil
 }

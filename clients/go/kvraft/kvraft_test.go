@@ -12,18 +12,18 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// What becomes of it on nodes that fail is proven by tests/clients of the repository.
+// Behavior under node failures is tested in tests/clients.
 
 func TestRequestIsEncodedAsItsWriteCommand(t *testing.T) {
 	put := &kvraftv1.PutRequest{Key: []byte("a"), Value: []byte("1")}
 	erase := &kvraftv1.EraseUserRequest{UserId: "bob"}
-	ofUser := &kvraftv1.UserDataCommand{Command: &kvraftv1.UserDataCommand_EraseUser{EraseUser: erase}}
+	userData := &kvraftv1.UserDataCommand{Command: &kvraftv1.UserDataCommand_EraseUser{EraseUser: erase}}
 	for _, each := range []struct {
 		request proto.Message
 		command *kvraftv1.WriteCommand
 	}{
 		{put, &kvraftv1.WriteCommand{Command: &kvraftv1.WriteCommand_Put{Put: put}}},
-		{erase, &kvraftv1.WriteCommand{Command: &kvraftv1.WriteCommand_UserData{UserData: ofUser}}},
+		{erase, &kvraftv1.WriteCommand{Command: &kvraftv1.WriteCommand_UserData{UserData: userData}}},
 	} {
 		found := &kvraftv1.WriteCommand{}
 		if err := proto.Unmarshal(newCall(each.request, &kvraftv1.PutResponse{}).command, found); err != nil {
@@ -36,8 +36,8 @@ func TestRequestIsEncodedAsItsWriteCommand(t *testing.T) {
 }
 
 func TestRequestWithItsOwnIDBypassesThePipeline(t *testing.T) {
-	numbered := &kvraftv1.PutRequest{RequestId: &kvraftv1.RequestId{IdempotencyKey: []byte("0123456789abcdef")}}
-	if newCall(numbered, &kvraftv1.PutResponse{}) != nil {
+	withID := &kvraftv1.PutRequest{RequestId: &kvraftv1.RequestId{IdempotencyKey: []byte("0123456789abcdef")}}
+	if newCall(withID, &kvraftv1.PutResponse{}) != nil {
 		t.Error("the pipeline would refuse it")
 	}
 }
@@ -51,36 +51,36 @@ func TestOnlyDeliveredMessagesAreAcknowledged(t *testing.T) {
 	for _, seq := range []uint64{1, 2, 4} {
 		i.messages[seq].AckSoon()
 	}
-	said := i.commands()[0].GetAcknowledge()
-	if said.ThroughSeq != 2 || len(said.Seqs) != 1 || said.Seqs[0] != 4 {
-		t.Error("3 would go along", said)
+	ack := i.commands()[0].GetAcknowledge()
+	if ack.ThroughSeq != 2 || len(ack.Seqs) != 1 || ack.Seqs[0] != 4 {
+		t.Error("3 must not be acknowledged", ack)
 	}
-	// Nothing of it was confirmed when the stream broke. 1 is gone, and 2 comes again.
+	// The stream broke before any ack was confirmed. 1 has left the queue, and 2 is redelivered.
 	first := i.messages[1]
 	i.attach()
 	attached := &kvraftv1.ReceiveEvent_Attached_{Attached: &kvraftv1.ReceiveEvent_Attached{AckFloor: 1}}
-	i.take(&kvraftv1.ReceiveEvent{Event: attached})
+	i.handleEvent(&kvraftv1.ReceiveEvent{Event: attached})
 	if len(i.commands()) != 0 {
 		t.Error("this attachment has delivered nothing yet")
 	}
 	i.deliver(&kvraftv1.Delivery{Seq: 2})
-	if said := i.commands()[0].GetAcknowledge(); said.ThroughSeq != 2 || said.Seqs != nil {
-		t.Error(said)
+	if ack := i.commands()[0].GetAcknowledge(); ack.ThroughSeq != 2 || ack.Seqs != nil {
+		t.Error(ack)
 	}
 	select {
 	case <-first.done:
 	default:
-		t.Error("1 is acknowledged")
+		t.Error("the acknowledgement of 1 was not confirmed")
 	}
 	if len(i.waiting) != 4 {
-		t.Error("2 was handed out again")
+		t.Error("2 was delivered to the application twice")
 	}
 }
 
 func TestErrorMatchesItsReasonAndContextError(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	var err error = late(ctx, &Error{Reason: NoLeader, Message: "nobody leads"}, true)
+	var err error = contextError(ctx, &Error{Reason: NoLeader, Message: "no leader"}, true)
 	if !errors.Is(err, NoLeader) || !errors.Is(err, context.Canceled) || errors.Is(err, LeaseLost) {
 		t.Error(err)
 	}
@@ -92,7 +92,7 @@ func TestErrorMatchesItsReasonAndContextError(t *testing.T) {
 func TestEqualFailuresCompareEqual(t *testing.T) {
 	stale := func(devices string) Error {
 		metadata := map[string]string{"extra_devices": devices}
-		return *ofBatch(&kvraftv1.PipelineError{Reason: string(DeviceListStale), Metadata: metadata})
+		return *batchError(&kvraftv1.PipelineError{Reason: string(DeviceListStale), Metadata: metadata})
 	}
 	first := stale("phone")
 	runtime.GC()
@@ -104,8 +104,8 @@ func TestEqualFailuresCompareEqual(t *testing.T) {
 	}
 }
 
-func TestAnErrorFromTheClientItselfHasEmptyMetadata(t *testing.T) {
-	for _, err := range []*Error{late(context.Background(), nil, false), failed(errors.New("reset"), "node", true)} {
+func TestClientSideErrorHasEmptyMetadata(t *testing.T) {
+	for _, err := range []*Error{contextError(context.Background(), nil, false), rpcError(errors.New("reset"), "node", true)} {
 		if len(err.Metadata) != 0 {
 			t.Error(err.Metadata)
 		}

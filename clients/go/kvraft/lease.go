@@ -21,7 +21,7 @@ type Lease struct {
 	done   chan struct{}
 
 	mu     sync.Mutex
-	sent   time.Time // when the last renewal that was answered left
+	sent   time.Time // when the last successful renewal was sent
 	isOver bool
 	err    error
 }
@@ -34,7 +34,7 @@ func (c *Client) Hold(ctx context.Context, ttl time.Duration) (*Lease, error) {
 		return nil, err
 	}
 	lease := &Lease{ID: granted.Lease.LeaseId, client: c, ttl: ttl, done: make(chan struct{}), sent: sent}
-	go lease.keep()
+	go lease.keepAlive()
 	return lease, nil
 }
 
@@ -46,7 +46,7 @@ func (l *Lease) Done() <-chan struct{} { return l.done }
 func (l *Lease) Err() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.isOver && l.left() <= 0 {
+	if !l.isOver && l.remainingLocked() <= 0 {
 		l.end(leaseLost("the lease was not renewed in time"))
 	}
 	return l.err
@@ -68,9 +68,10 @@ func (l *Lease) Release(ctx context.Context) error {
 	return err
 }
 
-// left returns how long the lease is certain to live: less a thousandth, by which clocks may differ. The wall
-// clock goes on while the machine sleeps, the other one is never set; what is further counts.
-func (l *Lease) left() time.Duration {
+// remainingLocked returns how long the lease is guaranteed to last, allowing 0.1% for clock drift. It uses the
+// larger elapsed time of two clocks: the wall clock advances during suspend, and the monotonic clock is never
+// reset.
+func (l *Lease) remainingLocked() time.Duration {
 	now := time.Now()
 	return l.ttl - l.ttl/1000 - max(now.Sub(l.sent), now.Round(0).Sub(l.sent.Round(0)))
 }
@@ -86,9 +87,9 @@ func (l *Lease) end(err error) {
 	}
 }
 
-// keep renews the lease after each third of its time. An attempt that is not answered within a sixth goes on,
-// and another one begins beside it, at the next node.
-func (l *Lease) keep() {
+// keepAlive renews the lease every third of its TTL. If an attempt gets no response within a sixth of the TTL, a
+// concurrent one starts at the next node.
+func (l *Lease) keepAlive() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	results := make(chan bool, 64)
@@ -116,13 +117,13 @@ func (l *Lease) keep() {
 func (l *Lease) remaining() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.left()
+	return l.remainingLocked()
 }
 
-// renew makes one attempt, which may take as long as the lease lives.
+// renew makes one renewal attempt, with the TTL as its timeout.
 func (l *Lease) renew(ctx context.Context, at *node) bool {
-	leaving := time.AfterFunc(l.ttl/6, func() { l.client.nodes.leave(at) })
-	defer leaving.Stop()
+	failover := time.AfterFunc(l.ttl/6, func() { l.client.nodes.failOver(at) })
+	defer failover.Stop()
 	ctx, cancel := context.WithTimeout(ctx, l.ttl)
 	defer cancel()
 	sent := time.Now()
@@ -136,11 +137,11 @@ func (l *Lease) renew(ctx context.Context, at *node) bool {
 		}
 		return true
 	}
-	failure := failed(err, at.address, true)
+	failure := rpcError(err, at.address, true)
 	if failure.Reason == LeaseNotFound {
 		l.end(leaseLost("the lease has expired or was revoked"))
-	} else if failure.repeats() {
-		l.client.nodes.leave(at)
+	} else if failure.isRetryable() {
+		l.client.nodes.failOver(at)
 	}
 	return false
 }

@@ -29,8 +29,8 @@ func (c *Client) Lock(ctx context.Context, name string, ttl time.Duration) (*Loc
 		return nil, err
 	}
 	lock := &Lock{Lease: lease, Key: fmt.Appendf(nil, "kvraft/lock/%s\x00%016x", name, lease.ID)}
-	if err = lock.enter(ctx, len(lock.Key)-16); err != nil {
-		// Make way, also where the context has ended.
+	if err = lock.acquire(ctx, len(lock.Key)-16); err != nil {
+		// Leave the queue, even if the context is done.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.nodes.timeout)
 		defer cancel()
 		_ = lease.Release(ctx)
@@ -39,9 +39,8 @@ func (c *Client) Lock(ctx context.Context, name string, ttl time.Duration) (*Loc
 	return lock, nil
 }
 
-// enter takes a place at the end of the queue, whose keys begin with so many bytes, and waits until it is the
-// first.
-func (l *Lock) enter(ctx context.Context, prefix int) error {
+// acquire joins the queue of waiters and blocks until it is first. prefix is the length of the queue's key prefix.
+func (l *Lock) acquire(ctx context.Context, prefix int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -51,50 +50,50 @@ func (l *Lock) enter(ctx context.Context, prefix int) error {
 		case <-ctx.Done():
 		}
 	}()
-	taken, err := l.client.KV.CompareAndSet(ctx, &kvraftv1.CompareAndSetRequest{
+	created, err := l.client.KV.CompareAndSet(ctx, &kvraftv1.CompareAndSetRequest{
 		Key: l.Key, LeaseId: l.ID, Update: &kvraftv1.CompareAndSetRequest_Value{Value: []byte{}},
 	})
 	if err != nil {
 		return err
 	}
-	l.FencingToken = taken.Header.Revision
+	l.FencingToken = created.Header.Revision
 	for {
-		before, revision, err := l.before(ctx, l.Key[:prefix])
-		if err != nil || before == nil {
+		ahead, revision, err := l.predecessor(ctx, l.Key[:prefix])
+		if err != nil || ahead == nil {
 			return err
 		}
-		gone := &kvraftv1.WatchCreate{
-			Range:         &kvraftv1.KeyRange{Start: before, End: append(before, 0)},
+		deletion := &kvraftv1.WatchCreate{
+			Range:         &kvraftv1.KeyRange{Start: ahead, End: append(ahead, 0)},
 			StartRevision: revision + 1,
 			Exclude:       []kvraftv1.EventKind{kvraftv1.EventKind_EVENT_KIND_PUT},
 		}
-		for _, err := range l.client.Watch(ctx, gone) {
+		for _, err := range l.client.Watch(ctx, deletion) {
 			if lost := l.Err(); lost != nil {
 				return lost
 			}
 			if err != nil && !errors.Is(err, Compacted) {
 				return err
 			}
-			break // it is gone, or so much has happened that only another look can tell
+			break // the predecessor was deleted, or the history was compacted: read the queue again
 		}
 	}
 }
 
-// before returns the key of the place right before this one, or nil if this is the first, and the revision at
-// which it is.
-func (l *Lock) before(ctx context.Context, prefix []byte) (key []byte, revision uint64, err error) {
+// predecessor returns the key of the waiter just ahead of this one, or nil if there is none, and the revision of
+// the read.
+func (l *Lock) predecessor(ctx context.Context, prefix []byte) (key []byte, revision uint64, err error) {
 	var newest uint64
-	isThere := false
+	isQueued := false
 	request := &kvraftv1.RangeRequest{Range: &kvraftv1.KeyRange{Prefix: prefix}, PageSize: 1000, KeysOnly: true}
 	for {
 		page, err := l.client.KV.Range(ctx, request)
 		if err != nil {
 			return nil, 0, err
 		}
-		for _, place := range page.Kvs {
-			isThere = isThere || place.CreateRevision == l.FencingToken
-			if place.CreateRevision < l.FencingToken && place.CreateRevision > newest {
-				key, newest = place.Key, place.CreateRevision
+		for _, waiter := range page.Kvs {
+			isQueued = isQueued || waiter.CreateRevision == l.FencingToken
+			if waiter.CreateRevision < l.FencingToken && waiter.CreateRevision > newest {
+				key, newest = waiter.Key, waiter.CreateRevision
 			}
 		}
 		if revision == 0 {
@@ -107,7 +106,7 @@ func (l *Lock) before(ctx context.Context, prefix []byte) (key []byte, revision 
 	if err := l.Err(); err != nil {
 		return nil, 0, err
 	}
-	if !isThere {
+	if !isQueued {
 		return nil, 0, leaseLost("the lease was lost before the lock was acquired")
 	}
 	return key, revision, nil

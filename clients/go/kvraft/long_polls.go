@@ -10,7 +10,7 @@ import (
 // waitMax is the longest wait that a node accepts.
 const waitMax = time.Minute
 
-// waitField returns the wait of a long poll, or nil if the request is none.
+// waitField returns the wait of a long poll, or nil for any other request.
 func waitField(request any) *durationpb.Duration {
 	if poll, ok := request.(interface{ GetWait() *durationpb.Duration }); ok {
 		return poll.GetWait()
@@ -25,7 +25,7 @@ func waitOf(request any) time.Duration {
 
 // withWaitUntil returns a long poll with the rest of its wait, for a retry. One with a request ID must not change.
 func withWaitUntil(request any, end time.Time) any {
-	if waitOf(request) == 0 || isNumbered(request) {
+	if waitOf(request) == 0 || hasRequestID(request) {
 		return request
 	}
 	retry, rest := proto.Clone(request.(proto.Message)), durationpb.New(max(0, time.Until(end)))

@@ -15,7 +15,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// slowPulls fails its first call, and records what the second one may take.
+// slowPulls fails its first call, and records the wait and the timeout of the second.
 type slowPulls struct {
 	kvraftv1.UnimplementedMessageServiceServer
 	calls      atomic.Int32
@@ -57,7 +57,7 @@ func TestEachAttemptOfALongPollOutlastsItsWait(t *testing.T) {
 	}
 	wait, left := time.Duration(pulls.wait.Load()), time.Duration(pulls.left.Load())
 	if wait < 10*time.Second || wait >= 20*time.Second || left <= wait {
-		t.Errorf("the retry waits %v and may take %v", wait, left)
+		t.Errorf("the retry has a wait of %v and a timeout of %v", wait, left)
 	}
 	if request.Wait.AsDuration() != 20*time.Second {
 		t.Error("the caller's request has changed")
@@ -84,7 +84,7 @@ func (n *oldNode) serve(_ any, stream grpc.ServerStream) error {
 	return stream.SendMsg(&kvraftv1.PullMessagesResponse{})
 }
 
-func TestALongPollLeavesAHungNode(t *testing.T) {
+func TestLongPollFailsOverFromAHungNode(t *testing.T) {
 	var endpoints []string
 	for _, each := range []*oldNode{{hangs: true}, {}} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")

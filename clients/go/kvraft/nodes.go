@@ -20,9 +20,9 @@ import (
 
 const (
 	messageBytesMax = 4<<20 + 64<<10
-	pauseMin        = 50 * time.Millisecond
-	pauseMax        = time.Second
-	askTimeout      = time.Second
+	backoffMin      = 50 * time.Millisecond
+	backoffMax      = time.Second
+	controlTimeout  = time.Second
 	electionTimeout = 2 * time.Second
 	recheckInterval = 5 * time.Second // between attempts to reach the leader, while a follower relays
 
@@ -37,20 +37,20 @@ type node struct {
 	monitor monitor
 }
 
-// nodes are the endpoints that the client was given. One of them is used for as long as it works: the leader,
-// if it is among them.
+// nodes manages the connections to the cluster. The client uses one endpoint until it fails, and prefers the leader
+// if that is an endpoint.
 type nodes struct {
-	given   []*node
-	timeout time.Duration
-	options []grpc.DialOption
+	endpoints []*node
+	timeout   time.Duration
+	options   []grpc.DialOption
 
-	mu     sync.Mutex
-	used   int
-	leader *node            // nil: not known
-	term   uint64           // in which it was found to lead
-	relay  *node            // a follower that relays calls, while the leader is unreachable
-	asked  time.Time        // when a follower was last asked where the leader is
-	others map[string]*node // leaders that were not given, by address
+	mu            sync.Mutex
+	used          int
+	leader        *node            // nil if unknown
+	term          uint64           // the leader's term
+	relay         *node            // a follower that relays calls, while the leader is unreachable
+	lastDiscovery time.Time        // when a follower was last asked for the leader's address
+	others        map[string]*node // leaders that are not endpoints, by address
 }
 
 func connect(config Config) (*nodes, error) {
@@ -61,7 +61,7 @@ func connect(config Config) (*nodes, error) {
 			n.close()
 			return nil, err
 		}
-		n.given = append(n.given, found)
+		n.endpoints = append(n.endpoints, found)
 	}
 	return n, nil
 }
@@ -70,7 +70,7 @@ func dialOptions(config Config) []grpc.DialOption {
 	options := []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithNoProxy(),
-		grpc.WithDisableRetry(), // what may be repeated is decided here
+		grpc.WithDisableRetry(), // this package decides what is safe to retry
 		grpc.WithDisableServiceConfig(),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
 			Time: 10 * time.Second, Timeout: 5 * time.Second, PermitWithoutStream: true,
@@ -88,7 +88,7 @@ func dialOptions(config Config) []grpc.DialOption {
 		),
 	}
 	if config.TLS != nil {
-		options = append(options, grpc.WithTransportCredentials(encrypted(config.TLS)))
+		options = append(options, grpc.WithTransportCredentials(reloadingTLS(config.TLS)))
 	}
 	if config.Token != nil {
 		options = append(options, grpc.WithPerRPCCredentials(token{config.Token, config.isLocal()}))
@@ -104,7 +104,7 @@ func (n *nodes) dial(address string) (*node, error) {
 func (n *nodes) close() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, each := range n.given {
+	for _, each := range n.endpoints {
 		each.conn.Close()
 	}
 	for _, each := range n.others {
@@ -112,23 +112,23 @@ func (n *nodes) close() {
 	}
 }
 
-// current returns the node to ask.
+// current returns the endpoint in use.
 func (n *nodes) current() *node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.given[n.used]
+	return n.endpoints[n.used]
 }
 
-// leave notes that a node does not work: the next one, unless another call has left it already.
-func (n *nodes) leave(left *node) {
-	n.forget(left)
+// failOver moves from a failed node to the next endpoint, unless another call has already done so.
+func (n *nodes) failOver(failedNode *node) {
+	n.forget(failedNode)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.given[n.used] == left {
-		n.used = (n.used + 1) % len(n.given)
+	if n.endpoints[n.used] == failedNode {
+		n.used = (n.used + 1) % len(n.endpoints)
 	}
-	if left.conn.GetState() == connectivity.Connecting {
-		for _, each := range n.given { // all may be distant, and one handshake after another takes too long
+	if failedNode.conn.GetState() == connectivity.Connecting {
+		for _, each := range n.endpoints { // all may have high latency, and sequential handshakes take too long
 			each.conn.Connect()
 		}
 	}
@@ -146,44 +146,44 @@ func (n *nodes) forget(leader *node) {
 	}
 }
 
-// hear takes from an answer who leads. A follower that names another node is asked where that is, at most
-// once in a second.
-func (n *nodes) hear(header *kvraftv1.ResponseHeader, at *node) {
+// observe learns the leader from a response header. If a follower names another leader, it is asked for the
+// address, at most once per second.
+func (n *nodes) observe(header *kvraftv1.ResponseHeader, at *node) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch {
 	case header.LeaderId == 0 || header.Term < n.term:
 	case header.LeaderId == header.MemberId:
 		n.leader, n.term, n.relay = at, header.Term, nil
-	case (n.leader == nil || header.Term > n.term) && time.Since(n.asked) > time.Second:
-		n.asked = time.Now()
-		go n.ask(context.Background(), at)
+	case (n.leader == nil || header.Term > n.term) && time.Since(n.lastDiscovery) > time.Second:
+		n.lastDiscovery = time.Now()
+		go n.discover(context.Background(), at)
 	}
 }
 
-// better returns whether another of the given nodes leads than this one.
-func (n *nodes) better(used *node) bool {
+// hasBetter reports whether the leader is an endpoint other than this node.
+func (n *nodes) hasBetter(used *node) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.leader != nil && n.leader != used && n.others[n.leader.address] == nil
 }
 
-// follow goes to the leader, if it is another of the given nodes than the one in use.
-func (n *nodes) follow() bool {
+// switchToLeader selects the leader if it is an endpoint, and reports whether the selection changed.
+func (n *nodes) switchToLeader() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for number, each := range n.given {
-		if each == n.leader && number != n.used {
-			n.used = number
+	for index, each := range n.endpoints {
+		if each == n.leader && index != n.used {
+			n.used = index
 			return true
 		}
 	}
 	return false
 }
 
-// ask returns and notes the leader that a node names, if that responds too. Otherwise canRelay reports whether
-// the node has a leader.
-func (n *nodes) ask(ctx context.Context, at *node) (leader *node, canRelay bool, _ *Error) {
+// discover returns and records the leader that a node names, provided that the leader responds. Otherwise canRelay
+// reports whether the node has a leader.
+func (n *nodes) discover(ctx context.Context, at *node) (leader *node, canRelay bool, _ *Error) {
 	status, err := at.status(ctx)
 	if status == nil {
 		return nil, false, err
@@ -208,15 +208,15 @@ func (n *nodes) ask(ctx context.Context, at *node) (leader *node, canRelay bool,
 func (n *nodes) isDirect(relay *node) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.leader == nil && time.Since(n.asked) > recheckInterval {
-		n.asked = time.Now()
-		go n.ask(context.Background(), relay)
+	if n.leader == nil && time.Since(n.lastDiscovery) > recheckInterval {
+		n.lastDiscovery = time.Now()
+		go n.discover(context.Background(), relay)
 	}
 	return n.leader != nil
 }
 
-// through returns the context for a call to a node that find has returned, and whether that node relays it.
-func (n *nodes) through(ctx context.Context, at *node) (context.Context, bool) {
+// withRelay returns the context for a call to a node that findLeader returned, and whether that node is a relay.
+func (n *nodes) withRelay(ctx context.Context, at *node) (context.Context, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if at != n.relay {
@@ -242,7 +242,7 @@ func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
 		return nil
 	}
 	leader := n.others[address]
-	for _, each := range n.given {
+	for _, each := range n.endpoints {
 		if each.address == address {
 			leader = each
 		}
@@ -257,14 +257,14 @@ func (n *nodes) leaderOf(status *kvraftv1.StatusResponse, at *node) *node {
 	return leader
 }
 
-// status returns what a node knows of a cluster that has a leader; nil: nothing, or not in time.
+// status returns a node's status. It returns nil if the call fails or the node knows no leader.
 func (at *node) status(ctx context.Context) (*kvraftv1.StatusResponse, *Error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, controlTimeout)
 	defer cancel()
 	ctx = metadata.AppendToOutgoingContext(ctx, findLeaderHeader, "1")
 	status, err := kvraftv1.NewClusterServiceClient(at.conn).Status(ctx, &kvraftv1.StatusRequest{})
 	if err != nil {
-		return nil, broken(err, at.address)
+		return nil, readError(err, at.address)
 	}
 	if status.GetHeader().GetLeaderId() == 0 {
 		return nil, nil
@@ -272,8 +272,9 @@ func (at *node) status(ctx context.Context) (*kvraftv1.StatusResponse, *Error) {
 	return status, nil
 }
 
-// find returns the leader, or a follower that relays to it. While there is no leader, it waits for an election.
-func (n *nodes) find(ctx context.Context) (*node, *Error) {
+// findLeader returns the leader, or a follower that relays to it. While there is no leader, it waits for an
+// election.
+func (n *nodes) findLeader(ctx context.Context) (*node, *Error) {
 	n.mu.Lock()
 	leader, relay := n.leader, n.relay
 	n.mu.Unlock()
@@ -284,11 +285,11 @@ func (n *nodes) find(ctx context.Context) (*node, *Error) {
 		n.isDirect(relay)
 		return relay, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, electionTimeout+askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, electionTimeout+controlTimeout)
 	defer cancel()
 	var rejection atomic.Pointer[Error] // not final yet: a lagging node may not know a new token
-	relays := make(chan *node, len(n.given))
-	leader = n.first(func(each *node) *node {
+	relays := make(chan *node, len(n.endpoints))
+	leader = n.race(func(each *node) *node {
 		found, canRelay, err := n.probe(ctx, each)
 		if canRelay {
 			relays <- each
@@ -324,36 +325,35 @@ func (n *nodes) probe(ctx context.Context, at *node) (leader *node, canRelay boo
 	if err = at.read(ctx, electionTimeout); err != nil {
 		return nil, false, err
 	}
-	leader, canRelay, err = n.ask(ctx, at)
+	leader, canRelay, err = n.discover(ctx, at)
 	if err != nil && err.Code == codes.PermissionDenied {
 		return at, false, nil // only a gateway's policy forbids Status, and a gateway routes to the leader itself
 	}
 	return leader, canRelay, err
 }
 
-// first asks all given nodes at the same time, and returns the first node that one of them leads to; nil:
-// none.
-func (n *nodes) first(ask func(*node) *node) *node {
-	answers := make(chan *node, len(n.given))
-	for _, each := range n.given {
-		go func() { answers <- ask(each) }()
+// race runs query on all endpoints concurrently, and returns the first non-nil result, or nil.
+func (n *nodes) race(query func(*node) *node) *node {
+	results := make(chan *node, len(n.endpoints))
+	for _, each := range n.endpoints {
+		go func() { results <- query(each) }()
 	}
-	for range n.given {
-		if found := <-answers; found != nil {
+	for range n.endpoints {
+		if found := <-results; found != nil {
 			return found
 		}
 	}
 	return nil
 }
 
-// pacing returns what a call waits for after each failure: once in each round over all nodes a while, which
-// grows. It returns false if the context has ended.
-func (n *nodes) pacing() func(context.Context) bool {
+// newBackoff returns a function to call after each failure. It sleeps once per round over the endpoints, with
+// exponential backoff and jitter, and returns false if the context is done.
+func (n *nodes) newBackoff() func(context.Context) bool {
 	failures := 0
 	return func(ctx context.Context) bool {
 		failures++
-		if failures%len(n.given) == 0 {
-			longest := min(pauseMax, pauseMin<<min(failures/len(n.given)-1, 5))
+		if failures%len(n.endpoints) == 0 {
+			longest := min(backoffMax, backoffMin<<min(failures/len(n.endpoints)-1, 5))
 			sleep(ctx, longest/2+rand.N(longest/2))
 		}
 		return ctx.Err() == nil

@@ -14,23 +14,22 @@ import (
 
 const commandBytesMax = 4 << 20
 
-// pipeline carries the calls of a client: all that wait together, over one stream, to the leader if that is
-// among the nodes. What may have been applied when a stream ends goes out again over the next one, under its
-// number.
+// pipeline sends a client's calls in batches over one stream, to the leader if that is an endpoint. When the stream
+// ends, batches that may have been applied are resent on the next one with the same request ID.
 type pipeline struct {
 	nodes *nodes
 	ctx   context.Context
 	stop  context.CancelFunc
-	begin sync.Once
-	wake  chan struct{} // has something when there may be a batch to send
+	start sync.Once
+	wake  chan struct{} // signaled when there may be a batch to send
 
 	mu            sync.Mutex
 	batches       batches
 	isRegistering bool
-	isLeaving     bool        // what is under way is finished, and nothing new is begun
-	isAwaiting    bool        // an answer
-	silence       *time.Timer // runs meanwhile, and ends the stream
-	failure       *Error      // the last one
+	isDraining    bool        // batches in flight finish, and no new ones are sent
+	isAwaiting    bool        // a response is outstanding
+	silence       *time.Timer // ends the stream if that response is overdue
+	failure       *Error      // the most recent failure
 }
 
 func newPipeline(nodes *nodes) *pipeline {
@@ -38,39 +37,39 @@ func newPipeline(nodes *nodes) *pipeline {
 	return &pipeline{nodes: nodes, ctx: ctx, stop: stop, wake: make(chan struct{}, 1)}
 }
 
-// do returns when a call is answered, or its time is up.
+// do queues a call, and blocks until it completes or its context is done.
 func (p *pipeline) do(ctx context.Context, c *call) error {
 	if len(c.command) > commandBytesMax {
 		return newError(MessageTooLarge, codes.ResourceExhausted, "the request exceeds the limit of 4 MiB")
 	}
 	c.deadline, _ = ctx.Deadline() // Invoke has set one
 	c.timeout = time.Until(c.deadline)
-	p.begin.Do(func() { go p.run() })
+	p.start.Do(func() { go p.run() })
 	p.mu.Lock()
 	if p.ctx.Err() != nil {
 		p.mu.Unlock()
 		return closed()
 	}
-	waiting := p.batches.waiting(c.isWrite())
+	waiting := p.batches.queue(c.isWrite())
 	*waiting = append(*waiting, c)
 	p.mu.Unlock()
-	p.look()
+	p.notify()
 	select {
 	case <-c.done:
 	case <-ctx.Done():
-		if err := p.giveUp(ctx, c); err != nil {
+		if err := p.abandon(ctx, c); err != nil {
 			return err
 		}
 	}
 	if c.err != nil {
 		return c.err
 	}
-	c.take()
+	c.fillReply()
 	return nil
 }
 
-// giveUp lets go of a call whose time is up. It returns nil if the answer was faster.
-func (p *pipeline) giveUp(ctx context.Context, c *call) *Error {
+// abandon gives up a call whose context is done. It returns nil if the call completed first.
+func (p *pipeline) abandon(ctx context.Context, c *call) *Error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	select {
@@ -78,16 +77,16 @@ func (p *pipeline) giveUp(ctx context.Context, c *call) *Error {
 		return nil
 	default:
 	}
-	c.isGone = true
-	maybeApplied := c.isInDoubt || (c.batch != nil && c.batch.isUnknown())
-	if c.batch != nil && !c.batch.isWanted() {
+	c.isFinished = true
+	maybeApplied := c.isInDoubt || (c.batch != nil && c.batch.isInDoubt())
+	if c.batch != nil && !c.batch.hasWaiters() {
 		if c.isWrite() && ctx.Err() == context.DeadlineExceeded {
 			p.batches.limits.of(c.batch.calls[0]).noteTimeout(len(c.batch.calls))
 		}
 		p.batches.drop(c.batch)
-		p.look()
+		p.notify()
 	}
-	return late(ctx, p.failure, maybeApplied)
+	return contextError(ctx, p.failure, maybeApplied)
 }
 
 func (p *pipeline) close() {
@@ -97,9 +96,9 @@ func (p *pipeline) close() {
 	client := p.batches.client
 	p.mu.Unlock()
 	if client != 0 {
-		ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), controlTimeout)
 		defer cancel()
-		// If nobody hears it, the cluster forgets the client when it was idle for long.
+		// Best effort: the cluster also expires idle clients.
 		kvraftv1.NewClientServiceClient(p.nodes.current().conn).UnregisterClient(
 			ctx, &kvraftv1.UnregisterClientRequest{ClientId: client})
 	}
@@ -109,35 +108,35 @@ func closed() *Error {
 	return newError(Closed, codes.Canceled, "the client is closed")
 }
 
-func (p *pipeline) look() {
+func (p *pipeline) notify() {
 	select {
 	case p.wake <- struct{}{}:
 	default:
 	}
 }
 
-// run uses one stream after the other for as long as the client is open.
+// run opens successive streams until the client is closed.
 func (p *pipeline) run() {
-	pause := p.nodes.pacing()
-	for p.isWanted() {
+	backOff := p.nodes.newBackoff()
+	for p.awaitWork() {
 		at := p.nodes.current()
 		if p.stream(at) {
-			pause = p.nodes.pacing()
+			backOff = p.nodes.newBackoff()
 		}
-		if !p.nodes.follow() {
-			p.nodes.leave(at)
-			pause(p.ctx)
+		if !p.nodes.switchToLeader() {
+			p.nodes.failOver(at)
+			backOff(p.ctx)
 		}
 	}
 }
 
-// isWanted waits until there is something to do. It returns false when the client is closed.
-func (p *pipeline) isWanted() bool {
+// awaitWork blocks until a call is pending. It returns false once the client is closed.
+func (p *pipeline) awaitWork() bool {
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
-		isWanted := p.batches.isWanted()
+		hasWaiters := p.batches.hasWaiters()
 		p.mu.Unlock()
-		if isWanted {
+		if hasWaiters {
 			return true
 		}
 		select {
@@ -148,34 +147,34 @@ func (p *pipeline) isWanted() bool {
 	return false
 }
 
-// stream sends batches to a node until the stream ends or is left, and tells whether any was answered.
+// stream sends batches to a node until the stream ends, and reports whether any batch succeeded.
 func (p *pipeline) stream(at *node) (hasServed bool) {
-	ctx, leave := context.WithCancel(p.ctx)
-	defer leave()
+	ctx, cancel := context.WithCancel(p.ctx)
+	defer cancel()
 	stream, err := kvraftv1.NewPipelineServiceClient(at.conn).Pipeline(ctx)
 	if err != nil {
-		p.note(failed(err, at.address, false))
+		p.recordFailure(rpcError(err, at.address, false))
 		return false
 	}
 	p.mu.Lock()
-	p.isLeaving, p.isAwaiting = false, false
+	p.isDraining, p.isAwaiting = false, false
 	p.batches.restart()
-	p.silence = time.AfterFunc(time.Hour, leave)
+	p.silence = time.AfterFunc(time.Hour, cancel)
 	defer p.silence.Stop()
 	p.mu.Unlock()
 	var failure *Error
 	var receiver sync.WaitGroup
 	receiver.Go(func() {
-		defer leave()
+		defer cancel()
 		for {
 			response, err := stream.Recv()
 			if err != nil {
-				failure = failed(err, at.address, true)
-				p.note(failure)
+				failure = rpcError(err, at.address, true)
+				p.recordFailure(failure)
 				return
 			}
 			hasServed = hasServed || response.Error == nil
-			if p.take(response, at) {
+			if p.handleResponse(response, at) {
 				return
 			}
 		}
@@ -188,14 +187,14 @@ func (p *pipeline) stream(at *node) (hasServed bool) {
 	return hasServed
 }
 
-// settle handles the status that ended a stream. Whatever it says, writes in flight may have been applied,
+// settle handles the status that ended a stream. Regardless of the status, writes in flight may have been applied,
 // unless the node read nothing.
 func (p *pipeline) settle(failure *Error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if failure.isUnread {
-		for _, each := range p.batches.underWay {
-			each.isOpen = false
+		for _, each := range p.batches.inFlight {
+			each.isPending = false
 		}
 	}
 	if failure.Code == codes.Unauthenticated || failure.Code == codes.PermissionDenied {
@@ -205,11 +204,11 @@ func (p *pipeline) settle(failure *Error) {
 	}
 }
 
-// note keeps what went wrong, for callers whose time is up.
-func (p *pipeline) note(failure *Error) {
+// recordFailure saves a failure for the errors of calls that later time out.
+func (p *pipeline) recordFailure(failure *Error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if failure.Code != codes.Canceled { // the client itself has left
+	if failure.Code != codes.Canceled { // Canceled means that the client closed the stream
 		p.failure = failure
 	}
 }
@@ -218,21 +217,21 @@ func (p *pipeline) send(ctx context.Context, stream grpc.ClientStream) {
 	for ctx.Err() == nil {
 		if next := p.next(); next != nil {
 			if stream.SendMsg(next) != nil {
-				return // what is received says why
+				return // Recv reports the cause
 			}
 			continue
 		}
 		select {
 		case <-p.wake:
-			p.letJoin()
+			p.coalesce()
 		case <-ctx.Done():
 		}
 	}
 }
 
-// letJoin waits until no more calls come: those who were answered together call again together, and are to
-// travel together again.
-func (p *pipeline) letJoin() {
+// coalesce yields until the queues stop growing. Callers that got their responses together send their next calls
+// together, and should share a batch again.
+func (p *pipeline) coalesce() {
 	for before, waiting := -1, 0; before != waiting; {
 		runtime.Gosched()
 		p.mu.Lock()
@@ -241,7 +240,7 @@ func (p *pipeline) letJoin() {
 	}
 }
 
-// next returns what is to be sent now; nil: nothing.
+// next returns the request to send now, or nil.
 func (p *pipeline) next() *kvraftv1.PipelineRequest {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -249,7 +248,7 @@ func (p *pipeline) next() *kvraftv1.PipelineRequest {
 		p.isRegistering = true
 		go p.register()
 	}
-	next := p.batches.next(p.isLeaving)
+	next := p.batches.next(p.isDraining)
 	if next != nil && !p.isAwaiting {
 		p.isAwaiting = true
 		p.silence.Reset(p.nodes.timeout / 2)
@@ -257,30 +256,30 @@ func (p *pipeline) next() *kvraftv1.PipelineRequest {
 	return next
 }
 
-// take deals with an answer, and tells whether the stream is to be left now: for another node, or for the
-// leader once all is finished that is under way.
-func (p *pipeline) take(response *kvraftv1.PipelineResponse, at *node) bool {
+// handleResponse processes a response, and reports whether to close the stream: either to fail over, or to switch
+// to the leader once no batch is in flight.
+func (p *pipeline) handleResponse(response *kvraftv1.PipelineResponse, at *node) bool {
 	if response.Header != nil {
-		p.nodes.hear(response.Header, at)
+		p.nodes.observe(response.Header, at)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if failure := p.batches.take(response); failure != nil {
+	if failure := p.batches.handleResponse(response); failure != nil {
 		p.failure = failure
 		return true
 	}
-	p.look()
-	p.isLeaving = p.isLeaving || p.nodes.better(at)
-	p.isAwaiting = len(p.batches.underWay) > 0
+	p.notify()
+	p.isDraining = p.isDraining || p.nodes.hasBetter(at)
+	p.isAwaiting = len(p.batches.inFlight) > 0
 	if p.isAwaiting {
 		p.silence.Reset(p.nodes.timeout / 2)
 	} else {
 		p.silence.Stop()
 	}
-	return p.isLeaving && !p.isAwaiting
+	return p.isDraining && !p.isAwaiting
 }
 
-// register gets the client an id, with which its writes are numbered.
+// register obtains the client ID for the request IDs of writes.
 func (p *pipeline) register() {
 	ctx, cancel := context.WithTimeout(p.ctx, p.nodes.timeout)
 	defer cancel()
@@ -291,14 +290,14 @@ func (p *pipeline) register() {
 	p.isRegistering = false
 	p.batches.client, p.batches.sequence = reply.ClientId, 0
 	if failure, ok := err.(*Error); ok {
-		failure.MaybeApplied = false // of the writes that wait
+		failure.MaybeApplied = false // the queued writes were never sent
 		p.failure = failure
-		if !failure.repeats() && ctx.Err() == nil {
+		if !failure.isRetryable() && ctx.Err() == nil {
 			for _, each := range p.batches.writes {
 				each.end(failure)
 			}
 			p.batches.writes = nil
 		}
 	}
-	p.look()
+	p.notify()
 }

@@ -20,36 +20,36 @@ func TestWriteReportedAsNotAppliedIsNotResent(t *testing.T) {
 		p.batches.writes = append(p.batches.writes, c)
 		return c
 	}
-	isSent := func(expected string) {
+	assertSent := func(expected string) {
 		t.Helper()
-		if sent := said(t, p.batches.next(false)); sent != expected {
-			t.Errorf("%q is sent, and not %q", sent, expected)
+		if sent := summarize(t, p.batches.next(false)); sent != expected {
+			t.Errorf("sent %q, want %q", sent, expected)
 		}
 	}
-	givesUp := func(c *call, maybeApplied bool) {
+	assertAbandoned := func(c *call, maybeApplied bool) {
 		t.Helper()
-		if err := p.giveUp(context.Background(), c); err.MaybeApplied != maybeApplied {
+		if err := p.abandon(context.Background(), c); err.MaybeApplied != maybeApplied {
 			t.Error(err)
 		}
 	}
 
 	refused := put("refused")
 	put("b")
-	isSent("1 from 1: refused b")
+	assertSent("1 from 1: refused b")
 	open := put("open")
 	put("d")
-	isSent("2 from 1: open d")
+	assertSent("2 from 1: open d")
 	put("e")
-	nobodyLeads := &kvraftv1.PipelineError{Code: int32(codes.Unavailable), Reason: string(NoLeader)}
-	if p.batches.take(&kvraftv1.PipelineResponse{Tag: 1, Error: nobodyLeads}) == nil {
-		t.Error("the stream has to be left")
+	noLeader := &kvraftv1.PipelineError{Code: int32(codes.Unavailable), Reason: string(NoLeader)}
+	if p.batches.handleResponse(&kvraftv1.PipelineResponse{Tag: 1, Error: noLeader}) == nil {
+		t.Error("the stream must be closed")
 	}
-	givesUp(refused, false)
-	givesUp(open, true)
+	assertAbandoned(refused, false)
+	assertAbandoned(open, true)
 
 	p.batches.restart()
-	isSent("2 from 2: open d")
-	isSent("3 from 2: b e")
+	assertSent("2 from 2: open d")
+	assertSent("3 from 2: b e")
 }
 
 func TestRetryFailsIfTheStoredResponseIsGone(t *testing.T) {
@@ -61,10 +61,10 @@ func TestRetryFailsIfTheStoredResponseIsGone(t *testing.T) {
 		q.restart()
 		q.next(false)
 		gone := &kvraftv1.PipelineError{Reason: string(reason), MaybeApplied: true}
-		if q.take(&kvraftv1.PipelineResponse{Tag: 1, Error: gone}) != nil {
-			t.Error("the node works, and is to be kept")
+		if q.handleResponse(&kvraftv1.PipelineResponse{Tag: 1, Error: gone}) != nil {
+			t.Error("a healthy node must not cause a failover")
 		}
-		if c.err == nil || c.err.Reason != reason || !c.err.MaybeApplied || q.isWanted() {
+		if c.err == nil || c.err.Reason != reason || !c.err.MaybeApplied || q.hasWaiters() {
 			t.Error(reason, c.err)
 		}
 	}
@@ -81,12 +81,12 @@ func TestRefusalShrinksOnlyTheBatchesOfSimilarTimeouts(t *testing.T) {
 		put(30 * time.Second)
 		q.next(false)
 		refusal := &kvraftv1.PipelineError{Code: int32(codes.ResourceExhausted), Reason: string(Overloaded)}
-		q.take(&kvraftv1.PipelineResponse{Tag: 1, Error: refusal})
+		q.handleResponse(&kvraftv1.PipelineResponse{Tag: 1, Error: refusal})
 		for range 20 {
 			put(timeout)
 		}
-		if size := len(q.gather(true)); size != expected {
-			t.Errorf("a batch with a timeout of %v has %d calls, and not %d", timeout, size, expected)
+		if size := len(q.dequeue(true)); size != expected {
+			t.Errorf("a batch with a timeout of %v has %d calls, want %d", timeout, size, expected)
 		}
 	}
 }
@@ -95,13 +95,13 @@ func TestAbandonedCallIsDroppedWhileDisconnected(t *testing.T) {
 	p := newPipeline(&nodes{})
 	c := newCall(&kvraftv1.GetRequest{}, &kvraftv1.GetResponse{})
 	p.batches.reads = []*call{c}
-	p.giveUp(context.Background(), c)
-	if p.batches.isWanted() {
-		t.Error("it would wait for a node, and keep the call")
+	p.abandon(context.Background(), c)
+	if p.batches.hasWaiters() {
+		t.Error("the abandoned call is still queued")
 	}
 }
 
-func TestABatchThatWaitsForACellDelaysNoOtherCall(t *testing.T) {
+func TestBatchStalledOnACellDelaysNoOtherCall(t *testing.T) {
 	q := &batches{client: 7}
 	put := func(key string) *call {
 		c := newCall(&kvraftv1.PutRequest{Key: []byte(key)}, &kvraftv1.PutResponse{})
@@ -116,23 +116,23 @@ func TestABatchThatWaitsForACellDelaysNoOtherCall(t *testing.T) {
 	q.next(false)
 	put("c")
 	applied := &kvraftv1.WriteResult{Revision: 5}
-	q.take(&kvraftv1.PipelineResponse{Tag: 1, Interim: true, Positions: []uint32{1}, Results: []*kvraftv1.WriteResult{applied}})
-	if served.result != applied || waiting.isGone {
-		t.Error("only the served call has to end")
+	q.handleResponse(&kvraftv1.PipelineResponse{Tag: 1, Interim: true, Positions: []uint32{1}, Results: []*kvraftv1.WriteResult{applied}})
+	if served.result != applied || waiting.isFinished {
+		t.Error("only the served call must complete")
 	}
-	if sent := said(t, q.next(false)); sent != "3 from 1: c" {
-		t.Errorf("%q is sent", sent)
+	if sent := summarize(t, q.next(false)); sent != "3 from 1: c" {
+		t.Errorf("sent %q", sent)
 	}
 	down := &kvraftv1.PipelineError{Code: int32(codes.Unavailable), Reason: string(NoLeader)}
 	failed := &kvraftv1.WriteResult{Result: &kvraftv1.WriteResult_Error{Error: down}}
-	q.take(&kvraftv1.PipelineResponse{Tag: 1, Results: []*kvraftv1.WriteResult{failed, applied}})
+	q.handleResponse(&kvraftv1.PipelineResponse{Tag: 1, Results: []*kvraftv1.WriteResult{failed, applied}})
 	if served.err != nil || waiting.err == nil || !waiting.err.MaybeApplied {
 		t.Error(served.err, waiting.err)
 	}
 }
 
-// said returns what a node reads: number, first unacknowledged one, and keys.
-func said(t *testing.T, request *kvraftv1.PipelineRequest) string {
+// summarize decodes a request as a node would, and formats its sequence number, first unacknowledged one, and keys.
+func summarize(t *testing.T, request *kvraftv1.PipelineRequest) string {
 	t.Helper()
 	encoded, err := proto.Marshal(request)
 	if err != nil {

@@ -33,20 +33,20 @@ type Device struct {
 type Message struct {
 	*kvraftv1.Delivery
 
-	inbox *inbox
-	state messageState
-	isNew bool // whether the node has to be told of the state
-	nack  *kvraftv1.Nack
-	done  chan struct{} // closed when the acknowledgement is confirmed, or err is there
-	err   error
+	inbox     *inbox
+	state     messageState
+	needsSend bool // whether the state has yet to be sent to the node
+	nack      *kvraftv1.Nack
+	done      chan struct{} // closed when the acknowledgement is confirmed or err is set
+	err       error
 }
 
 type messageState int
 
 const (
-	handedOut messageState = iota
+	unsettled messageState = iota
 	acknowledged
-	refused
+	nacked
 )
 
 // Ack acknowledges the message and waits for confirmation. After an error with MaybeApplied, the message may
@@ -57,7 +57,7 @@ func (m *Message) Ack(ctx context.Context) error {
 	case <-m.done:
 		return m.err
 	case <-ctx.Done():
-		return late(ctx, nil, true)
+		return contextError(ctx, nil, true)
 	}
 }
 
@@ -67,7 +67,7 @@ func (m *Message) AckSoon() { m.inbox.settle(m, acknowledged, nil) }
 // Nack requests redelivery after delay (at most 1 hour). On its 20th failure the message becomes a dead
 // letter with the given reason (at most 256 bytes).
 func (m *Message) Nack(delay time.Duration, reason string) {
-	m.inbox.settle(m, refused, &kvraftv1.Nack{Seq: m.Seq, Delay: durationpb.New(delay), Reason: reason})
+	m.inbox.settle(m, nacked, &kvraftv1.Nack{Seq: m.Seq, Delay: durationpb.New(delay), Reason: reason})
 }
 
 // Receive yields a device's messages in order, without duplicates across failover. Unacknowledged messages
@@ -88,10 +88,10 @@ func (c *Client) Receive(ctx context.Context, device Device) iter.Seq2[*Message,
 		}
 		inbox := c.inboxes.add(device)
 		defer func() {
-			// Also where the context has ended: what was acknowledged is said, and no session stays behind.
+			// Flush acknowledgements and close the session, even if the context is done.
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), detachTimeout)
 			defer cancel()
-			inbox.leave(ctx)
+			inbox.detach(ctx)
 			if lease != nil {
 				_ = lease.Release(ctx)
 			}
@@ -105,7 +105,7 @@ func (c *Client) Receive(ctx context.Context, device Device) iter.Seq2[*Message,
 	}
 }
 
-// openSession opens a session under a lease of its own, with which it ends.
+// openSession opens a session that is bound to a new lease.
 func (c *Client) openSession(ctx context.Context, device Device) (*Lease, uint64, error) {
 	lease, err := c.Hold(ctx, sessionTTL)
 	if err != nil {
@@ -121,7 +121,7 @@ func (c *Client) openSession(ctx context.Context, device Device) (*Lease, uint64
 	return lease, opened.Session.Epoch, nil
 }
 
-// next waits for a message. It returns an error when there will be none any more.
+// next waits for a message. It returns an error once no more can arrive.
 func (i *inbox) next(ctx context.Context, lease *Lease) (*Message, error) {
 	var lost <-chan struct{}
 	if lease != nil {
@@ -131,14 +131,14 @@ func (i *inbox) next(ctx context.Context, lease *Lease) (*Message, error) {
 		if lease != nil && lease.Err() != nil {
 			return nil, newError(SessionExpired, codes.Aborted, "the session's lease was lost")
 		}
-		if message, err := i.first(); message != nil || err != nil {
+		if message, err := i.poll(); message != nil || err != nil {
 			return message, err
 		}
 		select {
 		case <-i.ready:
 		case <-lost:
 		case <-ctx.Done():
-			return nil, late(ctx, nil, false)
+			return nil, contextError(ctx, nil, false)
 		}
 	}
 }

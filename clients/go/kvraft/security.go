@@ -17,12 +17,12 @@ import (
 // certFile and keyFile are the client's credentials for mTLS, and may be empty.
 func TLSFiles(caFile, certFile, keyFile string) func() (*tls.Config, error) {
 	return func() (*tls.Config, error) {
-		authority, err := readText(caFile)
+		caPEM, err := readText(caFile)
 		if err != nil {
 			return nil, err
 		}
 		config := &tls.Config{RootCAs: x509.NewCertPool()}
-		if !config.RootCAs.AppendCertsFromPEM(authority) {
+		if !config.RootCAs.AppendCertsFromPEM(caPEM) {
 			return nil, fmt.Errorf("kvraft: %s has no certificate", caFile)
 		}
 		if certFile != "" {
@@ -62,17 +62,17 @@ func TokenFile(path string) func(context.Context) (string, error) {
 	}
 }
 
-// encrypted are transport credentials that ask for each connection how it is to be encrypted.
-func encrypted(config func() (*tls.Config, error)) credentials.TransportCredentials {
-	return handshakes{credentials.NewTLS(nil), config}
+// reloadingTLS returns transport credentials that call config for each new connection.
+func reloadingTLS(config func() (*tls.Config, error)) credentials.TransportCredentials {
+	return reloadingCredentials{credentials.NewTLS(nil), config}
 }
 
-type handshakes struct {
+type reloadingCredentials struct {
 	credentials.TransportCredentials
 	config func() (*tls.Config, error)
 }
 
-func (h handshakes) ClientHandshake(
+func (h reloadingCredentials) ClientHandshake(
 	ctx context.Context, authority string, conn net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
 	config, err := h.config()
@@ -82,9 +82,9 @@ func (h handshakes) ClientHandshake(
 	return credentials.NewTLS(config).ClientHandshake(ctx, authority, conn)
 }
 
-func (h handshakes) Clone() credentials.TransportCredentials { return h }
+func (h reloadingCredentials) Clone() credentials.TransportCredentials { return h }
 
-// token shows itself with each call.
+// token attaches a bearer token to each RPC.
 type token struct {
 	get     func(context.Context) (string, error)
 	isLocal bool
@@ -97,7 +97,7 @@ func (t token) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]
 
 func (t token) RequireTransportSecurity() bool { return !t.isLocal }
 
-// isLocal tells whether no call leaves the machine.
+// isLocal reports whether all endpoints are loopback addresses or Unix sockets.
 func (config Config) isLocal() bool {
 	for _, endpoint := range config.Endpoints {
 		host, _, _ := net.SplitHostPort(endpoint)

@@ -17,7 +17,7 @@ const (
 	probeInterval = 1500 * time.Millisecond
 	probeTimeout  = 5 * time.Second
 	suspectAfter  = 500 * time.Millisecond // if a probe takes longer, the other nodes are probed too
-	confirmAfter  = time.Second            // the time that a node has left once another has responded
+	confirmAfter  = time.Second            // the node's remaining time to respond once another has responded
 )
 
 var oldVersion = regexp.MustCompile(`^0\.[0-6]\.`)
@@ -33,7 +33,7 @@ type monitor struct {
 
 // onStall calls interrupt whenever a node is found stalled, until the returned function is called.
 func (n *nodes) onStall(at *node, interrupt func()) (release func()) {
-	if len(n.given) == 1 && n.given[0] == at {
+	if len(n.endpoints) == 1 && n.endpoints[0] == at {
 		return func() {}
 	}
 	m := &at.monitor
@@ -79,16 +79,16 @@ func (n *nodes) isStalled(ctx context.Context, at *node) bool {
 		return false
 	}
 	var roundTrip atomic.Int64
-	serving := n.first(func(each *node) *node {
+	serving := n.race(func(each *node) *node {
 		// The first probe may wait for a connection or an election.
 		if each == at || each.read(ctx, probeTimeout) != nil {
 			return nil
 		}
-		began := time.Now()
+		start := time.Now()
 		if each.read(ctx, probeTimeout) != nil {
 			return nil
 		}
-		roundTrip.Store(int64(time.Since(began)))
+		roundTrip.Store(int64(time.Since(start)))
 		return each
 	})
 	if serving == nil {
@@ -111,7 +111,7 @@ func (at *node) serves(ctx context.Context) bool {
 		if oldVersion.MatchString(status.GetVersion()) {
 			return true
 		}
-		at.monitor.isNew.Store(status != nil || (err != nil && !err.repeats()))
+		at.monitor.isNew.Store(status != nil || (err != nil && !err.isRetryable()))
 	}
 	return at.read(ctx, probeTimeout) == nil
 }
@@ -122,7 +122,7 @@ func (at *node) read(ctx context.Context, timeout time.Duration, options ...grpc
 	defer cancel()
 	_, err := kvraftv1.NewLeaseServiceClient(at.conn).GetLease(ctx, &kvraftv1.GetLeaseRequest{LeaseId: 1}, options...)
 	if err != nil {
-		if failure := broken(err, at.address); failure.repeats() {
+		if failure := readError(err, at.address); failure.isRetryable() {
 			return failure
 		}
 	}

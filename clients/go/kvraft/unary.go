@@ -14,50 +14,50 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// invoke makes a unary call until it is answered, as far as it may be repeated.
+// invoke performs a unary RPC, with retries and failover where they are safe.
 func (n *nodes) invoke(
 	ctx context.Context, method string, request, reply any, options ...grpc.CallOption,
 ) error {
-	changes, repeatable := levelOf(method, request)
+	hasSideEffects, isIdempotent := classify(method, request)
 	maybeApplied, waitEnd := false, time.Now().Add(waitOf(request))
-	for pause := n.pacing(); ; {
+	for backOff := n.newBackoff(); ; {
 		at, err := n.current(), (*Error)(nil)
 		if isEphemeral(request) {
-			at, err = n.find(ctx)
+			at, err = n.findLeader(ctx)
 		}
 		if err == nil {
-			err = n.attempt(ctx, at, repeatable, method, request, reply, options)
+			err = n.attempt(ctx, at, isIdempotent, method, request, reply, options)
 		}
 		if err == nil {
 			if maybeApplied {
-				doubtResults(reply)
+				markInDoubt(reply)
 			}
 			return nil
 		}
-		maybeApplied = maybeApplied || (changes && err.MaybeApplied)
+		maybeApplied = maybeApplied || (hasSideEffects && err.MaybeApplied)
 		if errors.Is(ctx.Err(), context.Canceled) {
-			return late(ctx, nil, maybeApplied) // which is no fault of the node
+			return contextError(ctx, nil, maybeApplied) // not the node's fault, so no failover
 		}
-		if ctx.Err() != nil || err.repeats() { // also for the next call, if this one ends
+		if ctx.Err() != nil || err.isRetryable() { // fail over even if this call ends, for the next one
 			if isEphemeral(request) {
 				n.forget(at)
 			} else {
-				n.leave(at)
+				n.failOver(at)
 			}
 		}
-		if ctx.Err() == nil && (!err.repeats() || (maybeApplied && !repeatable)) {
-			err.MaybeApplied = maybeApplied // a refusal says nothing of an attempt before it
+		if ctx.Err() == nil && (!err.isRetryable() || (maybeApplied && !isIdempotent)) {
+			err.MaybeApplied = maybeApplied // a rejection does not settle an earlier attempt
 			return err
 		}
-		if !pause(ctx) {
-			return late(ctx, err, maybeApplied)
+		if !backOff(ctx) {
+			return contextError(ctx, err, maybeApplied)
 		}
 		request = withWaitUntil(request, waitEnd)
 	}
 }
 
-// doubtResults marks the errors within the response to a retry: an earlier attempt may have been applied.
-func doubtResults(reply any) {
+// markInDoubt marks the errors within the response to a retry: an earlier attempt may have been applied.
+func markInDoubt(reply any) {
 	batch, _ := reply.(*kvraftv1.BatchSendMessagesResponse)
 	for _, result := range batch.GetResults() {
 		if failure := result.GetError(); failure != nil {
@@ -70,12 +70,12 @@ func doubtResults(reply any) {
 	}
 }
 
-// attempt asks one node. What can be asked again elsewhere leaves half of the time after its wait for that.
+// attempt calls one node. An idempotent call reserves half of the time beyond its wait for a retry at another node.
 func (n *nodes) attempt(
-	ctx context.Context, at *node, repeatable bool,
+	ctx context.Context, at *node, isIdempotent bool,
 	method string, request, reply any, options []grpc.CallOption,
 ) *Error {
-	if deadline, ok := ctx.Deadline(); ok && repeatable && len(n.given) > 1 {
+	if deadline, ok := ctx.Deadline(); ok && isIdempotent && len(n.endpoints) > 1 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, (time.Until(deadline)+waitOf(request))/2)
 		defer cancel()
@@ -87,40 +87,40 @@ func (n *nodes) attempt(
 		defer n.onStall(at, cancel)()
 	}
 	if isEphemeral(request) {
-		ctx, _ = n.through(ctx, at)
+		ctx, _ = n.withRelay(ctx, at)
 	}
-	// As conn.Invoke does it; but here it is seen whether there was a connection to send anything over.
+	// Equivalent to conn.Invoke, but reveals whether the request could have been sent.
 	stream, err := at.conn.NewStream(ctx, &grpc.StreamDesc{}, method, options...)
 	if err != nil {
-		return failed(err, at.address, false)
+		return rpcError(err, at.address, false)
 	}
 	if err = stream.SendMsg(request); err != nil {
-		return failed(err, at.address, false)
+		return rpcError(err, at.address, false)
 	}
 	if err = stream.RecvMsg(reply); err != nil {
-		return failed(err, at.address, true)
+		return rpcError(err, at.address, true)
 	}
 	return nil
 }
 
-// levelOf tells whether a call can change anything, and whether to ask twice does no more than to ask once:
-// because the contract says so, or because the request has a number or a key.
-func levelOf(method string, request any) (changes, repeatable bool) {
+// classify reports whether a call has side effects, and whether it is idempotent, either as declared in the gRPC
+// API or because the request has a request ID or an idempotency key.
+func classify(method string, request any) (hasSideEffects, isIdempotent bool) {
 	level := descriptorpb.MethodOptions_IDEMPOTENCY_UNKNOWN
 	name := protoreflect.FullName(strings.ReplaceAll(strings.TrimPrefix(method, "/"), "/", "."))
 	if found, err := protoregistry.GlobalFiles.FindDescriptorByName(name); err == nil {
 		level = found.Options().(*descriptorpb.MethodOptions).GetIdempotencyLevel()
 	}
-	changes = level != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
-	return changes, level != descriptorpb.MethodOptions_IDEMPOTENCY_UNKNOWN || isNumbered(request)
+	hasSideEffects = level != descriptorpb.MethodOptions_NO_SIDE_EFFECTS
+	return hasSideEffects, level != descriptorpb.MethodOptions_IDEMPOTENCY_UNKNOWN || hasRequestID(request)
 }
 
-func isNumbered(request any) bool {
-	numbered, ok := request.(interface{ GetRequestId() *kvraftv1.RequestId })
-	return ok && numbered.GetRequestId() != nil
+func hasRequestID(request any) bool {
+	withID, ok := request.(interface{ GetRequestId() *kvraftv1.RequestId })
+	return ok && withID.GetRequestId() != nil
 }
 
-// isEphemeral tells whether only the leader can do it: it passes on a message that is stored nowhere.
+// isEphemeral reports whether the request sends an unstored message, which only the leader can deliver.
 func isEphemeral(request any) bool {
 	send, ok := request.(*kvraftv1.SendMessageRequest)
 	return ok && send.Ephemeral

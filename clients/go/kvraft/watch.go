@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	watchSilence    = 30 * time.Second // a node says something every 20 seconds
-	watchLeaderless = time.Second      // so long a node without a leader may take to bring something
+	watchSilence    = 30 * time.Second // a node sends a progress notification every 20 seconds
+	watchLeaderless = time.Second      // the silence allowed for a node without a leader
 )
 
 // Revision holds one revision's changes to the watched keys, in order.
@@ -31,8 +31,8 @@ type Revision struct {
 func (c *Client) Watch(ctx context.Context, create *kvraftv1.WatchCreate) iter.Seq2[*Revision, error] {
 	return func(yield func(*Revision, error) bool) {
 		w := watch{create: create, next: create.StartRevision, yield: yield}
-		pause, compacted := c.nodes.pacing(), map[*node]bool{}
-		until := time.Now().Add(c.nodes.timeout)
+		backOff, compacted := c.nodes.newBackoff(), map[*node]bool{}
+		deadline := time.Now().Add(c.nodes.timeout)
 		for !w.isOver {
 			at := c.nodes.current()
 			err := w.follow(ctx, c.nodes, at)
@@ -40,21 +40,21 @@ func (c *Client) Watch(ctx context.Context, create *kvraftv1.WatchCreate) iter.S
 				return
 			}
 			if w.hasServed {
-				until, pause, w.hasServed = time.Now().Add(c.nodes.timeout), c.nodes.pacing(), false
+				deadline, backOff, w.hasServed = time.Now().Add(c.nodes.timeout), c.nodes.newBackoff(), false
 				clear(compacted)
 			}
 			if err.Reason == Compacted {
 				compacted[at] = true
 			}
 			if ctx.Err() == nil {
-				c.nodes.leave(at)
-				isFinal := !err.repeats() || time.Now().After(until) || len(compacted) == len(c.nodes.given)
-				if !isFinal && pause(ctx) {
+				c.nodes.failOver(at)
+				isFinal := !err.isRetryable() || time.Now().After(deadline) || len(compacted) == len(c.nodes.endpoints)
+				if !isFinal && backOff(ctx) {
 					continue
 				}
 			}
 			if ctx.Err() != nil {
-				err = late(ctx, nil, false)
+				err = contextError(ctx, nil, false)
 			}
 			yield(nil, err)
 			return
@@ -62,16 +62,16 @@ func (c *Client) Watch(ctx context.Context, create *kvraftv1.WatchCreate) iter.S
 	}
 }
 
-// watch is how far one has come.
+// watch holds the progress of a Watch across streams.
 type watch struct {
 	create    *kvraftv1.WatchCreate
-	next      uint64 // the first revision that was not given yet; 0: whatever comes next
+	next      uint64 // the first revision not yet yielded; 0 starts at the next change
 	yield     func(*Revision, error) bool
-	isOver    bool // the caller wants no more
-	hasServed bool // whether a node that follows a leader has said something
+	isOver    bool // the caller has stopped iterating
+	hasServed bool // whether a node that has a leader has responded
 }
 
-// follow gives what one node brings, until that fails.
+// follow yields revisions from one node until its stream fails or the caller stops.
 func (w *watch) follow(ctx context.Context, nodes *nodes, at *node) *Error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -80,22 +80,22 @@ func (w *watch) follow(ctx context.Context, nodes *nodes, at *node) *Error {
 	defer silence.Stop()
 	stream, err := kvraftv1.NewKvServiceClient(at.conn).Watch(ctx)
 	if err != nil {
-		return failed(err, at.address, false)
+		return rpcError(err, at.address, false)
 	}
 	request := &kvraftv1.WatchCreate{
 		WatchId: 1, Range: w.create.Range, StartRevision: w.next, ProgressNotify: true,
 		Previous: w.create.Previous, Exclude: w.create.Exclude,
 	}
-	// If this fails, what is received says why.
+	// If Send fails, Recv reports the cause.
 	_ = stream.Send(&kvraftv1.WatchRequest{Request: &kvraftv1.WatchRequest_Create{Create: request}})
-	var part []*kvraftv1.Event // of a revision of which more is to come
+	var part []*kvraftv1.Event // the events of an incomplete revision
 	for {
 		response, err := stream.Recv()
 		if err != nil {
-			return broken(err, at.address)
+			return readError(err, at.address)
 		}
 		if response.Canceled != nil {
-			return ofWatch(response.Canceled, at.address)
+			return watchError(response.Canceled, at.address)
 		}
 		if response.Header.LeaderId != 0 {
 			silence.Reset(watchSilence)
@@ -108,7 +108,7 @@ func (w *watch) follow(ctx context.Context, nodes *nodes, at *node) *Error {
 		}
 		for _, event := range response.Events {
 			if len(part) > 0 && part[0].Kv.ModRevision != event.Kv.ModRevision {
-				if part = w.give(part); w.isOver {
+				if part = w.emit(part); w.isOver {
 					return nil
 				}
 			}
@@ -116,27 +116,27 @@ func (w *watch) follow(ctx context.Context, nodes *nodes, at *node) *Error {
 		}
 		if !response.Fragment {
 			if len(part) > 0 {
-				if part = w.give(part); w.isOver {
+				if part = w.emit(part); w.isOver {
 					return nil
 				}
 			}
-			w.next = max(w.next, response.Header.Revision+1) // a node that is behind says less
+			w.next = max(w.next, response.Header.Revision+1) // a lagging node reports a lower revision
 		}
 	}
 }
 
-// give hands out a whole revision.
-func (w *watch) give(events []*kvraftv1.Event) []*kvraftv1.Event {
+// emit yields one complete revision.
+func (w *watch) emit(events []*kvraftv1.Event) []*kvraftv1.Event {
 	revision := events[0].Kv.ModRevision
 	w.next = revision + 1
 	w.isOver = !w.yield(&Revision{revision, events}, nil)
 	return nil
 }
 
-func ofWatch(canceled *kvraftv1.WatchCanceled, address string) *Error {
+func watchError(canceled *kvraftv1.WatchCanceled, address string) *Error {
 	message := fmt.Sprintf("%s: %s", address, canceled.Message)
 	if Reason(canceled.Reason) == Compacted {
 		message += fmt.Sprintf("; the oldest available revision is %d", canceled.OldestRevision)
 	}
-	return told(int32(codes.Aborted), canceled.Reason, message, false)
+	return itemError(int32(codes.Aborted), canceled.Reason, message, false)
 }

@@ -13,39 +13,39 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// converse calls each service of a messenger; tests/clients/conversation.py lists the steps.
+// converse calls each messaging service; tests/clients/conversation.py lists the steps.
 func (r request) converse(ctx context.Context) (object, error) {
-	said := object{}
+	report := object{}
 	for _, step := range []func(context.Context, object) error{r.prepare, r.sendStale, r.sendFile, r.readBack} {
-		if err := step(ctx, said); err != nil {
+		if err := step(ctx, report); err != nil {
 			return nil, err
 		}
 	}
-	return said, nil
+	return report, nil
 }
 
-func (r request) prepare(ctx context.Context, said object) error {
+func (r request) prepare(ctx context.Context, report object) error {
 	settings, err := client.Settings.UpdateUserSettings(ctx, &kvraftv1.UpdateUserSettingsRequest{
 		UserId: r.UserID, Settings: &kvraftv1.UserSettings{HistoryRetention: &kvraftv1.Retention{MaxMessages: 7}},
 	})
 	if err != nil {
 		return err
 	}
-	said["max_messages"] = settings.Settings.HistoryRetention.MaxMessages
+	report["max_messages"] = settings.Settings.HistoryRetention.MaxMessages
 	_, err = client.Push.SetPushToken(ctx, &kvraftv1.SetPushTokenRequest{
 		UserId: r.UserID, DeviceId: r.DeviceID, Token: &kvraftv1.PushToken{Token: r.Token},
 	})
 	if err != nil {
 		return err
 	}
-	began := time.Now()
+	start := time.Now()
 	_, err = client.Push.LeasePushEntries(ctx, &kvraftv1.LeasePushEntriesRequest{
 		Wait: durationpb.New(300 * time.Millisecond),
 	})
 	if err != nil {
 		return err
 	}
-	said["waited_ms"] = time.Since(began).Milliseconds()
+	report["waited_ms"] = time.Since(start).Milliseconds()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	watch, err := client.Sessions.WatchPresence(ctx, &kvraftv1.WatchPresenceRequest{
@@ -56,7 +56,7 @@ func (r request) prepare(ctx context.Context, said object) error {
 	}
 	first, err := watch.Recv()
 	if err == nil {
-		said["watched"] = first.Presences[0].UserId
+		report["watched"] = first.Presences[0].UserId
 	}
 	return err
 }
@@ -68,7 +68,7 @@ func (r request) message() *kvraftv1.Message {
 	}
 }
 
-func (r request) sendStale(ctx context.Context, said object) error {
+func (r request) sendStale(ctx context.Context, report object) error {
 	extra := []string{}
 	for _, id := range []*kvraftv1.RequestId{nil, {IdempotencyKey: []byte(r.Key)}} { // batched, then unary
 		_, err := client.Messages.SendMessage(ctx, &kvraftv1.SendMessageRequest{
@@ -81,11 +81,11 @@ func (r request) sendStale(ctx context.Context, said object) error {
 		}
 		extra = append(extra, stale.Metadata["extra_devices"])
 	}
-	said["extra_devices"] = extra
+	report["extra_devices"] = extra
 	return nil
 }
 
-func (r request) sendFile(ctx context.Context, said object) error {
+func (r request) sendFile(ctx context.Context, report object) error {
 	data := []byte(r.Value)
 	digest := sha256.Sum256(data)
 	upload, err := client.Media.UploadMedia(ctx)
@@ -117,11 +117,11 @@ func (r request) sendFile(ctx context.Context, said object) error {
 	if err != io.EOF {
 		return err
 	}
-	said["file"] = string(file)
+	report["file"] = string(file)
 	return nil
 }
 
-func (r request) readBack(ctx context.Context, said object) error {
+func (r request) readBack(ctx context.Context, report object) error {
 	_, err := client.Messages.EditMessage(ctx, &kvraftv1.EditMessageRequest{
 		MessageId: r.MessageID, SenderId: r.SenderID, Payload: []byte(r.Text),
 		Destination: &kvraftv1.EditMessageRequest_UserId{UserId: r.UserID},
@@ -135,10 +135,10 @@ func (r request) readBack(ctx context.Context, said object) error {
 	if err != nil {
 		return err
 	}
-	said["history"] = string(page.Entries[0].Message.Payload)
+	report["history"] = string(page.Entries[0].Message.Payload)
 	leased, err := client.Push.LeasePushEntries(ctx, &kvraftv1.LeasePushEntriesRequest{})
 	if err == nil {
-		said["token"] = leased.Entries[0].Token.Token
+		report["token"] = leased.Entries[0].Token.Token
 	}
 	return err
 }

@@ -15,7 +15,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// load puts from many goroutines, and tells how many puts were answered.
+// load runs puts from many goroutines, and returns the number that succeeded.
 func (r request) load(ctx context.Context) (object, error) {
 	kv := client.KV
 	if r.Plain {
@@ -39,7 +39,7 @@ func (r request) load(ctx context.Context) (object, error) {
 				switch {
 				case err == nil:
 					puts.Add(1)
-				case r.Plain && status.Code(err) == codes.Unavailable: // one stream too many: again
+				case r.Plain && status.Code(err) == codes.Unavailable: // too many concurrent streams: retry
 				default:
 					failed <- err
 					return

@@ -1,4 +1,4 @@
-// The driver does what the scripts of tests/clients say: its module driver.py has the protocol.
+// The driver runs the commands of the tests in tests/clients. driver.py there describes the protocol.
 package main
 
 import (
@@ -16,7 +16,7 @@ import (
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
 
-// request has what any of the commands takes.
+// request holds the arguments of all commands.
 type request struct {
 	ID            int     `json:"id"`
 	Do            string  `json:"do"`
@@ -49,7 +49,7 @@ type request struct {
 
 type object = map[string]any
 
-// running is a request that was begun.
+// running is the state of a started request.
 type running struct {
 	stop     context.CancelFunc
 	ended    chan struct{}
@@ -60,12 +60,12 @@ type running struct {
 var (
 	output    sync.Mutex
 	client    *kvraft.Client
-	endpoints string   // of the client
-	begun     sync.Map // running, by id
+	endpoints string   // the client's endpoints
+	started   sync.Map // request ID to *running
 )
 
-func say(id int, kind string, said any) {
-	line, err := json.Marshal(object{"id": id, kind: said})
+func emit(id int, kind string, payload any) {
+	line, err := json.Marshal(object{"id": id, kind: payload})
 	if err != nil {
 		panic(err)
 	}
@@ -90,25 +90,25 @@ func main() {
 			panic(err)
 		}
 		ctx, stop := context.WithCancel(context.Background())
-		me := &running{stop: stop, ended: make(chan struct{}), received: map[uint64]*kvraft.Message{}}
-		begun.Store(r.ID, me)
+		state := &running{stop: stop, ended: make(chan struct{}), received: map[uint64]*kvraft.Message{}}
+		started.Store(r.ID, state)
 		serve := func() {
-			defer close(me.ended)
-			answer, err := r.serve(ctx, me)
+			defer close(state.ended)
+			result, err := r.serve(ctx, state)
 			failure := (*kvraft.Error)(nil)
 			switch {
 			case err == nil || ctx.Err() != nil:
-				say(r.ID, "ok", answer)
+				emit(r.ID, "ok", result)
 			case errors.As(err, &failure):
 				applied := map[bool]string{false: "no", true: "unknown"}[failure.MaybeApplied]
-				said := object{"reason": failure.Reason, "applied": applied, "message": failure.Message}
-				say(r.ID, "error", said)
+				fields := object{"reason": failure.Reason, "applied": applied, "message": failure.Message}
+				emit(r.ID, "error", fields)
 			default:
 				panic(err)
 			}
 		}
 		if r.Do == "connect" {
-			serve() // before whatever comes next
+			serve() // later commands need the client
 		} else {
 			go serve()
 		}
@@ -118,9 +118,9 @@ func main() {
 	}
 }
 
-func (r request) serve(ctx context.Context, me *running) (object, error) {
+func (r request) serve(ctx context.Context, state *running) (object, error) {
 	ttl := time.Duration(r.TTLS * float64(time.Second))
-	tell := func(event object) { say(r.ID, "event", event) }
+	emitEvent := func(event object) { emit(r.ID, "event", event) }
 	switch r.Do {
 	case "connect":
 		return object{}, r.connect()
@@ -151,8 +151,10 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 		if err != nil {
 			return object{}, err
 		}
-		if said := batch.Results[0].GetError(); said != nil {
-			err = &kvraft.Error{Reason: kvraft.Reason(said.Reason), MaybeApplied: said.Metadata["applied"] == "unknown"}
+		if failure := batch.Results[0].GetError(); failure != nil {
+			err = &kvraft.Error{
+				Reason: kvraft.Reason(failure.Reason), MaybeApplied: failure.Metadata["applied"] == "unknown",
+			}
 		}
 		return object{}, err
 	case "receive":
@@ -161,15 +163,15 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 			if err != nil {
 				return object{}, err
 			}
-			me.mu.Lock()
-			me.received[message.Seq] = message
-			me.mu.Unlock()
+			state.mu.Lock()
+			state.received[message.Seq] = message
+			state.mu.Unlock()
 			text := string(message.Message.Payload)
-			said := object{"seq": message.Seq, "message_id": message.Message.MessageId, "text": text}
+			fields := object{"seq": message.Seq, "message_id": message.Message.MessageId, "text": text}
 			if edited := message.Message.GetEvent().GetEdited(); edited != nil {
-				said["edited"] = edited.MessageId
+				fields["edited"] = edited.MessageId
 			}
-			tell(said)
+			emitEvent(fields)
 		}
 	case "ack":
 		receiving := find(r.Of)
@@ -189,22 +191,22 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 			for _, event := range revision.Events {
 				keys = append(keys, string(event.Kv.Key))
 			}
-			tell(object{"revision": revision.Number, "keys": keys})
+			emitEvent(object{"revision": revision.Number, "keys": keys})
 		}
 	case "hold":
 		lease, err := client.Hold(ctx, ttl)
 		if err != nil {
 			return object{}, err
 		}
-		tell(object{"lease_id": lease.ID})
-		return object{}, until(ctx, lease)
+		emitEvent(object{"lease_id": lease.ID})
+		return object{}, releaseWhenDone(ctx, lease)
 	case "lock":
 		lock, err := client.Lock(ctx, r.Name, ttl)
 		if err != nil {
 			return object{}, err
 		}
-		tell(object{"fencing_token": lock.FencingToken})
-		return object{}, until(ctx, lock.Lease)
+		emitEvent(object{"fencing_token": lock.FencingToken})
+		return object{}, releaseWhenDone(ctx, lock.Lease)
 	case "stop":
 		stopped := find(r.Of)
 		stopped.stop()
@@ -217,8 +219,8 @@ func (r request) serve(ctx context.Context, me *running) (object, error) {
 	return object{}, nil
 }
 
-// until waits until a lease is lost, or to be released.
-func until(ctx context.Context, lease *kvraft.Lease) error {
+// releaseWhenDone releases a lease once it is lost or the command is stopped.
+func releaseWhenDone(ctx context.Context, lease *kvraft.Lease) error {
 	select {
 	case <-lease.Done():
 	case <-ctx.Done():
@@ -227,7 +229,7 @@ func until(ctx context.Context, lease *kvraft.Lease) error {
 }
 
 func find(id int) *running {
-	found, _ := begun.Load(id)
+	found, _ := started.Load(id)
 	return found.(*running)
 }
 
