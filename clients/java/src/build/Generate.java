@@ -8,12 +8,12 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /**
- * Makes what the library has for each line of the contract: a class for each service, with a method for each
- * unary call, and the reasons of errors. The build runs it: {@code java Generate.java PROTOS TARGET}.
+ * Generates a class for each service of the gRPC API, with a method for each unary RPC, and the error reasons. The
+ * build runs {@code java Generate.java PROTOS TARGET}.
  */
 public final class Generate {
-    /** What the library calls by itself. */
-    private static final Set<String> INNER = Set.of("ClientService", "PipelineService");
+    /** The services that only the library itself calls. */
+    private static final Set<String> INTERNAL = Set.of("ClientService", "PipelineService");
 
     private static final Pattern SERVICE =
             Pattern.compile("(?ms)^((?:// [^\\n]*\\n)+)service (\\w+) \\{\\n(.*?)^\\}");
@@ -28,7 +28,7 @@ public final class Generate {
         try (var files = Files.list(protos.resolve("kvraft/v1"))) {
             for (Path file : files.sorted().toList()) {
                 Matcher service = SERVICE.matcher(Files.readString(file));
-                while (service.find() && !INNER.contains(service.group(2))) {
+                while (service.find() && !INTERNAL.contains(service.group(2))) {
                     write(target.resolve(service.group(2) + ".java"), service(service));
                 }
             }
@@ -36,7 +36,7 @@ public final class Generate {
         write(target.resolve("Reason.java"), reasons(Files.readString(protos.resolve("errors.json"))));
     }
 
-    /** Leaves a file alone that says the same already, so that nothing is compiled again. */
+    /** Skips a file whose content is unchanged, to avoid recompilation. */
     private static void write(Path file, String text) throws IOException {
         if (!Files.exists(file) || !Files.readString(file).equals(text)) {
             Files.writeString(file, text);
@@ -85,14 +85,14 @@ public final class Generate {
 
     private static String reasons(String table) {
         StringBuilder constants = new StringBuilder();
-        List<String> repeated = new ArrayList<>();
+        List<String> retryable = new ArrayList<>();
         Matcher reason = REASON.matcher(table);
         while (reason.find()) {
             String name = reason.group(1);
             constants.append("\n    %s\n    public static final String %s = \"%2$s\";\n"
                     .formatted(comment(sentence(reason.group(3)), "    "), name));
             if (reason.group(2).startsWith("repeat")) {
-                repeated.add(name);
+                retryable.add(name);
             }
         }
         return """
@@ -102,7 +102,7 @@ public final class Generate {
 
                 /** The values of {@link KvraftException#reason()}. A newer server may return others. */
                 public final class Reason {
-                    static final Set<String> REPEATED = Set.of(%s);
+                    static final Set<String> RETRYABLE = Set.of(%s);
                 %s
                     /** A required lease has or may have expired. */
                     public static final String LEASE_LOST = "LEASE_LOST";
@@ -115,17 +115,17 @@ public final class Generate {
 
                     private Reason() {}
                 }
-                """.formatted("\"" + String.join("\", \"", repeated) + "\"", constants);
+                """.formatted("\"" + String.join("\", \"", retryable) + "\"", constants);
     }
 
     private static String sentence(String text) {
         return Character.toUpperCase(text.charAt(0)) + text.substring(1) + ".";
     }
 
-    /** Returns a comment of the contract as one of Java, whose first line stands where it is put. */
+    /** Converts a protobuf comment to Javadoc. The first line is not indented. */
     private static String comment(String text, String indent) {
-        String said = text.replaceAll("(?m)^ *// ", "").strip()
+        String escaped = text.replaceAll("(?m)^ *// ", "").strip()
                 .replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;").replaceAll("`([^`]*)`", "{@code $1}");
-        return "/**\n" + said.replaceAll("(?m)^", indent + " * ") + "\n" + indent + " */";
+        return "/**\n" + escaped.replaceAll("(?m)^", indent + " * ") + "\n" + indent + " */";
     }
 }

@@ -14,16 +14,16 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 
-/** The attempts of one unary call: which node is asked next, for how long, and after which failure none is. */
+/** The retry loop of one unary call: it selects each attempt's node and timeout, and decides when to stop. */
 final class Attempts<Q extends Message, A> {
     final CompletableFuture<A> result = new CompletableFuture<>();
     private final Nodes nodes;
     private final MethodDescriptor<Q, A> method;
     private final Executor executor;
     private final long waitEnd;
-    private final long until;
-    private final Pacing pacing;
-    private final boolean isRepeatable;
+    private final long deadline;
+    private final Backoff backoff;
+    private final boolean isIdempotent;
     private Q request;
     private KvraftException last;
     private boolean maybeApplied;
@@ -34,14 +34,14 @@ final class Attempts<Q extends Message, A> {
         this.request = request;
         this.executor = executor;
         waitEnd = System.nanoTime() + LongPolls.waitOf(request).toNanos();
-        until = waitEnd + nodes.timeout.toNanos();
-        pacing = new Pacing(nodes.count());
-        isRepeatable = method.isSafe() || method.isIdempotent() || isNumbered(request);
+        deadline = waitEnd + nodes.timeout.toNanos();
+        backoff = new Backoff(nodes.count());
+        isIdempotent = method.isSafe() || method.isIdempotent() || hasRequestId(request);
     }
 
-    static boolean isNumbered(Message request) {
-        FieldDescriptor number = request.getDescriptorForType().findFieldByName("request_id");
-        return number != null && request.hasField(number);
+    static boolean hasRequestId(Message request) {
+        FieldDescriptor field = request.getDescriptorForType().findFieldByName("request_id");
+        return field != null && request.hasField(field);
     }
 
     /**
@@ -70,72 +70,72 @@ final class Attempts<Q extends Message, A> {
             fail(KvraftException.closed(maybeApplied));
             return;
         }
-        if (until <= System.nanoTime()) {
-            fail(KvraftException.late(last, maybeApplied));
+        if (deadline <= System.nanoTime()) {
+            fail(KvraftException.timedOut(last, maybeApplied));
             return;
         }
-        if (last != null && !isNumbered(request)) { // a request ID requires the same request
+        if (last != null && !hasRequestId(request)) { // a request ID requires the same request
             request = LongPolls.withWait(request, Duration.ofNanos(Math.max(0, waitEnd - System.nanoTime())));
         }
         if (!isEphemeral(request)) {
-            ask(nodes.current());
+            send(nodes.current());
             return;
         }
-        nodes.find().whenComplete((leader, error) -> {
+        nodes.findLeader().whenComplete((leader, error) -> {
             if (error == null) {
-                ask(leader);
+                send(leader);
             } else {
-                failed((KvraftException) KvraftException.cause(error));
+                handleFailure((KvraftException) KvraftException.cause(error));
             }
         });
     }
 
-    private void ask(Node at) {
-        Duration left = Duration.ofNanos(until - System.nanoTime());
-        // What can be asked again elsewhere leaves half of the time after its wait for that.
+    private void send(Node at) {
+        Duration left = Duration.ofNanos(deadline - System.nanoTime());
+        // An idempotent call reserves half of the time beyond its wait for a retry at another node.
         Duration shared = left.plus(LongPolls.waitOf(request)).dividedBy(2);
-        Duration patience = isRepeatable && nodes.count() > 1 && shared.compareTo(left) < 0 ? shared : left;
-        CompletableFuture<A> attempt = nodes.attempt(at, method, request, patience);
-        attempt.whenComplete((answer, error) -> {
+        Duration timeout = isIdempotent && nodes.count() > 1 && shared.compareTo(left) < 0 ? shared : left;
+        CompletableFuture<A> attempt = nodes.attempt(at, method, request, timeout);
+        attempt.whenComplete((reply, error) -> {
             if (error == null) {
-                A response = maybeApplied ? doubtResults(answer) : answer;
+                A response = maybeApplied ? markInDoubt(reply) : reply;
                 executor.execute(() -> result.complete(response));
             } else if (!attempt.isCancelled()) {
                 KvraftException failure = (KvraftException) error;
-                if (failure.repeats()) {
-                    nodes.leave(at);
+                if (failure.isRetryable()) {
+                    nodes.failOver(at);
                 }
-                failed(failure);
+                handleFailure(failure);
             }
         });
-        result.whenComplete((answer, error) -> attempt.cancel(false)); // its caller has lost patience, perhaps
+        result.whenComplete((reply, error) -> attempt.cancel(false)); // in case the caller cancels
     }
 
     /** Marks the errors within the response to a retry: an earlier attempt may have been applied. */
     @SuppressWarnings("unchecked")
-    private static <A> A doubtResults(A response) {
+    private static <A> A markInDoubt(A response) {
         if (!(response instanceof BatchSendMessagesResponse batch)) {
             return response;
         }
-        var doubted = batch.toBuilder();
-        for (var each : doubted.getResultsBuilderList()) {
+        var builder = batch.toBuilder();
+        for (var each : builder.getResultsBuilderList()) {
             if (each.hasError()) {
                 var error = each.getErrorBuilder();
                 error.putMetadata("applied", "unknown");
                 error.setMessage(KvraftException.withoutOutcome(error.getMessage()));
             }
         }
-        return (A) doubted.build();
+        return (A) builder.build();
     }
 
-    private void failed(KvraftException error) {
+    private void handleFailure(KvraftException error) {
         maybeApplied |= error.maybeApplied() && !method.isSafe();
-        if (!error.repeats() || (maybeApplied && !isRepeatable)) {
-            fail(error.withMaybeApplied(maybeApplied)); // a refusal says nothing of an attempt before it
+        if (!error.isRetryable() || (maybeApplied && !isIdempotent)) {
+            fail(error.withMaybeApplied(maybeApplied)); // a rejection does not settle an earlier attempt
             return;
         }
         last = error;
-        nodes.loop.schedule(this::next, pacing.pauseMs(), TimeUnit.MILLISECONDS);
+        nodes.loop.schedule(this::next, backoff.nextDelayMs(), TimeUnit.MILLISECONDS);
     }
 
     private void fail(KvraftException error) {

@@ -6,17 +6,17 @@ import dev.kvraft.v1.RequestId;
 import dev.kvraft.v1.WriteBatch;
 import java.util.List;
 
-/** Calls that travel together: writes, or reads of one consistency. */
+/** Calls that are sent in one request: writes, or reads of one consistency level. */
 final class Batch {
     final long tag;
     final List<Call> calls;
-    /** Of writes: the number under which they are sent, again and again. */
+    /** The client ID. With the sequence number, it forms the request ID that deduplicates retries of writes. */
     final long client;
 
     final long sequence;
     /** Whether any attempt may have been applied, or may still be. */
     boolean maybeApplied;
-    /** The same, of those before the latest. */
+    /** Whether an attempt before the latest one may have been applied. */
     boolean wasMaybeApplied;
     /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
     boolean isStalled;
@@ -48,19 +48,21 @@ final class Batch {
         return calls.get(0).isWrite();
     }
 
-    /** Tells whether nobody waits any more. */
-    boolean isForsaken() {
+    /** Returns whether every caller has stopped waiting. */
+    boolean isAbandoned() {
         return calls.stream().allMatch(Call::isDone);
     }
 
-    /** Notes that it leaves now, and returns what is sent. */
-    PipelineRequest sent(long firstUnacknowledged, int droppedWrites) {
+    /** Records an attempt, and returns the request to send. */
+    PipelineRequest startAttempt(long firstUnacknowledged, int droppedWrites) {
         if (isWrite()) {
             maybeApplied = true;
             sentAt = System.nanoTime();
-            long leftNanos =
-                    calls.stream().mapToLong(call -> call.until - sentAt).max().orElseThrow();
-            RequestId number = RequestId.newBuilder()
+            long leftNanos = calls.stream()
+                    .mapToLong(call -> call.deadline - sentAt)
+                    .max()
+                    .orElseThrow();
+            RequestId requestId = RequestId.newBuilder()
                     .setClientId(client)
                     .setSequence(sequence)
                     .setFirstUnacknowledged(firstUnacknowledged)
@@ -68,7 +70,7 @@ final class Batch {
             request = request.toBuilder()
                     .setTimeoutMs((int) Math.min(Math.max(1, leftNanos / 1_000_000), Integer.MAX_VALUE))
                     .setDroppedWrites(droppedWrites)
-                    .setWrites(request.getWrites().toBuilder().setRequestId(number))
+                    .setWrites(request.getWrites().toBuilder().setRequestId(requestId))
                     .build();
         }
         return request;

@@ -14,8 +14,8 @@ final class BatchLimits {
     private long latencyNanos;
 
     private long lastNanos;
-    /** From an OVERLOADED until the queue fits in a batch. */
-    private boolean isRefused;
+    /** Set from an OVERLOADED error until the queue fits in one batch. */
+    private boolean isOverloaded;
 
     BatchLimits(long timeoutNanos) {
         this.timeoutNanos = timeoutNanos;
@@ -31,7 +31,7 @@ final class BatchLimits {
     /** Adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue. */
     void noteOverload(int calls) {
         callsMax = Math.max(1, calls / 2);
-        isRefused = true;
+        isOverloaded = true;
     }
 
     /**
@@ -48,12 +48,12 @@ final class BatchLimits {
      * Removes and counts the oldest writes that would probably time out in flight, or be refused. They are left to time
      * out. The last batch of a queue is always sent.
      */
-    int dropLate(Queue<Call> queue, int most) {
+    int dropLate(Queue<Call> queue, int sizeMax) {
         int count = queue.size();
-        isRefused &= count > most;
-        long needed = isRefused ? timeoutNanos / 4 * 3 : Math.min(3 * latencyNanos, timeoutNanos / 2);
+        isOverloaded &= count > sizeMax;
+        long needed = isOverloaded ? timeoutNanos / 4 * 3 : Math.min(3 * latencyNanos, timeoutNanos / 2);
         long now = System.nanoTime();
-        while (queue.size() > most && queue.peek().until - now < needed) {
+        while (queue.size() > sizeMax && queue.peek().deadline - now < needed) {
             queue.remove();
         }
         return count - queue.size();

@@ -20,32 +20,32 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 
-/** A call that travels with others, and who waits for it. */
+/** A read or write that is sent in a batch, and the future that its caller waits on. */
 final class Call {
-    /** In which field of a command each request can travel, by its type. */
-    private static final Map<Descriptor, FieldDescriptor> PLACES = new HashMap<>();
+    /** Maps each batchable request type to its field in a command. */
+    private static final Map<Descriptor, FieldDescriptor> COMMAND_FIELDS = new HashMap<>();
 
     static {
-        for (Descriptor carrier : new Descriptor[] {WriteCommand.getDescriptor(), UserDataCommand.getDescriptor()}) {
-            carrier.getFields().forEach(field -> PLACES.put(field.getMessageType(), field));
+        for (Descriptor parent : new Descriptor[] {WriteCommand.getDescriptor(), UserDataCommand.getDescriptor()}) {
+            parent.getFields().forEach(field -> COMMAND_FIELDS.put(field.getMessageType(), field));
         }
     }
 
-    /** Of a write; null: it is a read. */
+    /** Null for a read. */
     final WriteCommand command;
 
     final ByteString key;
     final Consistency consistency;
     final int sizeBytes;
-    final long until;
+    final long deadline;
     final CompletableFuture<Message> result = new CompletableFuture<>();
     private final Message empty;
     private final Executor callbacks;
-    /** In which it is under way; null: in none. */
+    /** The batch in flight that holds this call, or null. */
     Batch batch;
     /** Whether its batch has ended without settling an attempt that may have been applied. */
     boolean isInDoubt;
-    /** Whether its end is on the way to who waits. */
+    /** Whether the result has been passed to the callback executor. */
     private boolean isOver;
 
     private Call(WriteCommand command, ByteString key, Consistency consistency, Message empty, Nodes nodes) {
@@ -54,13 +54,13 @@ final class Call {
         this.consistency = consistency;
         this.empty = empty;
         sizeBytes = command == null ? key.size() : command.getSerializedSize();
-        until = System.nanoTime() + nodes.timeout.toNanos();
+        deadline = System.nanoTime() + nodes.timeout.toNanos();
         callbacks = nodes.callbacks;
     }
 
-    /** Returns the call that a request is in a pipeline; null if it has to go by itself. */
+    /** Returns the batched form of a request, or null if it must be sent as a unary RPC. */
     static Call of(MethodDescriptor<?, ?> method, Message request, Nodes nodes) {
-        if (Attempts.isNumbered(request) || Attempts.isEphemeral(request)) {
+        if (Attempts.hasRequestId(request) || Attempts.isEphemeral(request)) {
             return null;
         }
         if (!LongPolls.waitOf(request).isZero()) {
@@ -69,15 +69,15 @@ final class Call {
         if (request instanceof GetRequest get && get.getMinRevision() == 0) {
             return new Call(null, get.getKey(), get.getConsistency(), GetResponse.getDefaultInstance(), nodes);
         }
-        FieldDescriptor place = PLACES.get(request.getDescriptorForType());
-        if (place == null) {
+        FieldDescriptor commandField = COMMAND_FIELDS.get(request.getDescriptorForType());
+        if (commandField == null) {
             return null;
         }
         WriteCommand.Builder command = WriteCommand.newBuilder();
-        if (place.getContainingType() == WriteCommand.getDescriptor()) {
-            command.setField(place, request);
+        if (commandField.getContainingType() == WriteCommand.getDescriptor()) {
+            command.setField(commandField, request);
         } else {
-            command.setUserData(UserDataCommand.newBuilder().setField(place, request));
+            command.setUserData(UserDataCommand.newBuilder().setField(commandField, request));
         }
         Message empty = (Message) ((PrototypeMarshaller<?>) method.getResponseMarshaller()).getMessagePrototype();
         return new Call(command.build(), ByteString.EMPTY, Consistency.CONSISTENCY_UNSPECIFIED, empty, nodes);
@@ -87,7 +87,7 @@ final class Call {
         return command != null;
     }
 
-    /** Tells whether nobody waits for it any more. */
+    /** Returns whether the call has ended or was canceled. */
     boolean isDone() {
         return isOver || result.isDone();
     }
@@ -98,27 +98,28 @@ final class Call {
         callbacks.execute(end);
     }
 
-    void answer(ResponseHeader header, ReadResult read) {
+    void complete(ResponseHeader header, ReadResult read) {
         end(() -> {
-            GetResponse.Builder answer = GetResponse.newBuilder().setHeader(header);
+            GetResponse.Builder response = GetResponse.newBuilder().setHeader(header);
             if (read.hasKv()) {
-                answer.setKv(read.getKv());
+                response.setKv(read.getKv());
             }
-            result.complete(answer.build());
+            result.complete(response.build());
         });
     }
 
-    void answer(ResponseHeader header, WriteResult written) {
+    void complete(ResponseHeader header, WriteResult written) {
         end(() -> {
-            Message found = theOne(written);
+            Message found = oneofValue(written);
             if (found instanceof UserDataResponse) {
-                found = theOne(found);
+                found = oneofValue(found);
             }
-            Message.Builder answer = (found == null ? empty : found).toBuilder();
-            FieldDescriptor field = answer.getDescriptorForType().findFieldByName("header");
-            long said = ((ResponseHeader) answer.getField(field)).getRevision(); // when a message was accepted
-            long revision = said == 0 ? written.getRevision() : said;
-            result.complete(answer.setField(
+            Message.Builder response = (found == null ? empty : found).toBuilder();
+            FieldDescriptor field = response.getDescriptorForType().findFieldByName("header");
+            long original =
+                    ((ResponseHeader) response.getField(field)).getRevision(); // of a message's first acceptance
+            long revision = original == 0 ? written.getRevision() : original;
+            result.complete(response.setField(
                             field, header.toBuilder().setRevision(revision).build())
                     .build());
         });
@@ -129,10 +130,10 @@ final class Call {
         end(() -> result.completeExceptionally(failure));
     }
 
-    /** Returns the message that is set in the only oneof of another; null: none is. */
-    private static Message theOne(Message carrier) {
-        FieldDescriptor field = carrier.getOneofFieldDescriptor(
-                carrier.getDescriptorForType().getOneofs().get(0));
-        return field == null ? null : (Message) carrier.getField(field);
+    /** Returns the message that is set in a message's only oneof, or null. */
+    private static Message oneofValue(Message parent) {
+        FieldDescriptor field = parent.getOneofFieldDescriptor(
+                parent.getDescriptorForType().getOneofs().get(0));
+        return field == null ? null : (Message) parent.getField(field);
     }
 }

@@ -71,7 +71,7 @@ public final class Client implements AutoCloseable {
                 .toList());
     }
 
-    /** Its threads end by themselves, and more of them come while some wait for other futures. */
+    /** Creates a pool whose idle threads exit automatically, and which grows while threads block on other futures. */
     private static ForkJoinPool newPool() {
         int threads = Math.max(2, Runtime.getRuntime().availableProcessors());
         return new ForkJoinPool(threads, ForkJoinPool.defaultForkJoinWorkerThreadFactory, null, true);
@@ -90,7 +90,7 @@ public final class Client implements AutoCloseable {
                 .join();
     }
 
-    /** Returns the id under which the client has numbered its writes; 0: none. */
+    /** Fails all pending work, and returns the client ID, or 0 if the client is not registered. */
     private long endAll() {
         inboxes.failAll(KvraftException.closed(false));
         return pipeline.close();
@@ -106,7 +106,7 @@ public final class Client implements AutoCloseable {
 
     private Void disconnect() {
         nodes.close();
-        nodes.loop.schedule(nodes.loop::shutdown, 1, TimeUnit.SECONDS); // until then all that goes on has heard of it
+        nodes.loop.schedule(nodes.loop::shutdown, 1, TimeUnit.SECONDS); // lets pending tasks observe the close
         return null;
     }
 
@@ -214,7 +214,7 @@ public final class Client implements AutoCloseable {
             pipeline.add(call);
             result = (CompletableFuture<A>) call.result;
         }
-        if (nodes.isClosed) { // by now: perhaps it was sent, and perhaps nobody is left to end it
+        if (nodes.isClosed) { // closed meanwhile: the call may have been sent, and the loop may never complete it
             result.completeExceptionally(KvraftException.closed(true));
         }
         return result;
@@ -225,7 +225,7 @@ public final class Client implements AutoCloseable {
         return nodes.current().channel();
     }
 
-    // --- what goes on for a while
+    // --- streams, leases and locks
 
     /**
      * Delivers a device's messages in order, without duplicates across failover. Unacknowledged messages are
@@ -266,13 +266,14 @@ public final class Client implements AutoCloseable {
      */
     public CompletableFuture<Lock> lock(String name, Duration ttl) {
         Lock lock = new Lock(this, nodes, name, ttl);
-        return releasedIfCancelled(lock, lock.begin().thenCompose(nothing -> lock.enter()));
+        return releasedIfCancelled(lock, lock.begin().thenCompose(nothing -> lock.acquire()));
     }
 
-    /** Returns the future of a lease that nobody keeps for nothing. */
-    private static <L extends Lease> CompletableFuture<L> releasedIfCancelled(L lease, CompletableFuture<Void> begun) {
+    /** Returns a future of the lease. If that future fails or is canceled, the lease is released. */
+    private static <L extends Lease> CompletableFuture<L> releasedIfCancelled(
+            L lease, CompletableFuture<Void> started) {
         CompletableFuture<L> result = new CompletableFuture<>();
-        begun.whenComplete((nothing, error) -> {
+        started.whenComplete((nothing, error) -> {
             if (error == null ? !result.complete(lease) : result.completeExceptionally(KvraftException.cause(error))) {
                 lease.abandon();
             }
@@ -295,7 +296,7 @@ public final class Client implements AutoCloseable {
 
         private final List<String> endpoints;
         private Duration timeout = Duration.ofSeconds(5);
-        private Path authority;
+        private Path caFile;
         private Path certificate;
         private Path key;
         private Supplier<String> token;
@@ -316,7 +317,7 @@ public final class Client implements AutoCloseable {
 
         /** Enables TLS and verifies nodes against this CA certificate (PEM), which is reloaded every minute. */
         public Builder tls(Path authority) {
-            this.authority = authority;
+            this.caFile = authority;
             return this;
         }
 
@@ -341,7 +342,7 @@ public final class Client implements AutoCloseable {
 
         /** Creates a client, which connects on first use. Throws IllegalArgumentException for invalid settings. */
         public Client build() {
-            if (token != null && authority == null && !endpoints.stream().allMatch(Builder::isLocal)) {
+            if (token != null && caFile == null && !endpoints.stream().allMatch(Builder::isLocal)) {
                 throw new IllegalArgumentException("a token requires TLS: call tls() on the builder");
             }
             ScheduledThreadPoolExecutor loop = new ScheduledThreadPoolExecutor(
@@ -351,7 +352,7 @@ public final class Client implements AutoCloseable {
                         thread.setDaemon(true);
                         return thread;
                     },
-                    new ScheduledThreadPoolExecutor.DiscardPolicy()); // what comes after the end is nobody's
+                    new ScheduledThreadPoolExecutor.DiscardPolicy()); // drops tasks submitted after shutdown
             loop.setRemoveOnCancelPolicy(true);
             return new Client(this, loop);
         }
@@ -361,28 +362,29 @@ public final class Client implements AutoCloseable {
         }
 
         private ChannelCredentials credentials(ScheduledThreadPoolExecutor loop) {
-            ChannelCredentials links = InsecureChannelCredentials.create();
-            if (authority != null) {
+            ChannelCredentials transport = InsecureChannelCredentials.create();
+            if (caFile != null) {
                 try {
-                    links = encrypted(loop);
+                    transport = tlsCredentials(loop);
                 } catch (IOException | GeneralSecurityException error) {
                     throw new IllegalArgumentException("cannot load the TLS files: " + error.getMessage(), error);
                 }
             }
-            return token == null ? links : CompositeChannelCredentials.create(links, new Token(token));
+            return token == null ? transport : CompositeChannelCredentials.create(transport, new Token(token));
         }
 
-        private ChannelCredentials encrypted(ScheduledThreadPoolExecutor loop)
+        private ChannelCredentials tlsCredentials(ScheduledThreadPoolExecutor loop)
                 throws IOException, GeneralSecurityException {
             AdvancedTlsX509TrustManager trust =
                     AdvancedTlsX509TrustManager.newBuilder().build();
-            trust.updateTrustCredentials(authority.toFile(), RELOAD_S, TimeUnit.SECONDS, loop);
+            trust.updateTrustCredentials(caFile.toFile(), RELOAD_S, TimeUnit.SECONDS, loop);
             TlsChannelCredentials.Builder tls =
                     TlsChannelCredentials.newBuilder().trustManager(trust);
             if (certificate != null) {
-                AdvancedTlsX509KeyManager own = new AdvancedTlsX509KeyManager();
-                own.updateIdentityCredentials(certificate.toFile(), key.toFile(), RELOAD_S, TimeUnit.SECONDS, loop);
-                tls.keyManager(own);
+                AdvancedTlsX509KeyManager identity = new AdvancedTlsX509KeyManager();
+                identity.updateIdentityCredentials(
+                        certificate.toFile(), key.toFile(), RELOAD_S, TimeUnit.SECONDS, loop);
+                tls.keyManager(identity);
             }
             return tls.build();
         }

@@ -15,18 +15,18 @@ import java.util.function.Consumer;
 public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
     private final Nodes nodes;
     private final CompletableFuture<Void> finished = new CompletableFuture<>();
-    private final Queue<T> waiting = new ArrayDeque<>();
+    private final Queue<T> buffer = new ArrayDeque<>();
     private Flow.Subscriber<? super T> subscriber;
-    /** So many more may be handed out. */
+    /** The number of items that the subscriber has requested and not yet received. */
     private long demand;
-    /** Whether the subscriber is being told something, or will be. */
-    private boolean isServing;
-    /** Whether it was closed or cancelled. */
-    private boolean isLeft;
+    /** Whether a task that signals the subscriber is running or scheduled. */
+    private boolean isDraining;
+    /** Whether the feed was closed or its subscription canceled. */
+    private boolean isClosed;
 
     private boolean isOver;
-    /** What the subscriber is told last. */
-    private Runnable farewell;
+    /** The terminal signal for the subscriber. */
+    private Runnable terminalSignal;
 
     Feed(Nodes nodes) {
         this.nodes = nodes;
@@ -42,9 +42,9 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
             private Flow.Subscription subscription;
 
             @Override
-            public void onSubscribe(Flow.Subscription begun) {
-                subscription = begun;
-                begun.request(Long.MAX_VALUE);
+            public void onSubscribe(Flow.Subscription granted) {
+                subscription = granted;
+                granted.request(Long.MAX_VALUE);
             }
 
             @Override
@@ -74,10 +74,10 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
     public final void subscribe(Flow.Subscriber<? super T> newcomer) {
         boolean isFirst;
         synchronized (this) {
-            isFirst = subscriber == null && !isLeft;
+            isFirst = subscriber == null && !isClosed;
             if (isFirst) {
                 subscriber = newcomer;
-                isServing = true; // nothing comes before onSubscribe has returned
+                isDraining = true; // no signal may precede the return of onSubscribe
             }
         }
         if (!isFirst) {
@@ -90,7 +90,7 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         } else {
             begin();
         }
-        nodes.callbacks.execute(this::serve);
+        nodes.callbacks.execute(this::drain);
     }
 
     /** Closes the feed gracefully and waits for completion. Buffered items are not delivered. */
@@ -101,88 +101,88 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         }
     }
 
-    // --- for what feeds it
+    // --- producer side
 
-    /** Begins to {@link #give}. */
+    /** Starts producing items with {@link #emit}. */
     abstract void begin();
 
-    /** Ends in good order, and says so with {@link #finish}. */
-    abstract void leave();
+    /** Stops gracefully, and then calls {@link #finish}. */
+    abstract void stop();
 
-    /** The subscriber has dealt with all that was given. */
-    void emptied() {}
+    /** Called when the subscriber has consumed all buffered items. */
+    void onDrained() {}
 
-    final synchronized void give(T item) {
-        if (!isLeft) {
-            waiting.add(item);
-            wake();
+    final synchronized void emit(T item) {
+        if (!isClosed) {
+            buffer.add(item);
+            scheduleDrain();
         }
     }
 
-    /** Returns how much was given and is not handed out. */
+    /** Returns the number of buffered items. */
     final synchronized int backlog() {
-        return waiting.size();
+        return buffer.size();
     }
 
-    /** Nothing more comes: because of an error, or, if that is null, because the feed was closed. */
+    /** Ends the feed with an error, or normally if the error is null. */
     final void finish(Throwable error) {
-        conclude(error == null ? subscriber::onComplete : () -> subscriber.onError(error));
+        terminate(error == null ? subscriber::onComplete : () -> subscriber.onError(error));
         finished.complete(null);
     }
 
-    // --- for the subscriber
+    // --- subscriber side
 
-    private synchronized void conclude(Runnable last) {
+    private synchronized void terminate(Runnable last) {
         if (!isOver) {
             isOver = true;
-            farewell = last;
-            waiting.clear();
-            wake();
+            terminalSignal = last;
+            buffer.clear();
+            scheduleDrain();
         }
     }
 
-    /** Returns whether there is an end to wait for. */
+    /** Stops the producer. Returns false if it was never started. */
     private boolean abandon() {
         synchronized (this) {
-            isLeft = true;
-            waiting.clear();
+            isClosed = true;
+            buffer.clear();
             if (subscriber == null) {
                 return false;
             }
         }
-        leave();
+        stop();
         return true;
     }
 
-    private void wake() {
-        if (!isServing) {
-            isServing = true;
-            nodes.callbacks.execute(this::serve);
+    private void scheduleDrain() {
+        if (!isDraining) {
+            isDraining = true;
+            nodes.callbacks.execute(this::drain);
         }
     }
 
-    /** Tells the subscriber all that can be told now, one after the other. */
-    private void serve() {
+    /** Sends the subscriber all pending signals, in order. */
+    private void drain() {
         for (Runnable next = next(); next != null; next = next()) {
             next.run();
         }
     }
 
     private synchronized Runnable next() {
-        if (demand > 0 && !waiting.isEmpty()) {
+        if (demand > 0 && !buffer.isEmpty()) {
             demand--;
-            T item = waiting.remove();
+            T item = buffer.remove();
             return () -> subscriber.onNext(item);
         }
-        if (farewell != null) {
-            Runnable last = farewell;
-            farewell = null;
+        if (terminalSignal != null) {
+            Runnable last = terminalSignal;
+            terminalSignal = null;
             return last;
         }
-        if (waiting.isEmpty()) {
-            emptied();
+        if (buffer.isEmpty()) {
+            onDrained();
         }
-        isServing = false;
+        isDraining = false;
         return null;
     }
 
@@ -190,20 +190,20 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         @Override
         public void request(long count) {
             if (count <= 0) {
-                conclude(() -> subscriber.onError(
+                terminate(() -> subscriber.onError(
                         new IllegalArgumentException("the number of requested items must be positive")));
                 abandon();
                 return;
             }
             synchronized (Feed.this) {
                 demand = demand + count < 0 ? Long.MAX_VALUE : demand + count;
-                wake();
+                scheduleDrain();
             }
         }
 
         @Override
         public void cancel() {
-            conclude(() -> {});
+            terminate(() -> {});
             abandon();
         }
     }

@@ -15,16 +15,16 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.LongPredicate;
 
 /**
- * One device for which a client receives. The node delivers a message again to every new attachment until its
- * acknowledgement is applied; what was handed out and comes again is passed over here.
+ * Receives the messages of one device. The node redelivers a message to every new attachment until its acknowledgement
+ * is applied. The inbox skips those that the application has already received.
  */
 final class Inbox extends Feed<ReceivedMessage> {
     private static final Duration SESSION_TTL = Duration.ofSeconds(10);
     private static final long DETACH_MS = 5_000;
-    /** With so many waiting, messages that are stored nowhere are dropped. */
+    /** Ephemeral messages are dropped while this many messages are buffered. */
     private static final int EPHEMERAL_MAX = 1_000;
 
-    /** On the stream. */
+    /** The attachment ID on the stream. */
     final long id;
 
     private final Client client;
@@ -32,18 +32,18 @@ final class Inbox extends Feed<ReceivedMessage> {
     private final Nodes nodes;
     private final Device device;
     final boolean failOnDisconnect;
-    /** What is in the queue and was handed out, by number. */
+    /** The delivered messages that are still in the queue, by sequence number. */
     private final TreeMap<Long, ReceivedMessage> messages = new TreeMap<>();
-    /** The highest number of this attachment: no later one can be acknowledged. */
+    /** The highest sequence number of this attachment. Later ones cannot be acknowledged. */
     private long delivered;
-    /** Of the device's registration, with which its numbers began. */
+    /** The revision of the device's registration, at which its sequence numbers started. */
     private long revision;
 
     private long epoch;
-    /** Of the session, if it was opened here. */
+    /** The session's lease, if this inbox opened the session. */
     private Lease lease;
 
-    private boolean isLeaving;
+    private boolean isDetaching;
     private boolean isOver;
 
     Inbox(Client client, Inboxes all, Nodes nodes, long id, Device device, boolean failOnDisconnect) {
@@ -59,7 +59,7 @@ final class Inbox extends Feed<ReceivedMessage> {
 
     // --- the session
 
-    /** Opens a session under a lease of its own, if there is none, and receives. */
+    /** Attaches the device. Without an existing session, it first opens one that is bound to a new lease. */
     @Override
     void begin() {
         if (epoch != 0) {
@@ -80,7 +80,7 @@ final class Inbox extends Feed<ReceivedMessage> {
                 .whenComplete((opened, error) -> nodes.loop.execute(() -> {
                     if (error != null) {
                         end(KvraftException.cause(error));
-                    } else if (isLeaving) {
+                    } else if (isDetaching) {
                         end(null);
                     } else {
                         epoch = opened.getSession().getEpoch();
@@ -94,19 +94,22 @@ final class Inbox extends Feed<ReceivedMessage> {
                 Reason.SESSION_EXPIRED, Status.Code.ABORTED, "the lease of the session was lost", false);
     }
 
-    /** Says what is still to be said, and waits for the node's word. */
+    /** Flushes pending acknowledgements, and waits for the node to close the attachment. */
     @Override
-    void leave() {
+    void stop() {
         nodes.loop.execute(() -> {
-            isLeaving = true;
+            isDetaching = true;
             if (all.isAttached(this)) {
-                all.say(this);
+                all.markDue(this);
                 nodes.loop.schedule(() -> end(null), DETACH_MS, TimeUnit.MILLISECONDS);
             }
         });
     }
 
-    /** Notes that it is over; null: in good order. Which acknowledgements reached the log nobody says any more. */
+    /**
+     * Closes the inbox; the error is null after a clean detach. The outcome of unconfirmed acknowledgements remains
+     * unknown.
+     */
     void end(Throwable error) {
         if (isOver) {
             return;
@@ -124,20 +127,20 @@ final class Inbox extends Feed<ReceivedMessage> {
             }
         }
         CompletableFuture<Void> released = lease == null ? CompletableFuture.completedFuture(null) : lease.release();
-        released.whenComplete((nothing, late) -> finish(error));
+        released.whenComplete((nothing, releaseError) -> finish(error));
     }
 
-    // --- for the application
+    // --- application side
 
-    /** Notes what the application says of a message, once. */
+    /** Records the application's ack or nack. Only the first one for a message counts. */
     void settle(ReceivedMessage message, State state, dev.kvraft.v1.Nack nack) {
         nodes.loop.execute(() -> {
-            if (message.state != State.HANDED_OUT) {
+            if (message.state != State.UNSETTLED) {
                 return;
             }
             message.state = state;
             message.nack = nack;
-            message.isUnsaid = true;
+            message.needsSend = true;
             if (message.seq() == 0) {
                 confirm(message);
             } else if (isOver) {
@@ -147,10 +150,10 @@ final class Inbox extends Feed<ReceivedMessage> {
                         "the receiver is closed; the message will be redelivered",
                         false);
                 nodes.callbacks.execute(() -> message.confirmed.completeExceptionally(over));
-            } else if (messages.get(message.seq()) != message) { // it has left the queue since
+            } else if (messages.get(message.seq()) != message) { // no longer in the queue
                 confirm(message);
             } else {
-                all.say(this);
+                all.markDue(this);
             }
         });
         if (nodes.isClosed) {
@@ -162,15 +165,18 @@ final class Inbox extends Feed<ReceivedMessage> {
         nodes.callbacks.execute(() -> message.confirmed.complete(null));
     }
 
-    // --- for the stream
+    // --- stream side
 
-    /** Returns the command that begins anew: what was on its way is lost, and everything that is open comes again. */
+    /**
+     * Returns the command that starts a new attachment. Commands in flight are lost, and every unacknowledged message
+     * will be redelivered.
+     */
     ReceiveCommand attach() {
-        messages.values().removeIf(message -> message.state == State.REFUSED);
-        messages.values().forEach(message -> message.isUnsaid = message.state == State.ACKNOWLEDGED);
-        delivered = 0; // until the node says where it begins, nothing can be acknowledged
-        if (isLeaving) {
-            all.say(this);
+        messages.values().removeIf(message -> message.state == State.NACKED);
+        messages.values().forEach(message -> message.needsSend = message.state == State.ACKNOWLEDGED);
+        delivered = 0; // nothing can be acknowledged until the node reports the ack floor
+        if (isDetaching) {
+            all.markDue(this);
         }
         return ReceiveCommand.newBuilder()
                 .setAttach(ReceiveCommand.Attach.newBuilder()
@@ -183,35 +189,35 @@ final class Inbox extends Feed<ReceivedMessage> {
                 .build();
     }
 
-    /** Returns what is to be said now. */
+    /** Returns the commands that are ready to send. */
     List<ReceiveCommand> commands() {
-        ReceiveCommand.Acknowledge.Builder said =
+        ReceiveCommand.Acknowledge.Builder ack =
                 ReceiveCommand.Acknowledge.newBuilder().setAttachmentId(id);
-        boolean isOpen = false; // whether a message before this one was not acknowledged
-        boolean isAll = true;
+        boolean hasGap = false; // whether an earlier message is unacknowledged
+        boolean isFlushed = true;
         for (ReceivedMessage message : messages.values()) {
-            isOpen |= message.state != State.ACKNOWLEDGED;
-            if (!message.isUnsaid) {
+            hasGap |= message.state != State.ACKNOWLEDGED;
+            if (!message.needsSend) {
                 continue;
             }
             if (message.seq() > delivered) {
-                isAll = false; // it has to come again before it can be acknowledged
+                isFlushed = false; // it must be redelivered before it can be acknowledged
                 break;
             }
-            message.isUnsaid = false;
-            if (message.state == State.REFUSED) {
-                said.addNacks(message.nack);
-            } else if (isOpen) {
-                said.addSeqs(message.seq());
+            message.needsSend = false;
+            if (message.state == State.NACKED) {
+                ack.addNacks(message.nack);
+            } else if (hasGap) {
+                ack.addSeqs(message.seq());
             } else {
-                said.setThroughSeq(message.seq());
+                ack.setThroughSeq(message.seq());
             }
         }
         List<ReceiveCommand> commands = new ArrayList<>();
-        if (said.getThroughSeq() != 0 || said.getSeqsCount() > 0 || said.getNacksCount() > 0) {
-            commands.add(ReceiveCommand.newBuilder().setAcknowledge(said).build());
+        if (ack.getThroughSeq() != 0 || ack.getSeqsCount() > 0 || ack.getNacksCount() > 0) {
+            commands.add(ReceiveCommand.newBuilder().setAcknowledge(ack).build());
         }
-        if (isLeaving && isAll) {
+        if (isDetaching && isFlushed) {
             commands.add(ReceiveCommand.newBuilder()
                     .setDetach(ReceiveCommand.Detach.newBuilder().setAttachmentId(id))
                     .build());
@@ -219,15 +225,15 @@ final class Inbox extends Feed<ReceivedMessage> {
         return commands;
     }
 
-    /** Deals with what the node says of the device, but for its end. */
-    void take(ReceiveEvent event) {
-        if (isLeaving) {
-            all.say(this); // afterwards there may be nothing left to say
+    /** Handles every event of the attachment except Closed. */
+    void handle(ReceiveEvent event) {
+        if (isDetaching) {
+            all.markDue(this); // the event may allow the Detach to be sent
         }
         switch (event.getEventCase()) {
             case ATTACHED -> {
                 if (event.getAttached().getDeviceRevision() != revision) {
-                    // Another life of the device: its numbers began anew, and what was there before is gone.
+                    // The device was registered again: its sequence numbers restarted, and its old queue is gone.
                     confirm(seq -> true);
                     revision = event.getAttached().getDeviceRevision();
                 }
@@ -236,25 +242,26 @@ final class Inbox extends Feed<ReceivedMessage> {
             }
             case DELIVERY -> deliver(event.getDelivery());
             case ACK_CONFIRMED -> {
-                var said = event.getAckConfirmed();
-                confirm(seq -> seq <= said.getAckFloor() || said.getSeqsList().contains(seq));
+                var confirmed = event.getAckConfirmed();
+                confirm(seq -> seq <= confirmed.getAckFloor()
+                        || confirmed.getSeqsList().contains(seq));
             }
             case COMMAND_REFUSED -> {
-                var said = event.getCommandRefused();
-                end(KvraftException.told(said.getCode(), said.getReason(), said.getMessage(), false));
+                var refusal = event.getCommandRefused();
+                end(KvraftException.itemError(refusal.getCode(), refusal.getReason(), refusal.getMessage(), false));
             }
-            default -> {} // of a later version, or nothing that anybody asked for
+            default -> {} // an event from a later version, or one that was not requested
         }
     }
 
-    /** Lets go of messages that are not in the queue any more. */
+    /** Removes the messages that are no longer in the queue, and completes their acknowledgements. */
     private void confirm(LongPredicate isGone) {
         messages.values().removeIf(message -> {
-            boolean goes = isGone.test(message.seq());
-            if (goes && message.state == State.ACKNOWLEDGED) {
+            boolean isRemoved = isGone.test(message.seq());
+            if (isRemoved && message.state == State.ACKNOWLEDGED) {
                 confirm(message);
             }
-            return goes;
+            return isRemoved;
         });
     }
 
@@ -263,20 +270,20 @@ final class Inbox extends Feed<ReceivedMessage> {
         ReceivedMessage message = new ReceivedMessage(this, delivery);
         if (seq == 0) {
             if (backlog() < EPHEMERAL_MAX) {
-                give(message);
+                emit(message);
             }
             return;
         }
-        // What was acknowledged and did not come again before this one is gone.
+        // An acknowledged message that was not redelivered before this one has left the queue.
         long before = delivered;
         confirm(each -> before < each && each < seq && messages.get(each).state == State.ACKNOWLEDGED);
         delivered = Math.max(delivered, seq);
         ReceivedMessage known = messages.get(seq);
-        if (known != null && known.state != State.REFUSED) {
-            all.say(this); // it was acknowledged and lost, perhaps, and can be said again now
+        if (known != null && known.state != State.NACKED) {
+            all.markDue(this); // its acknowledgement may have been lost, and can be resent now
             return;
         }
         messages.put(seq, message);
-        give(message);
+        emit(message);
     }
 }

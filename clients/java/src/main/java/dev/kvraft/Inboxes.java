@@ -13,36 +13,39 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.TimeUnit;
 
-/** The devices for which a client receives, over one stream to the leader. When that ends, each is attached anew. */
+/**
+ * Multiplexes all receiving devices of a client over one stream to the leader. When the stream ends, each device is
+ * reattached on the next one.
+ */
 final class Inboxes {
-    /** Of a frame. */
+    /** Per frame. */
     private static final int COMMANDS_MAX = 1_000;
-    /** A stream that has received something more recently stays at its node, whatever a probe says. */
+    /** A stream that was active more recently does not fail over, regardless of the probe. */
     private static final long SILENCE_MS = 1_500;
 
     private final Nodes nodes;
     private final Map<Long, Inbox> open = new LinkedHashMap<>();
     private final Set<Inbox> unattached = new LinkedHashSet<>();
-    /** Have something to say. */
+    /** The inboxes that may have commands to send. */
     private final Set<Inbox> due = new LinkedHashSet<>();
 
-    private final Pacing pacing;
+    private final Backoff backoff;
     private Stream stream;
     private boolean isConnecting;
-    private boolean isDue;
+    private boolean isPumpScheduled;
 
     Inboxes(Nodes nodes) {
         this.nodes = nodes;
-        pacing = new Pacing(nodes.count());
+        backoff = new Backoff(nodes.count());
     }
 
     void attach(Inbox inbox) {
         if (open.isEmpty()) {
-            pacing.reset();
+            backoff.reset();
         }
         open.put(inbox.id, inbox);
         unattached.add(inbox);
-        look();
+        schedulePump();
     }
 
     boolean isAttached(Inbox inbox) {
@@ -51,32 +54,32 @@ final class Inboxes {
 
     void remove(Inbox inbox) {
         open.remove(inbox.id);
-        look();
+        schedulePump();
     }
 
-    /** Notes that a device has something to say. */
-    void say(Inbox inbox) {
+    /** Schedules the sending of an inbox's commands. */
+    void markDue(Inbox inbox) {
         due.add(inbox);
-        look();
+        schedulePump();
     }
 
     void failAll(KvraftException error) {
         new ArrayList<>(open.values()).forEach(inbox -> inbox.end(error));
     }
 
-    /** Sees to it that what is to be said is said, together with what else comes up now. */
-    private void look() {
-        if (!isDue) {
-            isDue = true;
+    /** Schedules one pump, so that commands that arise in the meantime share a frame. */
+    private void schedulePump() {
+        if (!isPumpScheduled) {
+            isPumpScheduled = true;
             nodes.loop.execute(this::pump);
         }
     }
 
     private void pump() {
-        isDue = false;
+        isPumpScheduled = false;
         if (open.isEmpty()) {
             if (stream != null) {
-                stream.leave(null);
+                stream.close(null);
             }
         } else if (stream != null) {
             for (List<ReceiveCommand> next = commands(); !next.isEmpty(); next = commands()) {
@@ -85,22 +88,22 @@ final class Inboxes {
             }
         } else if (!isConnecting) {
             isConnecting = true;
-            nodes.find().whenComplete((leader, error) -> {
+            nodes.findLeader().whenComplete((leader, error) -> {
                 if (error != null) {
-                    failed((KvraftException) KvraftException.cause(error));
+                    handleFailure((KvraftException) KvraftException.cause(error));
                     return;
                 }
                 isConnecting = false;
                 unattached.addAll(open.values());
                 due.clear();
                 stream = new Stream(leader);
-                look();
+                schedulePump();
             });
         }
     }
 
-    private void failed(KvraftException error) {
-        if (!error.repeats() || pacing.lasts(nodes.timeout)) {
+    private void handleFailure(KvraftException error) {
+        if (!error.isRetryable() || backoff.hasFailedFor(nodes.timeout)) {
             failAll(error);
         }
         isConnecting = true;
@@ -109,11 +112,11 @@ final class Inboxes {
                     isConnecting = false;
                     pump();
                 },
-                pacing.pauseMs(),
+                backoff.nextDelayMs(),
                 TimeUnit.MILLISECONDS);
     }
 
-    /** Returns what is to be said next; empty: nothing. */
+    /** Returns the commands of the next frame, if any. */
     private List<ReceiveCommand> commands() {
         List<ReceiveCommand> commands = new ArrayList<>();
         for (var each = unattached.iterator(); each.hasNext() && commands.size() < COMMANDS_MAX; each.remove()) {
@@ -131,20 +134,20 @@ final class Inboxes {
         return commands;
     }
 
-    /** The devices at one node. */
+    /** The receive stream to one node. */
     private final class Stream extends Link<ReceiveMessagesRequest, ReceiveMessagesResponse> {
         private final Runnable release = nodes.stalls.watch(at, this::stalled);
-        private long heard = System.nanoTime();
+        private long lastResponse = System.nanoTime();
 
         Stream(Node found) {
-            super(found, nodes.through(found), MessageServiceGrpc.getReceiveMessagesMethod());
+            super(found, nodes.withRelay(found), MessageServiceGrpc.getReceiveMessagesMethod());
             if (nodes.isRelay(found)) {
                 nodes.loop.schedule(this::leaveRelay, SILENCE_MS, TimeUnit.MILLISECONDS);
             }
         }
 
         private void stalled() {
-            if (System.nanoTime() - heard >= TimeUnit.MILLISECONDS.toNanos(SILENCE_MS)) {
+            if (System.nanoTime() - lastResponse >= TimeUnit.MILLISECONDS.toNanos(SILENCE_MS)) {
                 abandon();
             }
         }
@@ -155,37 +158,38 @@ final class Inboxes {
                 return;
             }
             if (nodes.isDirect(at) && open.values().stream().noneMatch(inbox -> inbox.failOnDisconnect)) {
-                leave(null);
-                look();
+                close(null);
+                schedulePump();
             } else {
                 nodes.loop.schedule(this::leaveRelay, SILENCE_MS, TimeUnit.MILLISECONDS);
             }
         }
 
         @Override
-        void take(ReceiveMessagesResponse response) {
-            heard = System.nanoTime();
+        void handle(ReceiveMessagesResponse response) {
+            lastResponse = System.nanoTime();
             for (ReceiveEvent event : response.getEventsList()) {
                 Inbox inbox = open.get(event.getAttachmentId());
                 if (event.hasAttached()) {
-                    pacing.reset();
+                    backoff.reset();
                 }
                 if (inbox == null) {
                     continue;
                 }
                 if (!event.hasClosed()) {
-                    inbox.take(event);
+                    inbox.handle(event);
                     continue;
                 }
-                var said = event.getClosed();
-                KvraftException end = KvraftException.told(said.getCode(), said.getReason(), said.getMessage(), false);
-                if (end.repeats()) {
-                    leave(end);
+                var closed = event.getClosed();
+                KvraftException end =
+                        KvraftException.itemError(closed.getCode(), closed.getReason(), closed.getMessage(), false);
+                if (end.isRetryable()) {
+                    close(end);
                     return;
                 }
-                inbox.end(said.getCode() == 0 ? null : end);
+                inbox.end(closed.getCode() == 0 ? null : end);
             }
-            more();
+            requestNext();
         }
 
         @Override
@@ -194,7 +198,7 @@ final class Inboxes {
             release.run();
             nodes.forget(at);
             if (error != null) {
-                failed(error.withMaybeApplied(false));
+                handleFailure(error.withMaybeApplied(false));
             }
         }
     }

@@ -91,7 +91,7 @@ public final class KvraftException extends RuntimeException {
     @Override
     public String getMessage() {
         String outcome = maybeApplied ? "it may have been applied, or may still be" : "nothing was applied";
-        return "%s; %s [%s]".formatted(maybeApplied ? withoutOutcome(said()) : said(), outcome, reason);
+        return "%s; %s [%s]".formatted(maybeApplied ? withoutOutcome(description()) : description(), outcome, reason);
     }
 
     /** Removes a node's claim that nothing was applied, which covers only one attempt. */
@@ -99,25 +99,30 @@ public final class KvraftException extends RuntimeException {
         return message.replace("; nothing was applied", "");
     }
 
-    /** Tells whether another attempt may succeed. Of a reason that is newer than this library its code decides. */
-    boolean repeats() {
-        return Reason.REPEATED.contains(reason) || code == Status.Code.UNAVAILABLE;
+    /**
+     * Returns whether another attempt may succeed. For a reason that is newer than this library, the status code
+     * decides.
+     */
+    boolean isRetryable() {
+        return Reason.RETRYABLE.contains(reason) || code == Status.Code.UNAVAILABLE;
     }
 
-    KvraftException withMaybeApplied(boolean isSo) {
-        return isSo == maybeApplied
+    KvraftException withMaybeApplied(boolean value) {
+        return value == maybeApplied
                 ? this
-                : new KvraftException(reason, code, super.getMessage(), isSo, retryAfter, metadata);
+                : new KvraftException(reason, code, super.getMessage(), value, retryAfter, metadata);
     }
 
-    /** Returns the error of a call at a node. Without a word of the node it is unknown what became of what was sent. */
+    /**
+     * Converts the error of an RPC. A request that was sent may have been applied, unless the node reports otherwise.
+     */
     static KvraftException of(Throwable error, String address, boolean wasSent) {
         Status status = Status.fromThrowable(error);
         String text = address + ": " + (status.getDescription() == null ? status.getCode() : status.getDescription());
-        com.google.rpc.Status said = StatusProto.fromThrowable(error);
+        com.google.rpc.Status rpcStatus = StatusProto.fromThrowable(error);
         ErrorInfo info = null;
         Duration retryAfter = Duration.ZERO;
-        for (Any detail : said == null ? List.<Any>of() : said.getDetailsList()) {
+        for (Any detail : rpcStatus == null ? List.<Any>of() : rpcStatus.getDetailsList()) {
             try {
                 if (detail.is(ErrorInfo.class)
                         && detail.unpack(ErrorInfo.class).getDomain().equals("kvraft")) {
@@ -126,7 +131,7 @@ public final class KvraftException extends RuntimeException {
                     var delay = detail.unpack(RetryInfo.class).getRetryDelay();
                     retryAfter = Duration.ofSeconds(delay.getSeconds(), delay.getNanos());
                 }
-            } catch (InvalidProtocolBufferException broken) {
+            } catch (InvalidProtocolBufferException malformed) {
                 text += " (and its details cannot be read)";
             }
         }
@@ -140,15 +145,15 @@ public final class KvraftException extends RuntimeException {
         if (status.getCode() == Status.Code.UNIMPLEMENTED) {
             return new KvraftException(Reason.UNIMPLEMENTED, status.getCode(), text, false);
         }
-        if (wasSent && !text.contains("REFUSED_STREAM")) { // which HTTP/2 says of what was not looked at
+        if (wasSent && !text.contains("REFUSED_STREAM")) { // HTTP/2 guarantees that it was not processed
             return new KvraftException(Reason.CONNECTION_LOST, status.getCode(), text, true);
         }
         String why = status.getCause() == null ? "" : ": " + status.getCause().getMessage();
         return new KvraftException(Reason.CONNECT_FAILED, status.getCode(), text + why, false);
     }
 
-    /** Returns what a stream has told of one of the things that it carries. */
-    static KvraftException told(int code, String reason, String message, boolean maybeApplied) {
+    /** Returns an error that a stream reported for one of its items. */
+    static KvraftException itemError(int code, String reason, String message, boolean maybeApplied) {
         return new KvraftException(reason, Status.fromCodeValue(code).getCode(), message, maybeApplied);
     }
 
@@ -164,7 +169,7 @@ public final class KvraftException extends RuntimeException {
                 error.getMetadataMap());
     }
 
-    /** Tells whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say. */
+    /** Returns whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag. */
     static boolean isStored(PipelineError error) {
         if (error.hasStored()) {
             return error.getStored();
@@ -172,10 +177,10 @@ public final class KvraftException extends RuntimeException {
         return error.getCode() != Status.Code.UNAVAILABLE.value() && !UNSTORED.contains(error.getReason());
     }
 
-    /** Returns the error of a call whose time is up. {@code last} is what went wrong before, or null. */
-    static KvraftException late(KvraftException last, boolean maybeApplied) {
+    /** Returns the error of a call that timed out. {@code last} is the previous failure, or null. */
+    static KvraftException timedOut(KvraftException last, boolean maybeApplied) {
         String reason = last == null ? Reason.DEADLINE_EXCEEDED : last.reason;
-        String why = last == null ? "" : ": " + last.said();
+        String why = last == null ? "" : ": " + last.description();
         return new KvraftException(
                 reason, Status.Code.DEADLINE_EXCEEDED, "timed out waiting for a response" + why, maybeApplied);
     }
@@ -184,16 +189,16 @@ public final class KvraftException extends RuntimeException {
         return new KvraftException(Reason.CLOSED, Status.Code.CANCELLED, "the client is closed", maybeApplied);
     }
 
-    static KvraftException leaseLost(String what) {
-        return new KvraftException(Reason.LEASE_LOST, Status.Code.ABORTED, what, false);
+    static KvraftException leaseLost(String message) {
+        return new KvraftException(Reason.LEASE_LOST, Status.Code.ABORTED, message, false);
     }
 
-    /** Returns what a future failed with. */
+    /** Unwraps the exception of a failed future. */
     static Throwable cause(Throwable error) {
         return error instanceof CompletionException && error.getCause() != null ? error.getCause() : error;
     }
 
-    private String said() {
+    private String description() {
         return super.getMessage();
     }
 }

@@ -15,9 +15,9 @@ public class Lease implements AutoCloseable {
     private final Duration ttl;
     private final CompletableFuture<Void> ended = new CompletableFuture<>();
     private volatile long id;
-    /** When the last renewal that was answered left. */
-    private volatile Moment sent;
-    /** When the next attempt begins, unless one is answered before; as {@link System#nanoTime}. */
+    /** When the last successful renewal was sent. */
+    private volatile Timestamp sent;
+    /** When the next attempt starts, in terms of {@link System#nanoTime}, unless a response reschedules it. */
     private long renewAt;
 
     private ScheduledFuture<?> timer;
@@ -38,7 +38,7 @@ public class Lease implements AutoCloseable {
      * delays {@link #ended}.
      */
     public boolean isHeld() {
-        return !ended.isDone() && sent.leftNanos(ttl) > 0;
+        return !ended.isDone() && sent.remainingNanos(ttl) > 0;
     }
 
     /** Returns a future that completes on release, or fails with {@link Reason#LEASE_LOST}. */
@@ -56,7 +56,7 @@ public class Lease implements AutoCloseable {
         }
         ended.complete(null);
         return client.leases().revokeLease(lease -> lease.setLeaseId(id)).handle((revoked, error) -> {
-            if (error != null && !isGone(error)) {
+            if (error != null && !isNotFound(error)) {
                 throw new CompletionException(KvraftException.cause(error));
             }
             return null;
@@ -76,7 +76,7 @@ public class Lease implements AutoCloseable {
         }
     }
 
-    private static boolean isGone(Throwable error) {
+    private static boolean isNotFound(Throwable error) {
         return KvraftException.cause(error) instanceof KvraftException failure
                 && failure.reason().equals(Reason.LEASE_NOT_FOUND);
     }
@@ -85,91 +85,94 @@ public class Lease implements AutoCloseable {
         ended.completeExceptionally(KvraftException.leaseLost("the lease was revoked or not renewed in time"));
     }
 
-    /** Gives up what was begun and nobody has. */
+    /** Releases a lease that was granted but never reached its caller. */
     void abandon() {
         if (id != 0 && isHeld()) {
             release();
         }
     }
 
-    /** Asks for the lease, and keeps it from then on. */
+    /** Requests the lease, and starts renewing it. */
     CompletableFuture<Void> begin() {
-        Moment asked = Moment.now();
+        Timestamp requestedAt = Timestamp.now();
         return client.leases()
                 .grantLease(lease -> lease.setTtlMs(ttl.toMillis()))
                 .thenAccept(granted -> {
                     id = granted.getLease().getLeaseId();
-                    sent = asked;
-                    renewAt = asked.nanos() + ttl.toNanos() / 3;
-                    nodes.loop.execute(this::keep);
+                    sent = requestedAt;
+                    renewAt = requestedAt.nanos() + ttl.toNanos() / 3;
+                    nodes.loop.execute(this::keepAlive);
                 });
     }
 
     // --- in the client's loop
 
-    /** Does what is due, and comes again when the next thing is. */
-    private void keep() {
+    /** Renews the lease or marks it lost, whichever is due, and schedules the next check. */
+    private void keepAlive() {
         if (ended.isDone()) {
             return;
         }
-        long left = sent.leftNanos(ttl);
+        long left = sent.remainingNanos(ttl);
         if (left <= 0 || nodes.isClosed) {
             nodes.callbacks.execute(this::lose);
             return;
         }
         if (renewAt <= System.nanoTime()) {
             renew(nodes.current());
-            renewAt = System.nanoTime() + ttl.toNanos() / 6; // then another node is asked as well
+            renewAt = System.nanoTime() + ttl.toNanos() / 6; // then a concurrent attempt starts at the next node
         }
-        keepAfter(Math.min(left, renewAt - System.nanoTime()));
+        scheduleKeepAlive(Math.min(left, renewAt - System.nanoTime()));
     }
 
-    private void keepAfter(long nanos) {
+    private void scheduleKeepAlive(long nanos) {
         if (timer != null) {
             timer.cancel(false);
         }
-        timer = nodes.loop.schedule(this::keep, nanos, TimeUnit.NANOSECONDS);
+        timer = nodes.loop.schedule(this::keepAlive, nanos, TimeUnit.NANOSECONDS);
     }
 
-    /** Makes one attempt, which may take as long as the lease lives. */
+    /** Makes one renewal attempt, with the TTL as its timeout. */
     private void renew(Node at) {
-        Moment asked = Moment.now();
+        Timestamp requestedAt = Timestamp.now();
         var request = KeepAliveLeaseRequest.newBuilder().setLeaseId(id).build();
         var attempt = nodes.attempt(at, LeaseServiceGrpc.getKeepAliveLeaseMethod(), request, ttl);
         nodes.loop.schedule(
                 () -> {
                     if (!attempt.isDone()) {
-                        nodes.leave(at);
+                        nodes.failOver(at);
                     }
                 },
                 ttl.toNanos() / 6,
                 TimeUnit.NANOSECONDS);
         attempt.whenComplete((renewed, error) -> {
             if (error == null) {
-                sent = asked.nanos() > sent.nanos() ? asked : sent;
-                renewAt = Math.max(renewAt, asked.nanos() + ttl.toNanos() / 3);
-            } else if (isGone(error)) {
+                sent = requestedAt.nanos() > sent.nanos() ? requestedAt : sent;
+                renewAt = Math.max(renewAt, requestedAt.nanos() + ttl.toNanos() / 3);
+            } else if (isNotFound(error)) {
                 nodes.callbacks.execute(this::lose);
             } else {
-                nodes.leave(at);
-                long again = Math.min(TimeUnit.MILLISECONDS.toNanos(200), ttl.toNanos() / 30);
-                renewAt = Math.min(renewAt, System.nanoTime() + again);
-                keepAfter(again);
+                nodes.failOver(at);
+                long retryNanos = Math.min(TimeUnit.MILLISECONDS.toNanos(200), ttl.toNanos() / 30);
+                renewAt = Math.min(renewAt, System.nanoTime() + retryNanos);
+                scheduleKeepAlive(retryNanos);
             }
         });
     }
 
-    /** By two clocks: one goes on while the machine sleeps, the other is never set. What is further counts. */
-    private record Moment(long nanos, long wallMs) {
-        static Moment now() {
-            return new Moment(System.nanoTime(), System.currentTimeMillis());
+    /**
+     * A reading of two clocks: the wall clock advances during suspend, and the monotonic clock is never reset. The
+     * larger elapsed time counts.
+     */
+    private record Timestamp(long nanos, long wallMs) {
+        static Timestamp now() {
+            return new Timestamp(System.nanoTime(), System.currentTimeMillis());
         }
 
-        /** Returns how long a lease lives that was asked for then: less a thousandth, by which clocks may differ. */
-        long leftNanos(Duration ttl) {
-            long passed = Math.max(
+        /** Returns the remaining time of a lease requested at this instant, allowing 0.1% for clock drift. */
+        long remainingNanos(Duration ttl) {
+            long elapsed = Math.max(
                     System.nanoTime() - nanos, TimeUnit.MILLISECONDS.toNanos(System.currentTimeMillis() - wallMs));
-            return ttl.toNanos() - ttl.toNanos() / 1000 - passed;
+            return ttl.toNanos() - ttl.toNanos() / 1000 - elapsed;
         }
     }
 }

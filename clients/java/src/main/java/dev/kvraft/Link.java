@@ -9,7 +9,7 @@ import io.grpc.stub.ClientCallStreamObserver;
 import io.grpc.stub.ClientCalls;
 import io.grpc.stub.ClientResponseObserver;
 
-/** A bidirectional stream to one node, which ends once. Used in the client's thread alone. */
+/** A bidirectional stream to one node, which ends exactly once. Used only in the client's loop. */
 abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
     final Node at;
     private final ClientCall<Q, A> call;
@@ -26,12 +26,12 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
         ClientCalls.asyncBidiStreamingCall(call, this);
     }
 
-    /** Takes a response. The next one comes after {@link #more}. */
-    abstract void take(A response);
+    /** Handles a response. The next one arrives only after {@link #requestNext}. */
+    abstract void handle(A response);
 
     /**
-     * The stream has ended. {@code error} is null if it was left; {@code wasSent}: whether it may have reached the
-     * node.
+     * Called when the stream has ended. {@code error} is null if the client closed it without a failure.
+     * {@code wasSent} is whether requests may have reached the node.
      */
     abstract void ended(KvraftException error, boolean wasSent);
 
@@ -41,25 +41,25 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
         }
     }
 
-    void more() {
+    void requestNext() {
         if (!isOver) {
             requests.request(1);
         }
     }
 
-    /** Ends the stream, because of this or of nothing. */
-    void leave(KvraftException why) {
+    /** Ends the stream with the given error, which may be null. */
+    void close(KvraftException error) {
         if (!isOver) {
             isOver = true;
             call.cancel("left", null);
-            ended(why, wasSent(call)); // asked now, as nothing goes out any more
+            ended(error, wasSent(call)); // checked after the cancel, when nothing more can be sent
         }
     }
 
     /** Ends the stream because its node has stalled. */
     void abandon() {
         String message = at.address() + " is not responding";
-        leave(new KvraftException(Reason.CONNECTION_LOST, io.grpc.Status.Code.UNAVAILABLE, message, false));
+        close(new KvraftException(Reason.CONNECTION_LOST, io.grpc.Status.Code.UNAVAILABLE, message, false));
     }
 
     @Override
@@ -71,7 +71,7 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
     @Override
     public void onNext(A response) {
         if (!isOver) {
-            take(response);
+            handle(response);
         }
     }
 
@@ -92,7 +92,7 @@ abstract class Link<Q, A> implements ClientResponseObserver<Q, A> {
                 .asException());
     }
 
-    /** Tells whether a call has had a connection that it may have gone out over. */
+    /** Returns whether a call had a connection, and so may have been sent. */
     static boolean wasSent(ClientCall<?, ?> call) {
         return call.getAttributes().get(Grpc.TRANSPORT_ATTR_REMOTE_ADDR) != null;
     }

@@ -34,15 +34,15 @@ public final class Lock extends Lease {
         return key;
     }
 
-    /** Takes a place at the end of the queue, and waits until it is the first. */
-    CompletableFuture<Void> enter() {
+    /** Joins the queue of waiters. The future completes when this waiter is first. */
+    CompletableFuture<Void> acquire() {
         key = prefix.concat(ByteString.copyFromUtf8("%016x".formatted(id())));
         CompletableFuture<Void> turn = client.kv()
                 .compareAndSet(
-                        place -> place.setKey(key).setValue(ByteString.EMPTY).setLeaseId(id()))
-                .thenCompose(taken -> {
-                    fencingToken = taken.getHeader().getRevision();
-                    return look();
+                        create -> create.setKey(key).setValue(ByteString.EMPTY).setLeaseId(id()))
+                .thenCompose(created -> {
+                    fencingToken = created.getHeader().getRevision();
+                    return awaitTurn();
                 });
         CompletableFuture<Void> first = new CompletableFuture<>();
         turn.whenComplete((nothing, error) -> settle(first, error));
@@ -58,60 +58,61 @@ public final class Lock extends Lease {
         }
     }
 
-    /** Waits until nobody is before this one. To watch only the place right before it wakes one at a time. */
-    private CompletableFuture<Void> look() {
+    /** Waits until no waiter is ahead. Each waiter watches only its predecessor, so a release wakes only one. */
+    private CompletableFuture<Void> awaitTurn() {
         RangeRequest.Builder all = RangeRequest.newBuilder().setPageSize(1000).setKeysOnly(true);
         all.getRangeBuilder().setPrefix(prefix);
-        return before(all, new Places()).thenCompose(places -> {
-            if (!places.hasOwn) {
+        return readQueue(all, new QueueState()).thenCompose(queue -> {
+            if (!queue.hasOwn) {
                 throw KvraftException.leaseLost("the lease was lost before the lock was acquired");
             }
-            return places.before == null
+            return queue.predecessor == null
                     ? CompletableFuture.completedFuture(null)
-                    : gone(places.before.getKey(), places.revision).thenCompose(nothing -> look());
+                    : awaitDeletion(queue.predecessor.getKey(), queue.revision).thenCompose(nothing -> awaitTurn());
         });
     }
 
-    /** What a look at the queue finds. */
-    private static final class Places {
+    /** The result of reading the queue. */
+    private static final class QueueState {
         private boolean hasOwn;
-        private KeyValue before;
-        /** At which the queue was so. */
+        private KeyValue predecessor;
+        /** The revision of the read. */
         private long revision;
     }
 
-    private CompletableFuture<Places> before(RangeRequest.Builder page, Places found) {
-        return client.kv().range(page.build()).thenCompose(answer -> {
-            for (KeyValue place : answer.getKvsList()) {
-                found.hasOwn |= place.getCreateRevision() == fencingToken;
-                if (place.getCreateRevision() < fencingToken
-                        && (found.before == null || place.getCreateRevision() > found.before.getCreateRevision())) {
-                    found.before = place;
+    private CompletableFuture<QueueState> readQueue(RangeRequest.Builder page, QueueState found) {
+        return client.kv().range(page.build()).thenCompose(response -> {
+            for (KeyValue waiter : response.getKvsList()) {
+                found.hasOwn |= waiter.getCreateRevision() == fencingToken;
+                if (waiter.getCreateRevision() < fencingToken
+                        && (found.predecessor == null
+                                || waiter.getCreateRevision() > found.predecessor.getCreateRevision())) {
+                    found.predecessor = waiter;
                 }
             }
-            found.revision = found.revision == 0 ? answer.getHeader().getRevision() : found.revision;
-            return answer.getNextPageToken().isEmpty()
+            found.revision = found.revision == 0 ? response.getHeader().getRevision() : found.revision;
+            return response.getNextPageToken().isEmpty()
                     ? CompletableFuture.completedFuture(found)
-                    : before(page.setPageToken(answer.getNextPageToken()), found);
+                    : readQueue(page.setPageToken(response.getNextPageToken()), found);
         });
     }
 
-    /** Waits until a place is given up. */
-    private CompletableFuture<Void> gone(ByteString place, long revision) {
+    /** Waits until a waiter's key is deleted. */
+    private CompletableFuture<Void> awaitDeletion(ByteString waiterKey, long revision) {
         WatchCreate.Builder deletion =
                 WatchCreate.newBuilder().setStartRevision(revision + 1).addExclude(EventKind.EVENT_KIND_PUT);
-        deletion.getRangeBuilder().setStart(place).setEnd(place.concat(ByteString.copyFrom(new byte[1])));
-        CompletableFuture<Void> gone = new CompletableFuture<>();
+        deletion.getRangeBuilder().setStart(waiterKey).setEnd(waiterKey.concat(ByteString.copyFrom(new byte[1])));
+        CompletableFuture<Void> deleted = new CompletableFuture<>();
         Feed<Revision> watch = client.watch(deletion.build());
-        watch.consume(change -> gone.complete(null)).whenComplete((nothing, error) -> {
+        watch.consume(change -> deleted.complete(null)).whenComplete((nothing, error) -> {
             if (KvraftException.cause(error) instanceof KvraftException failure
                     && !failure.reason().equals(Reason.COMPACTED)) {
-                gone.completeExceptionally(failure);
+                deleted.completeExceptionally(failure);
             } else {
-                gone.complete(null); // so much has happened that only another look can tell, perhaps
+                deleted.complete(null); // the history may have been compacted: read the queue again
             }
         });
-        ended().whenComplete((nothing, error) -> gone.complete(null));
-        return gone.whenCompleteAsync((nothing, error) -> watch.close());
+        ended().whenComplete((nothing, error) -> deleted.complete(null));
+        return deleted.whenCompleteAsync((nothing, error) -> watch.close());
     }
 }

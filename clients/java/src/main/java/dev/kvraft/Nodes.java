@@ -32,12 +32,12 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
 /**
- * The nodes that the client was given. One is used for as long as it works, the leader if it is among them. All of
- * this, and of what uses it, happens in one thread, the client's loop.
+ * The connections to the cluster. The client uses one endpoint until it fails, and prefers the leader if that is an
+ * endpoint. This class and its users run in one thread, the client's loop.
  */
 final class Nodes {
     private static final int MESSAGE_BYTES_MAX = (4 << 20) + (64 << 10);
-    private static final Duration ASK = Duration.ofSeconds(1);
+    private static final Duration STATUS_TIMEOUT = Duration.ofSeconds(1);
     private static final Duration ELECTION = Duration.ofSeconds(2);
     /** Without this header, nodes do not disclose the leader's address to end users. */
     private static final Metadata.Key<String> FIND_LEADER =
@@ -49,28 +49,28 @@ final class Nodes {
 
     final Stalls stalls = new Stalls(this);
     final ScheduledExecutorService loop;
-    /** Where the application's code runs. */
+    /** Runs the application's code. */
     final Executor callbacks;
 
     final Duration timeout;
-    /** Whether nothing is to be tried again. */
+    /** Once set, nothing is retried. */
     volatile boolean isClosed;
 
     private final ChannelCredentials credentials;
-    private final List<Node> given = new ArrayList<>();
+    private final List<Node> endpointNodes = new ArrayList<>();
     private volatile int used;
-    /** Null: not known. */
+    /** Null if unknown. */
     private Node leader;
     /** A follower that relays calls, while the leader is unreachable. */
     private Node relay;
 
     private long rechecked = System.nanoTime();
-    /** In which it was found to lead. */
+    /** The leader's term. */
     private long term;
-    /** The term in which its followers were last asked where it is. */
-    private long heard;
-    /** Leaders that are none of the given nodes, by their address. */
-    private final Map<String, Node> elsewhere = new HashMap<>();
+    /** The last term in which a response header named a leader, so that its address is requested only once. */
+    private long observedTerm;
+    /** Leaders that are not endpoints, by address. */
+    private final Map<String, Node> otherLeaders = new HashMap<>();
 
     Nodes(
             List<String> endpoints,
@@ -82,7 +82,7 @@ final class Nodes {
         this.callbacks = callbacks;
         this.timeout = timeout;
         this.credentials = credentials;
-        endpoints.forEach(address -> given.add(connect(address)));
+        endpoints.forEach(address -> endpointNodes.add(connect(address)));
     }
 
     Node connect(String address) {
@@ -91,7 +91,7 @@ final class Nodes {
                 address,
                 Grpc.newChannelBuilder(target, credentials)
                         .executor(loop)
-                        .disableRetry() // what may be repeated is decided here
+                        .disableRetry() // this library decides what is safe to retry
                         .disableServiceConfigLookUp()
                         .proxyDetector(server -> null)
                         .keepAliveTime(10, TimeUnit.SECONDS)
@@ -102,83 +102,86 @@ final class Nodes {
     }
 
     void close() {
-        given.forEach(node -> node.channel().shutdownNow());
-        elsewhere.values().forEach(node -> node.channel().shutdownNow());
+        endpointNodes.forEach(node -> node.channel().shutdownNow());
+        otherLeaders.values().forEach(node -> node.channel().shutdownNow());
     }
 
     int count() {
-        return given.size();
+        return endpointNodes.size();
     }
 
     List<Node> except(Node excluded) {
-        return given.stream().filter(node -> node != excluded).toList();
+        return endpointNodes.stream().filter(node -> node != excluded).toList();
     }
 
-    /** Returns the node to ask. */
+    /** Returns the endpoint in use. */
     Node current() {
-        return given.get(used);
+        return endpointNodes.get(used);
     }
 
-    /** Notes that a node does not work: the next one, unless another call has left it already. */
-    void leave(Node left) {
-        forget(left);
-        if (current() == left) {
-            used = (used + 1) % given.size();
+    /** Moves from a failed node to the next endpoint, unless another call has already done so. */
+    void failOver(Node node) {
+        forget(node);
+        if (current() == node) {
+            used = (used + 1) % endpointNodes.size();
         }
-        current().channel().resetConnectBackoff(); // else gRPC would wait for up to two minutes
+        current().channel().resetConnectBackoff(); // gRPC would otherwise wait for up to 2 minutes
     }
 
     /** Notes that a node no longer leads or relays. */
-    void forget(Node left) {
-        if (relay == left) {
+    void forget(Node node) {
+        if (relay == node) {
             relay = null;
         }
-        if (leader == left) {
+        if (leader == node) {
             leader = null;
             term = 0; // terms start again after a restore
-            heard = 0;
+            observedTerm = 0;
         }
     }
 
     // --- the leader
 
-    /** Takes from an answer who leads. If that is none that is known, the node that says so is asked where it is. */
-    void hear(ResponseHeader header, Node from) {
-        if (header.getLeaderId() == 0 || header.getTerm() <= heard) {
+    /** Learns the leader from a response header. If a follower names a new one, it is asked for the address. */
+    void observe(ResponseHeader header, Node from) {
+        if (header.getLeaderId() == 0 || header.getTerm() <= observedTerm) {
             return;
         }
-        heard = header.getTerm();
+        observedTerm = header.getTerm();
         if (header.getLeaderId() == header.getMemberId()) {
             leader = from;
             relay = null;
             term = header.getTerm();
-        } else if (given.size() > 1) {
-            ask(from, new ArrayList<>()).exceptionally(error -> {
-                loop.schedule(() -> heard = 0, ASK.toMillis(), TimeUnit.MILLISECONDS); // a later response asks again
+        } else if (endpointNodes.size() > 1) {
+            discover(from, new ArrayList<>()).exceptionally(error -> {
+                loop.schedule(
+                        () -> observedTerm = 0,
+                        STATUS_TIMEOUT.toMillis(),
+                        TimeUnit.MILLISECONDS); // a later response asks again
                 return null;
             });
         }
     }
 
-    /** Tells whether another of the given nodes leads than this one. */
-    boolean isElsewhere(Node at) {
-        return leader != null && leader != at && given.contains(leader);
+    /** Returns whether the leader is an endpoint other than this node. */
+    boolean hasBetter(Node at) {
+        return leader != null && leader != at && endpointNodes.contains(leader);
     }
 
-    /** Goes to the leader, if it is another of the given nodes than the one in use. */
-    boolean move() {
-        boolean moves = isElsewhere(current());
-        if (moves) {
-            used = given.indexOf(leader);
+    /** Selects the leader if it is an endpoint, and returns whether the selection changed. */
+    boolean switchToLeader() {
+        boolean switches = hasBetter(current());
+        if (switches) {
+            used = endpointNodes.indexOf(leader);
         }
-        return moves;
+        return switches;
     }
 
     /** Returns whether the leader itself has been reached. If not, it is tried again when that is due. */
     boolean isDirect(Node follower) {
         if (leader == null && System.nanoTime() - rechecked >= RECHECK.toNanos()) {
             rechecked = System.nanoTime();
-            ask(follower, new ArrayList<>());
+            discover(follower, new ArrayList<>());
         }
         return leader != null;
     }
@@ -187,8 +190,8 @@ final class Nodes {
         return found == relay;
     }
 
-    /** Returns the channel to the leader through a node that {@link #find} has returned. */
-    Channel through(Node found) {
+    /** Returns the channel to the leader for a node that {@link #findLeader} has returned. */
+    Channel withRelay(Node found) {
         return isRelay(found) ? withHeader(found, RELAY) : found.channel();
     }
 
@@ -199,7 +202,7 @@ final class Nodes {
     }
 
     /** Returns the leader, or a follower that relays to it. While there is no leader, waits for an election. */
-    CompletableFuture<Node> find() {
+    CompletableFuture<Node> findLeader() {
         if (leader != null) {
             return CompletableFuture.completedFuture(leader);
         }
@@ -210,10 +213,10 @@ final class Nodes {
         CompletableFuture<Node> found = new CompletableFuture<>();
         // Not final yet: a lagging node may not know a new token.
         List<Throwable> rejections = new ArrayList<>();
-        var asked = given.stream()
-                .map(node -> probe(node, relays).whenComplete((told, error) -> {
-                    if (given.contains(told)) {
-                        found.complete(told);
+        var probes = endpointNodes.stream()
+                .map(node -> probe(node, relays).whenComplete((named, error) -> {
+                    if (endpointNodes.contains(named)) {
+                        found.complete(named);
                     } else if (hasCode(error, Status.Code.PERMISSION_DENIED)) {
                         // Only a gateway's policy forbids Status, and a gateway routes to the leader itself.
                         found.complete(node);
@@ -223,7 +226,7 @@ final class Nodes {
                     }
                 }))
                 .toArray(CompletableFuture<?>[]::new);
-        CompletableFuture.allOf(asked).whenComplete((all, error) -> {
+        CompletableFuture.allOf(probes).whenComplete((all, error) -> {
             if (leader != null) {
                 found.complete(leader);
             } else if (!relays.isEmpty() && !found.isDone()) {
@@ -247,24 +250,27 @@ final class Nodes {
     /** Returns the leader according to one node, once an election in progress is over. */
     private CompletableFuture<Node> probe(Node node, List<Node> relays) {
         // A node holds a linearizable read until a leader is elected.
-        return read(node, ELECTION).thenCompose(read -> ask(node, relays));
+        return read(node, ELECTION).thenCompose(read -> discover(node, relays));
     }
 
     /** Fails unless a node serves a linearizable read. GetLease is the one that needs no permission. */
-    CompletableFuture<?> read(Node node, Duration patience) {
+    CompletableFuture<?> read(Node node, Duration timeout) {
         node.channel().resetConnectBackoff(); // it may have been down for long
         var any = GetLeaseRequest.newBuilder().setLeaseId(1).build();
-        return attempt(node, withHeader(node, FIND_LEADER), LeaseServiceGrpc.getGetLeaseMethod(), any, patience)
+        return attempt(node, withHeader(node, FIND_LEADER), LeaseServiceGrpc.getGetLeaseMethod(), any, timeout)
                 .exceptionally(error -> {
-                    if (error instanceof KvraftException failure && failure.repeats()) {
+                    if (error instanceof KvraftException failure && failure.isRetryable()) {
                         throw failure;
                     }
                     return null;
                 });
     }
 
-    /** Returns and notes the leader that a node names. If that does not respond, the node is added to the relays. */
-    private CompletableFuture<Node> ask(Node node, List<Node> relays) {
+    /**
+     * Returns and records the leader that a node names. If the leader does not respond, the node is added to the
+     * relays.
+     */
+    private CompletableFuture<Node> discover(Node node, List<Node> relays) {
         return status(node).thenCompose(status -> {
             ResponseHeader header = status.getHeader();
             if (header.getLeaderId() == 0 || header.getTerm() < term) {
@@ -277,7 +283,7 @@ final class Nodes {
                     relays.add(node);
                     throw new IllegalStateException("the leader does not respond");
                 }
-                if (header.getTerm() > term || (header.getTerm() == term && !given.contains(leader))) {
+                if (header.getTerm() > term || (header.getTerm() == term && !endpointNodes.contains(leader))) {
                     term = header.getTerm();
                     leader = named;
                     relay = null;
@@ -290,7 +296,8 @@ final class Nodes {
     CompletableFuture<StatusResponse> status(Node node) {
         node.channel().resetConnectBackoff();
         var request = StatusRequest.getDefaultInstance();
-        return attempt(node, withHeader(node, FIND_LEADER), ClusterServiceGrpc.getStatusMethod(), request, ASK);
+        return attempt(
+                node, withHeader(node, FIND_LEADER), ClusterServiceGrpc.getStatusMethod(), request, STATUS_TIMEOUT);
     }
 
     private static String addressOf(StatusResponse status) {
@@ -303,47 +310,49 @@ final class Nodes {
     }
 
     private Node at(String address) {
-        return given.stream()
+        return endpointNodes.stream()
                 .filter(node -> node.address().equals(address))
                 .findFirst()
-                .orElseGet(() -> elsewhere.computeIfAbsent(address, this::connect));
+                .orElseGet(() -> otherLeaders.computeIfAbsent(address, this::connect));
     }
 
     // --- unary calls
 
-    /** Makes a call until it is answered, as far as it may be repeated. The future ends in the given executor. */
+    /**
+     * Performs a unary RPC, with retries and failover where they are safe. The future completes in the given executor.
+     */
     <Q extends Message, A> CompletableFuture<A> call(MethodDescriptor<Q, A> method, Q request, Executor executor) {
         Attempts<Q, A> attempts = new Attempts<>(this, method, request, executor);
         loop.execute(attempts::next);
         return attempts.result;
     }
 
-    /** Asks one node once. The future ends in the loop; to cancel it cancels the call. */
-    <Q, A> CompletableFuture<A> attempt(Node at, MethodDescriptor<Q, A> method, Q request, Duration patience) {
+    /** Makes one attempt at one node. The future completes in the loop, and canceling it cancels the call. */
+    <Q, A> CompletableFuture<A> attempt(Node at, MethodDescriptor<Q, A> method, Q request, Duration timeout) {
         boolean needsLeader = request instanceof Message message && Attempts.isEphemeral(message);
-        return attempt(at, needsLeader ? through(at) : at.channel(), method, request, patience);
+        return attempt(at, needsLeader ? withRelay(at) : at.channel(), method, request, timeout);
     }
 
     private <Q, A> CompletableFuture<A> attempt(
-            Node at, Channel channel, MethodDescriptor<Q, A> method, Q request, Duration patience) {
-        CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(patience.toNanos(), TimeUnit.NANOSECONDS);
+            Node at, Channel channel, MethodDescriptor<Q, A> method, Q request, Duration timeout) {
+        CallOptions options = CallOptions.DEFAULT.withDeadlineAfter(timeout.toNanos(), TimeUnit.NANOSECONDS);
         ClientCall<Q, A> call = channel.newCall(method, options);
         CompletableFuture<A> result = new CompletableFuture<>();
-        result.whenComplete((answer, error) -> {
+        result.whenComplete((reply, error) -> {
             if (result.isCancelled()) {
                 call.cancel("the call was abandoned", null);
             }
         });
         if (request instanceof Message message && !LongPolls.waitOf(message).isZero()) {
             Runnable release = stalls.watch(at, () -> call.cancel("the node has stalled", null));
-            result.whenCompleteAsync((answer, error) -> release.run(), loop);
+            result.whenCompleteAsync((reply, error) -> release.run(), loop);
         }
         ClientCalls.asyncUnaryCall(call, request, new StreamObserver<A>() {
-            private A answer;
+            private A reply;
 
             @Override
             public void onNext(A message) {
-                answer = message;
+                reply = message;
             }
 
             @Override
@@ -353,7 +362,7 @@ final class Nodes {
 
             @Override
             public void onCompleted() {
-                result.complete(answer);
+                result.complete(reply);
             }
         });
         return result;

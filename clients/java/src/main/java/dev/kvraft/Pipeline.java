@@ -19,74 +19,74 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
- * Carries the calls of a client: all that wait together, over one stream, to the leader if that is among the nodes.
- * What may have been applied when a stream ends goes out again over the next one, under its number.
+ * Sends a client's calls in batches over one stream, to the leader if that is an endpoint. When the stream ends,
+ * batches that may have been applied are resent on the next one with the same request ID.
  */
 final class Pipeline {
-    /** Of a kind, under way: one on the disks while the next one travels. */
+    /** In flight, for reads and for writes: one is being persisted while the next is in transit. */
     private static final int BATCHES_MAX = 2;
 
     private static final int BATCH_CALLS_MAX = 1_000;
     private static final int BATCH_BYTES_MAX = 1 << 20;
     /**
-     * Of more calls each batch has its share. Otherwise one would have nearly all of a crowd for ever, since those who
-     * are answered together call again together.
+     * Above this number, calls are split evenly between the batches in flight. Otherwise one batch would keep nearly
+     * all callers, because callers that get their responses together send their next calls together.
      */
     private static final int SHARED_CALLS_MIN = 256;
 
-    private static final long LOOK_MS = 100;
+    private static final long TIMEOUT_CHECK_MS = 100;
 
     private final Nodes nodes;
     /** Calls that the loop has not seen yet. */
     private final Queue<Call> arrived = new ConcurrentLinkedQueue<>();
 
-    private final AtomicBoolean isDue = new AtomicBoolean();
+    private final AtomicBoolean isPumpScheduled = new AtomicBoolean();
     private final Deque<Call> writes = new ArrayDeque<>();
     private final Deque<Call> reads = new ArrayDeque<>();
-    /** All calls that somebody waits for. */
+    /** All calls whose callers are waiting. */
     private final Deque<Call> waiting = new ArrayDeque<>();
-    /** By their tags, in the order in which they were made. */
-    private final Map<Long, Batch> underWay = new LinkedHashMap<>();
-    /** Of these: those that this stream has not seen. */
+    /** By tag, in order of creation. */
+    private final Map<Long, Batch> inFlight = new LinkedHashMap<>();
+    /** The batches in flight that have not been sent on the current stream. */
     private final Deque<Batch> resend = new ArrayDeque<>();
 
-    private final Pacing pacing;
+    private final Backoff backoff;
     private final BatchLimits limits;
     private Stream stream;
-    private boolean isPausing;
-    private boolean isLooking;
+    private boolean isBackingOff;
+    private boolean isCheckScheduled;
     private boolean isClosed;
     private long lastTag;
-    /** The late writes that the node has not been told of. */
+    /** The number of late writes not yet reported to the node. */
     private int dropped;
-    /** The client's id; 0: it is not registered. */
+    /** The client ID; 0 until registered. */
     private long client;
 
     private long lastSequence;
     private boolean isRegistering;
-    /** The last one; null: none. */
+    /** The most recent failure, or null. */
     private KvraftException failure;
 
     Pipeline(Nodes nodes) {
         this.nodes = nodes;
-        pacing = new Pacing(nodes.count());
+        backoff = new Backoff(nodes.count());
         limits = new BatchLimits(nodes.timeout.toNanos());
     }
 
-    /** Takes a call, in any thread. */
+    /** Queues a call. Safe to call from any thread. */
     void add(Call call) {
         arrived.add(call);
-        if (isDue.compareAndSet(false, true)) {
+        if (isPumpScheduled.compareAndSet(false, true)) {
             nodes.loop.execute(this::pump);
         }
     }
 
-    /** Ends all calls, and returns the client's id, or 0. */
+    /** Fails all calls, and returns the client ID, or 0. */
     long close() {
         isClosed = true;
         pump();
         if (stream != null) {
-            stream.leave(null);
+            stream.close(null);
         }
         waiting.stream()
                 .filter(call -> !call.isDone())
@@ -94,25 +94,25 @@ final class Pipeline {
         return client;
     }
 
-    /** Sends whatever can be sent now. */
+    /** Sends every batch that is due. */
     private void pump() {
-        isDue.set(false);
+        isPumpScheduled.set(false);
         for (Call call = arrived.poll(); call != null; call = arrived.poll()) {
             waiting.add(call);
             queue(call).add(call);
         }
-        boolean isIdle = writes.isEmpty() && reads.isEmpty() && underWay.isEmpty();
+        boolean isIdle = writes.isEmpty() && reads.isEmpty() && inFlight.isEmpty();
         // A late call is in no queue, but must still time out.
-        if (!isClosed && !isLooking && !(isIdle && waiting.isEmpty())) {
-            isLooking = true;
-            nodes.loop.schedule(this::look, LOOK_MS, TimeUnit.MILLISECONDS);
+        if (!isClosed && !isCheckScheduled && !(isIdle && waiting.isEmpty())) {
+            isCheckScheduled = true;
+            nodes.loop.schedule(this::checkTimeouts, TIMEOUT_CHECK_MS, TimeUnit.MILLISECONDS);
         }
         if (isClosed || isIdle) {
             return;
         }
-        if (stream == null && !isPausing) {
+        if (stream == null && !isBackingOff) {
             resend.clear();
-            resend.addAll(underWay.values());
+            resend.addAll(inFlight.values());
             stream = new Stream(nodes.current());
         }
         if (stream != null) {
@@ -126,27 +126,27 @@ final class Pipeline {
         return call.isWrite() ? writes : reads;
     }
 
-    /** Ends the calls whose time is up, and leaves a node that hangs. */
-    private void look() {
-        isLooking = false;
+    /** Fails the calls that have timed out, and fails over from an unresponsive node. */
+    private void checkTimeouts() {
+        isCheckScheduled = false;
         long now = System.nanoTime();
         waiting.removeIf(call -> {
-            if (!call.isDone() && call.until <= now) {
-                call.fail(KvraftException.late(failure, maybeApplied(call)));
+            if (!call.isDone() && call.deadline <= now) {
+                call.fail(KvraftException.timedOut(failure, maybeApplied(call)));
                 return true;
             }
             return call.isDone();
         });
         writes.removeIf(Call::isDone);
         reads.removeIf(Call::isDone);
-        for (Batch batch : underWay.values()) {
-            if (batch.isWrite() && batch.isForsaken() && now - batch.calls.get(0).until >= 0) {
+        for (Batch batch : inFlight.values()) {
+            if (batch.isWrite() && batch.isAbandoned() && now - batch.calls.get(0).deadline >= 0) {
                 limits.noteTimeout(batch.calls.size());
             }
         }
-        underWay.values().removeIf(Batch::isForsaken); // and no node will apply it from the next batch on
+        inFlight.values().removeIf(Batch::isAbandoned); // no node applies one after receiving the next batch
         if (stream != null && stream.isSilent(now)) {
-            stream.leave(null); // to another node, under the same numbers
+            stream.close(null); // fail over, and resend with the same request IDs
         }
         pump();
     }
@@ -159,29 +159,29 @@ final class Pipeline {
 
     private Batch next() {
         while (!resend.isEmpty()) {
-            Batch again = resend.remove();
-            if (underWay.containsKey(again.tag)) {
-                return again;
+            Batch batch = resend.remove();
+            if (inFlight.containsKey(batch.tag)) {
+                return batch;
             }
         }
-        List<Call> calls = gather(reads, false);
+        List<Call> calls = dequeue(reads, false);
         if (calls.isEmpty() && !writes.isEmpty() && isRegistered()) {
-            calls = gather(writes, true);
+            calls = dequeue(writes, true);
         }
         if (calls.isEmpty()) {
             return null;
         }
         boolean isWrite = calls.get(0).isWrite();
         Batch batch = new Batch(++lastTag, calls, client, isWrite ? ++lastSequence : 0);
-        underWay.put(batch.tag, batch);
+        inFlight.put(batch.tag, batch);
         return batch;
     }
 
-    /** Takes the calls of the next batch of a kind from those that wait; none if there is none now. */
-    private List<Call> gather(Deque<Call> queue, boolean isWrite) {
+    /** Removes the calls of the next read or write batch from their queue. Returns none if no batch is due. */
+    private List<Call> dequeue(Deque<Call> queue, boolean isWrite) {
         int batches = 0;
         int calls = queue.size();
-        for (Batch each : underWay.values()) {
+        for (Batch each : inFlight.values()) {
             if (each.isWrite() == isWrite && !each.isStalled) {
                 batches++;
                 calls += each.calls.size();
@@ -190,17 +190,17 @@ final class Pipeline {
         List<Call> taken = new ArrayList<>();
         // Calls that only the limit has split keep their order: a second batch could overtake a resent call.
         boolean isSplit = isWrite && limits.callsMax < calls && calls <= SHARED_CALLS_MIN;
-        // A few let many pass: a batch costs the nodes as much as dozens of its calls.
+        // Let a short queue accumulate more calls: a batch costs the nodes as much as dozens of its calls.
         if (batches >= (isSplit ? 1 : BATCHES_MAX) || 3 * queue.size() < calls) {
             return taken;
         }
-        int most = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, (calls + BATCHES_MAX - 1) / BATCHES_MAX));
-        most = isWrite ? Math.min(most, limits.callsMax) : most;
+        int sizeMax = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, (calls + BATCHES_MAX - 1) / BATCHES_MAX));
+        sizeMax = isWrite ? Math.min(sizeMax, limits.callsMax) : sizeMax;
         if (isWrite) {
-            dropped += limits.dropLate(queue, most);
+            dropped += limits.dropLate(queue, sizeMax);
         }
         int sizeBytes = 0;
-        while (!queue.isEmpty() && taken.size() < most) {
+        while (!queue.isEmpty() && taken.size() < sizeMax) {
             Call first = queue.peek();
             sizeBytes += first.sizeBytes;
             if (!taken.isEmpty() && (sizeBytes > BATCH_BYTES_MAX || first.consistency != taken.get(0).consistency)) {
@@ -214,9 +214,9 @@ final class Pipeline {
         return taken;
     }
 
-    /** Returns the lowest number for which somebody waits, of those under the same id. */
+    /** Returns the lowest sequence number in flight for a batch's client ID. */
     private long firstUnacknowledged(Batch sent) {
-        return underWay.values().stream()
+        return inFlight.values().stream()
                 .filter(batch -> batch.isWrite() && batch.client == sent.client)
                 .findFirst()
                 .orElse(sent)
@@ -224,34 +224,34 @@ final class Pipeline {
     }
 
     /**
-     * Notes that a stream has ended. What may have been applied goes out again over the next one, as it is. All else is
-     * dissolved, and its calls wait again: but not those that were given up, and told that nothing was applied.
+     * Handles the end of a stream. Batches that may have been applied will be resent unchanged. The calls of all other
+     * batches are requeued. Abandoned ones are never sent, because their callers were told that nothing was applied.
      */
     private void settle(boolean wasSent) {
         List<Call> calls = new ArrayList<>();
-        for (Batch batch : List.copyOf(underWay.values())) {
+        for (Batch batch : List.copyOf(inFlight.values())) {
             batch.maybeApplied &= wasSent || batch.wasMaybeApplied;
             batch.wasMaybeApplied = batch.maybeApplied;
             if (!batch.maybeApplied) {
-                underWay.remove(batch.tag);
+                inFlight.remove(batch.tag);
                 calls.addAll(batch.calls);
             }
         }
-        again(calls);
+        requeue(calls);
     }
 
-    /** Puts calls that were certainly not applied before all others. */
-    private void again(List<Call> calls) {
+    /** Puts calls that are known not to have been applied at the front of their queue. */
+    private void requeue(List<Call> calls) {
         for (int i = calls.size() - 1; i >= 0; i--) {
             calls.get(i).batch = null;
             queue(calls.get(i)).addFirst(calls.get(i));
         }
     }
 
-    // --- answers
+    // --- responses
 
-    private void answered(Batch batch, PipelineResponse response, boolean wasStalled) {
-        List<Call> left = new ArrayList<>();
+    private void handleResults(Batch batch, PipelineResponse response, boolean wasStalled) {
+        List<Call> toResend = new ArrayList<>();
         int count = response.getInterim() ? response.getPositionsCount() : batch.calls.size();
         for (int i = 0; i < count; i++) {
             Call call = batch.calls.get(response.getInterim() ? response.getPositions(i) : i);
@@ -260,78 +260,78 @@ final class Pipeline {
             }
             if (!batch.isWrite()) {
                 if (response.getValues(i).getOmitted()) {
-                    left.add(call);
+                    toResend.add(call);
                 } else {
-                    call.answer(response.getHeader(), response.getValues(i));
+                    call.complete(response.getHeader(), response.getValues(i));
                 }
                 continue;
             }
             WriteResult result = response.getResults(i);
             if (!result.hasError()) {
-                call.answer(response.getHeader(), result);
+                call.complete(response.getHeader(), result);
                 continue;
             }
             call.isInDoubt |= batch.wasMaybeApplied && !KvraftException.isStored(result.getError());
             if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
-                left.add(call);
+                toResend.add(call);
             } else {
                 call.fail(KvraftException.of(result.getError()));
             }
         }
         if (batch.isWrite() && !wasStalled) {
-            limits.note(count - left.size(), left.size(), System.nanoTime() - batch.sentAt);
+            limits.note(count - toResend.size(), toResend.size(), System.nanoTime() - batch.sentAt);
         }
-        again(left);
+        requeue(toResend);
     }
 
-    /** Deals with a batch that failed as a whole. Returns whether to go on here. */
-    private boolean refused(Batch batch, PipelineError said) {
-        KvraftException error = KvraftException.of(said);
+    /** Handles a batch that failed as a whole. Returns whether to keep using this stream. */
+    private boolean handleError(Batch batch, PipelineError reported) {
+        KvraftException error = KvraftException.of(reported);
         if (error.reason().equals(Reason.OVERLOADED) && batch.isWrite()) {
             limits.noteOverload(batch.calls.size());
         }
-        boolean isForgotten = error.reason().equals(Reason.UNKNOWN_CLIENT);
-        // Asked again, the number would be answered the same.
-        boolean isGone = batch.wasMaybeApplied
+        boolean isUnknownClient = error.reason().equals(Reason.UNKNOWN_CLIENT);
+        // A retry with the same request ID would get the same error.
+        boolean isResponseLost = batch.wasMaybeApplied
                 && (error.reason().equals(Reason.ANSWER_ERASED)
                         || error.reason().equals(Reason.ANSWER_TOO_LARGE));
-        if (!isGone && (error.repeats() || (batch.wasMaybeApplied && !isForgotten))) {
-            // A refusal says nothing of an earlier attempt; only an answer to the number does.
-            batch.maybeApplied = batch.isWrite() && (batch.wasMaybeApplied || said.getMaybeApplied());
+        if (!isResponseLost && (error.isRetryable() || (batch.wasMaybeApplied && !isUnknownClient))) {
+            // A rejection does not settle an earlier attempt; only the stored response for the request ID does.
+            batch.maybeApplied = batch.isWrite() && (batch.wasMaybeApplied || reported.getMaybeApplied());
             failure = error;
             return false;
         }
-        underWay.remove(batch.tag);
-        if (isForgotten && batch.client == client) {
+        inFlight.remove(batch.tag);
+        if (isUnknownClient && batch.client == client) {
             client = 0;
         }
-        if (isForgotten && !batch.wasMaybeApplied) {
-            again(batch.calls);
+        if (isUnknownClient && !batch.wasMaybeApplied) {
+            requeue(batch.calls);
             return true;
         }
-        List<Call> others = new ArrayList<>();
+        List<Call> unaffected = new ArrayList<>();
         for (int i = 0; i < batch.calls.size(); i++) {
-            if (isForgotten || isGuilty(i, said)) {
-                batch.calls.get(i).fail(error.withMaybeApplied(isForgotten || error.maybeApplied()));
+            if (isUnknownClient || causedError(i, reported)) {
+                batch.calls.get(i).fail(error.withMaybeApplied(isUnknownClient || error.maybeApplied()));
             } else {
-                others.add(batch.calls.get(i));
+                unaffected.add(batch.calls.get(i));
             }
         }
-        again(others);
+        requeue(unaffected);
         return true;
     }
 
-    /** Tells whether a batch was refused because of the call at this place in it. */
-    private static boolean isGuilty(int place, PipelineError said) {
-        if (said.getRefusedPositionsCount() > 0) {
-            return said.getRefusedPositionsList().contains(place);
+    /** Returns whether the call at this index caused its batch to be rejected. */
+    private static boolean causedError(int index, PipelineError reported) {
+        if (reported.getRefusedPositionsCount() > 0) {
+            return reported.getRefusedPositionsList().contains(index);
         }
-        String[] path = said.getField().split("[\\[\\]]", 3); // as in writes.commands[3].put.key
-        return path.length < 3 || path[1].equals(Integer.toString(place));
+        String[] path = reported.getField().split("[\\[\\]]", 3); // as in writes.commands[3].put.key
+        return path.length < 3 || path[1].equals(Integer.toString(index));
     }
 
-    /** Fails what would fail again everywhere. */
-    private void giveUp(KvraftException error) {
+    /** Fails all calls, after an error that any node would return. */
+    private void failAll(KvraftException error) {
         for (Call call : waiting) {
             if (!call.isDone()) {
                 call.fail(error.withMaybeApplied(maybeApplied(call)));
@@ -340,23 +340,24 @@ final class Pipeline {
         waiting.clear();
         writes.clear();
         reads.clear();
-        underWay.clear();
+        inFlight.clear();
     }
 
-    /** Tells whether the client has an id to number writes with, and asks for one if not. */
+    /** Returns whether the client has an ID for its writes, and requests one if not. */
     private boolean isRegistered() {
         if (client == 0 && !isRegistering) {
             isRegistering = true;
             var request = RegisterClientRequest.getDefaultInstance();
             nodes.call(ClientServiceGrpc.getRegisterClientMethod(), request, nodes.loop)
-                    .whenComplete((answer, error) -> {
+                    .whenComplete((response, error) -> {
                         isRegistering = false;
                         if (error == null) {
-                            client = answer.getClientId();
+                            client = response.getClientId();
                             lastSequence = 0;
                         } else {
-                            failure = ((KvraftException) error).withMaybeApplied(false); // of the writes that wait
-                            if (!failure.repeats()) {
+                            failure = ((KvraftException) error)
+                                    .withMaybeApplied(false); // the queued writes were never sent
+                            if (!failure.isRetryable()) {
                                 writes.forEach(call -> call.fail(failure));
                                 writes.clear();
                             }
@@ -367,10 +368,10 @@ final class Pipeline {
         return client != 0;
     }
 
-    /** Batches at one node. */
+    /** The pipeline stream to one node. */
     private final class Stream extends Link<PipelineRequest, PipelineResponse> {
         private boolean hasServed;
-        /** Since when something is expected and nothing comes; 0: nothing is. */
+        /** Since when a response has been outstanding; 0 if none is. */
         private long silentSince;
 
         Stream(Node at) {
@@ -379,7 +380,7 @@ final class Pipeline {
 
         void send(Batch batch) {
             silentSince = silentSince == 0 ? System.nanoTime() : silentSince;
-            send(batch.sent(firstUnacknowledged(batch), dropped));
+            send(batch.startAttempt(firstUnacknowledged(batch), dropped));
             dropped = batch.isWrite() ? 0 : dropped;
         }
 
@@ -388,27 +389,27 @@ final class Pipeline {
         }
 
         @Override
-        void take(PipelineResponse response) {
-            Batch batch = underWay.get(response.getTag());
-            boolean goesOn = true;
+        void handle(PipelineResponse response) {
+            Batch batch = inFlight.get(response.getTag());
+            boolean isUsable = true;
             if (batch != null && response.hasError()) {
-                goesOn = refused(batch, response.getError());
+                isUsable = handleError(batch, response.getError());
             } else if (batch != null) {
                 hasServed = true;
                 boolean wasStalled = batch.isStalled || response.getInterim();
                 batch.isStalled = response.getInterim();
                 if (!batch.isStalled) {
-                    underWay.remove(batch.tag);
+                    inFlight.remove(batch.tag);
                 }
-                answered(batch, response, wasStalled);
+                handleResults(batch, response, wasStalled);
             }
-            nodes.hear(response.getHeader(), at);
-            silentSince = underWay.isEmpty() ? 0 : System.nanoTime();
-            if (goesOn && !nodes.isElsewhere(at)) {
-                more();
+            nodes.observe(response.getHeader(), at);
+            silentSince = inFlight.isEmpty() ? 0 : System.nanoTime();
+            if (isUsable && !nodes.hasBetter(at)) {
+                requestNext();
                 pump();
             } else {
-                leave(null);
+                close(null);
             }
         }
 
@@ -417,26 +418,26 @@ final class Pipeline {
             stream = null;
             settle(wasSent);
             if (hasServed) {
-                pacing.reset();
+                backoff.reset();
             }
             if (error != null) {
                 failure = error;
-                if (!error.repeats()) {
-                    giveUp(error);
+                if (!error.isRetryable()) {
+                    failAll(error);
                 }
             }
-            long pauseMs = 0;
-            if (!nodes.move()) {
-                nodes.leave(at);
-                pauseMs = pacing.pauseMs();
+            long delayMs = 0;
+            if (!nodes.switchToLeader()) {
+                nodes.failOver(at);
+                delayMs = backoff.nextDelayMs();
             }
-            isPausing = true;
+            isBackingOff = true;
             nodes.loop.schedule(
                     () -> {
-                        isPausing = false;
+                        isBackingOff = false;
                         pump();
                     },
-                    pauseMs,
+                    delayMs,
                     TimeUnit.MILLISECONDS);
         }
     }

@@ -9,15 +9,15 @@ import java.util.concurrent.CompletableFuture;
 /** A delivered message. It stays queued until it is acknowledged. */
 public final class ReceivedMessage {
     enum State {
-        HANDED_OUT,
+        UNSETTLED,
         ACKNOWLEDGED,
-        REFUSED
+        NACKED
     }
 
     final CompletableFuture<Void> confirmed = new CompletableFuture<>();
-    State state = State.HANDED_OUT;
-    /** Whether the node has to be told of the state. */
-    boolean isUnsaid;
+    State state = State.UNSETTLED;
+    /** Whether the state has yet to be sent to the node. */
+    boolean needsSend;
 
     Nack nack;
     private final Inbox inbox;
@@ -64,6 +64,6 @@ public final class ReceivedMessage {
     public void nack(Duration delay, String reason) {
         Nack.Builder nack = Nack.newBuilder().setSeq(seq()).setReason(reason);
         nack.getDelayBuilder().setSeconds(delay.getSeconds()).setNanos(delay.getNano());
-        inbox.settle(this, State.REFUSED, nack.build());
+        inbox.settle(this, State.NACKED, nack.build());
     }
 }

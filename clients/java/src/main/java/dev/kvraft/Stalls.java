@@ -17,7 +17,7 @@ final class Stalls {
     private static final long INTERVAL_MS = 1_500;
     /** If a probe takes longer, the other nodes are probed too. */
     private static final long SUSPECT_MS = 500;
-    /** The time that a node has left once another has responded, besides the round trips of a new connection. */
+    /** The node's remaining time to respond once another has responded, plus the round trips of a new connection. */
     private static final Duration CONFIRM = Duration.ofSeconds(1);
 
     private static final Duration PROBE = Duration.ofSeconds(5);
@@ -31,7 +31,7 @@ final class Stalls {
         this.nodes = nodes;
     }
 
-    /** Runs {@code interrupt} whenever a node is found stalled, until the result is run. */
+    /** Runs {@code interrupt} whenever the node is found stalled, until the returned action is run. */
     Runnable watch(Node at, Runnable interrupt) {
         if (!streams.containsKey(at) && !nodes.except(at).isEmpty()) {
             schedule(at);
@@ -53,9 +53,9 @@ final class Stalls {
         CompletableFuture<Boolean> isStalled = new CompletableFuture<>();
         probe(at).thenRun(() -> isStalled.complete(false));
         var suspicion = nodes.loop.schedule(() -> compare(at, isStalled), SUSPECT_MS, TimeUnit.MILLISECONDS);
-        isStalled.thenAccept(isSo -> {
+        isStalled.thenAccept(stalled -> {
             suspicion.cancel(false);
-            if (isSo) {
+            if (stalled) {
                 List.copyOf(streams.get(at)).forEach(Runnable::run);
             }
             schedule(at);
@@ -69,21 +69,22 @@ final class Stalls {
         }
         CompletableFuture<Boolean> serves = nodes.status(at).handle((status, error) -> {
             boolean isOld = status != null && status.getVersion().matches("0\\.[0-6]\\..*");
-            if (!isOld && !(error instanceof KvraftException failure && failure.repeats())) {
+            if (!isOld && !(error instanceof KvraftException failure && failure.isRetryable())) {
                 upgraded.add(at);
             }
             return isOld && status.getHeader().getLeaderId() != 0;
         });
-        return serves.thenCompose(isSo -> isSo ? serves : nodes.read(at, PROBE).thenApply(read -> true));
+        return serves.thenCompose(
+                isServing -> isServing ? serves : nodes.read(at, PROBE).thenApply(read -> true));
     }
 
     /** Compares a slow node with the others. */
     private void compare(Node at, CompletableFuture<Boolean> isStalled) {
         CompletableFuture<Duration> first = new CompletableFuture<>();
-        var asked = nodes.except(at).stream()
+        var probes = nodes.except(at).stream()
                 .map(node -> roundTrip(node).thenAccept(first::complete))
                 .toArray(CompletableFuture<?>[]::new);
-        CompletableFuture.allOf(asked).whenComplete((all, error) -> first.complete(null));
+        CompletableFuture.allOf(probes).whenComplete((all, error) -> first.complete(null));
         first.thenAccept(roundTrip -> {
             if (roundTrip == null || isStalled.isDone() || nodes.isClosed) {
                 isStalled.complete(false);
@@ -98,11 +99,11 @@ final class Stalls {
         });
     }
 
-    /** Returns the latency of a node that serves. The first probe may wait for a connection or an election. */
+    /** Returns the latency of a healthy node. The first probe may wait for a connection or an election. */
     private CompletableFuture<Duration> roundTrip(Node node) {
         return nodes.read(node, PROBE).thenCompose(first -> {
-            long began = System.nanoTime();
-            return nodes.read(node, PROBE).thenApply(second -> Duration.ofNanos(System.nanoTime() - began));
+            long start = System.nanoTime();
+            return nodes.read(node, PROBE).thenApply(second -> Duration.ofNanos(System.nanoTime() - start));
         });
     }
 }

@@ -14,20 +14,20 @@ import java.util.Set;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
 
-/** Follows the changes of a range of keys, at one node after the other. */
+/** Follows the changes to a key range, with failover between nodes. */
 final class Watch extends Feed<Revision> {
-    /** A node says something every 20 seconds. */
+    /** A node sends a progress notification every 20 seconds. */
     private static final long SILENCE_MS = 30_000;
-    /** So long a node without a leader may take to bring something. */
+    /** The silence allowed for a node without a leader. */
     private static final long LEADERLESS_MS = 1_000;
 
     private final Nodes nodes;
     private final WatchCreate create;
-    /** The first revision that was not given yet; 0: whatever comes next. */
+    /** The first revision not yet emitted; 0 starts at the next change. */
     private long next;
 
-    private final Pacing pacing;
-    /** Which do not know any more what was so long ago. */
+    private final Backoff backoff;
+    /** The nodes that have compacted the required history. */
     private final Set<Node> compacted = new HashSet<>();
 
     private Stream stream;
@@ -38,7 +38,7 @@ final class Watch extends Feed<Revision> {
         this.nodes = nodes;
         this.create = create;
         next = create.getStartRevision();
-        pacing = new Pacing(nodes.count());
+        backoff = new Backoff(nodes.count());
     }
 
     @Override
@@ -47,15 +47,15 @@ final class Watch extends Feed<Revision> {
     }
 
     @Override
-    void leave() {
+    void stop() {
         nodes.loop.execute(() -> end(null));
     }
 
     @Override
-    void emptied() {
+    void onDrained() {
         nodes.loop.execute(() -> {
             if (stream != null) {
-                stream.readOn();
+                stream.resume();
             }
         });
     }
@@ -66,13 +66,13 @@ final class Watch extends Feed<Revision> {
         }
         isOver = true;
         if (stream != null) {
-            stream.leave(null);
+            stream.close(null);
         }
         finish(error);
     }
 
-    private void hasServed() {
-        pacing.reset();
+    private void recordSuccess() {
+        backoff.reset();
         compacted.clear();
     }
 
@@ -90,43 +90,43 @@ final class Watch extends Feed<Revision> {
         }
     }
 
-    /** Hands out a whole revision. */
-    private void give(List<Event> events) {
+    /** Emits one complete revision. */
+    private void emit(List<Event> events) {
         Revision revision = new Revision(events.get(0).getKv().getModRevision(), List.copyOf(events));
         events.clear();
         next = revision.number() + 1;
-        give(revision);
+        emit(revision);
     }
 
-    /** What one node brings. */
+    /** The watch stream to one node. */
     private final class Stream extends Link<WatchRequest, WatchResponse> {
-        /** Of a revision of which more is to come. */
+        /** The events of an incomplete revision. */
         private final List<Event> part = new ArrayList<>();
 
         private final Runnable release = nodes.stalls.watch(at, this::abandon);
         private ScheduledFuture<?> silence;
-        private long patienceMs = SILENCE_MS;
+        private long silenceMs = SILENCE_MS;
         private boolean isPaused;
 
         Stream(Node at) {
             super(at, KvServiceGrpc.getWatchMethod());
-            expect();
+            startSilenceTimer();
         }
 
-        private void expect() {
-            silence = nodes.loop.schedule(this::abandon, patienceMs, TimeUnit.MILLISECONDS);
+        private void startSilenceTimer() {
+            silence = nodes.loop.schedule(this::abandon, silenceMs, TimeUnit.MILLISECONDS);
         }
 
         @Override
-        void take(WatchResponse response) {
+        void handle(WatchResponse response) {
             silence.cancel(false);
             if (response.hasCanceled()) {
-                leave(of(response.getCanceled()));
+                close(of(response.getCanceled()));
                 return;
             }
             boolean hasLeader = response.getHeader().getLeaderId() != 0;
             if (hasLeader) {
-                hasServed();
+                recordSuccess();
             }
             if (response.getCreated() && next == 0) {
                 next = response.getHeader().getRevision() + 1;
@@ -134,27 +134,27 @@ final class Watch extends Feed<Revision> {
             for (Event event : response.getEventsList()) {
                 if (!part.isEmpty()
                         && part.get(0).getKv().getModRevision() != event.getKv().getModRevision()) {
-                    give(part);
+                    emit(part);
                 }
                 part.add(event);
             }
             if (!response.getFragment()) {
                 if (!part.isEmpty()) {
-                    give(part);
+                    emit(part);
                 }
-                next = Math.max(next, response.getHeader().getRevision() + 1); // a node that is behind says less
+                next = Math.max(next, response.getHeader().getRevision() + 1); // a lagging node reports a lower one
             }
-            patienceMs = hasLeader ? SILENCE_MS : LEADERLESS_MS;
+            silenceMs = hasLeader ? SILENCE_MS : LEADERLESS_MS;
             isPaused = true;
-            readOn();
+            resume();
         }
 
-        /** Asks for the next response once the subscriber has taken what the last one brought. */
-        void readOn() {
+        /** Requests the next response once the subscriber has consumed the previous one. */
+        void resume() {
             if (isPaused && backlog() == 0) {
                 isPaused = false;
-                expect();
-                more();
+                startSilenceTimer();
+                requestNext();
             }
         }
 
@@ -175,11 +175,11 @@ final class Watch extends Feed<Revision> {
             if (error == null) {
                 return;
             }
-            nodes.leave(at);
-            if (!error.repeats() || pacing.lasts(nodes.timeout) || compacted.size() == nodes.count()) {
+            nodes.failOver(at);
+            if (!error.isRetryable() || backoff.hasFailedFor(nodes.timeout) || compacted.size() == nodes.count()) {
                 end(error.withMaybeApplied(false));
             } else {
-                nodes.loop.schedule(Watch.this::follow, pacing.pauseMs(), TimeUnit.MILLISECONDS);
+                nodes.loop.schedule(Watch.this::follow, backoff.nextDelayMs(), TimeUnit.MILLISECONDS);
             }
         }
     }

@@ -21,33 +21,33 @@ import java.util.concurrent.CompletionException;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** What is said of a call that travels by itself, without a cluster. */
+/** Tests the errors of unary calls, without a cluster. */
 @Timeout(20)
 class AttemptsTest {
-    /** Says nothing of the first attempt, and refuses the second. */
+    /** Fails the first attempt with an unknown outcome, and rejects the second. */
     private static final class Kv extends KvServiceImplBase {
-        private boolean wasAsked;
+        private boolean wasCalled;
 
         @Override
-        public void put(PutRequest request, StreamObserver<PutResponse> answer) {
+        public void put(PutRequest request, StreamObserver<PutResponse> observer) {
             ErrorInfo forbidden = ErrorInfo.newBuilder()
                     .setDomain("kvraft")
                     .setReason(Reason.FORBIDDEN)
                     .putMetadata("applied", "no")
                     .build();
-            answer.onError(
-                    wasAsked
+            observer.onError(
+                    wasCalled
                             ? StatusProto.toStatusException(com.google.rpc.Status.newBuilder()
                                     .setCode(Status.Code.PERMISSION_DENIED.value())
                                     .addDetails(Any.pack(forbidden))
                                     .build())
                             : Status.UNAVAILABLE.asException());
-            wasAsked = true;
+            wasCalled = true;
         }
     }
 
     @Test
-    void aRefusalSaysNothingOfTheAttemptBefore() throws IOException {
+    void rejectionDoesNotSettleAnEarlierAttempt() throws IOException {
         Server node = Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
                 .addService(new Kv())
                 .build()

@@ -21,13 +21,13 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 
-/** Calls each service of a messenger; {@code tests/clients/conversation.py} lists the steps. */
+/** Calls each messaging service; {@code tests/clients/conversation.py} lists the steps. */
 final class Conversation {
     private final Client client;
     private final Driver.Request request;
     private final String sender;
     private final String user;
-    private final Map<String, Object> said = new HashMap<>();
+    private final Map<String, Object> report = new HashMap<>();
 
     Conversation(Client client, Driver.Request request) {
         this.client = client;
@@ -45,7 +45,7 @@ final class Conversation {
             throw new IllegalStateException(error);
         }
         readBack();
-        return said;
+        return report;
     }
 
     private void prepare() {
@@ -55,18 +55,18 @@ final class Conversation {
                         .getHistoryRetentionBuilder()
                         .setMaxMessages(7))
                 .join();
-        said.put("max_messages", updated.getSettings().getHistoryRetention().getMaxMessages());
+        report.put("max_messages", updated.getSettings().getHistoryRetention().getMaxMessages());
         client.push()
                 .setPushToken(set -> set.setUserId(user)
                         .setDeviceId(request.deviceId())
                         .getTokenBuilder()
                         .setToken(request.token()))
                 .join();
-        long began = System.nanoTime();
+        long start = System.nanoTime();
         client.push()
                 .leasePushEntries(lease -> lease.getWaitBuilder().setNanos(300_000_000))
                 .join();
-        said.put("waited_ms", (System.nanoTime() - began) / 1_000_000);
+        report.put("waited_ms", (System.nanoTime() - start) / 1_000_000);
         var watch = WatchPresenceRequest.newBuilder()
                 .setViewerId(sender)
                 .addUserIds(user)
@@ -76,7 +76,7 @@ final class Conversation {
                 var first = SessionServiceGrpc.newBlockingStub(client.channel())
                         .watchPresence(watch)
                         .next();
-                said.put("watched", first.getPresences(0).getUserId());
+                report.put("watched", first.getPresences(0).getUserId());
             });
         }
     }
@@ -95,7 +95,7 @@ final class Conversation {
         var batched = send.build();
         var unary = send.setRequestId(RequestId.newBuilder().setIdempotencyKey(copyFromUtf8(request.key())))
                 .build();
-        said.put("extra_devices", List.of(extraDevices(batched), extraDevices(unary)));
+        report.put("extra_devices", List.of(extraDevices(batched), extraDevices(unary)));
     }
 
     private String extraDevices(SendMessageRequest send) {
@@ -131,7 +131,7 @@ final class Conversation {
         MediaServiceGrpc.newBlockingStub(client.channel())
                 .downloadMedia(download)
                 .forEachRemaining(chunk -> file.append(chunk.getData().toStringUtf8()));
-        said.put("file", file.toString());
+        report.put("file", file.toString());
     }
 
     private void readBack() {
@@ -144,8 +144,8 @@ final class Conversation {
         var page = client.history()
                 .listHistory(list -> list.setUserId(user).setPeerId(sender))
                 .join();
-        said.put("history", page.getEntries(0).getMessage().getPayload().toStringUtf8());
+        report.put("history", page.getEntries(0).getMessage().getPayload().toStringUtf8());
         var leased = client.push().leasePushEntries(lease -> {}).join();
-        said.put("token", leased.getEntries(0).getToken().getToken());
+        report.put("token", leased.getEntries(0).getToken().getToken());
     }
 }

@@ -27,18 +27,18 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Function;
 
-/** Does with the library what the scripts for all languages say: {@code tests/clients/driver.py} has the protocol. */
+/** Runs the commands of the cross-language client tests. {@code tests/clients/driver.py} describes the protocol. */
 public final class Driver {
     private static final Gson JSON = new GsonBuilder()
             .setFieldNamingPolicy(FieldNamingPolicy.LOWER_CASE_WITH_UNDERSCORES)
             .create();
-    /** So long the first call of a process may take, for which Java loads some thousand classes. */
+    /** The timeout of the process's first call, for which the JVM loads thousands of classes. */
     private static final Duration WARMUP = Duration.ofSeconds(20);
 
-    /** A line. What it does not say is null or 0. */
+    /** One line of input. Omitted fields are null or 0. */
     record Request(
             long id,
-            @SerializedName("do") String what,
+            @SerializedName("do") String command,
             String endpoints,
             double timeoutS,
             String caFile,
@@ -67,9 +67,9 @@ public final class Driver {
 
     private Client client = Client.builder("127.0.0.1:1").build();
     private boolean isWarm;
-    /** What ends each request that goes on for a while. */
+    /** The action that stops each long-running request. */
     private final Map<Long, Runnable> stops = new ConcurrentHashMap<>();
-    /** Messages that were not acknowledged, by the request that receives them, and their numbers. */
+    /** Unacknowledged messages, by receive request and sequence number. */
     private final Map<Long, Map<Long, ReceivedMessage>> received = new ConcurrentHashMap<>();
 
     public static void main(String[] arguments) throws IOException {
@@ -82,17 +82,17 @@ public final class Driver {
     }
 
     private void serve(Request request) {
-        begin(request).whenComplete((answer, failed) -> {
+        begin(request).whenComplete((result, failed) -> {
             stops.remove(request.id);
             Throwable error = KvraftException.cause(failed);
             if (error == null || error instanceof CancellationException) {
-                say(request, "ok", answer == null ? Map.of() : answer);
-            } else if (error instanceof KvraftException said) {
-                String applied = said.maybeApplied() ? "unknown" : "no";
-                say(
+                print(request, "ok", result == null ? Map.of() : result);
+            } else if (error instanceof KvraftException failure) {
+                String applied = failure.maybeApplied() ? "unknown" : "no";
+                print(
                         request,
                         "error",
-                        Map.of("reason", said.reason(), "applied", applied, "message", said.getMessage()));
+                        Map.of("reason", failure.reason(), "applied", applied, "message", failure.getMessage()));
             } else {
                 error.printStackTrace();
                 System.exit(1);
@@ -100,13 +100,13 @@ public final class Driver {
         });
     }
 
-    private static synchronized void say(Request request, String kind, Object said) {
-        System.out.println(JSON.toJson(Map.of("id", request.id, kind, said)));
+    private static synchronized void print(Request request, String kind, Object payload) {
+        System.out.println(JSON.toJson(Map.of("id", request.id, kind, payload)));
     }
 
-    /** Returns what ends with the answer, or with null if there is nothing to say. */
+    /** Starts a request. The future completes with its result, or with null if there is none. */
     private CompletableFuture<?> begin(Request request) {
-        return switch (request.what) {
+        return switch (request.command) {
             case "connect" -> connect(request);
             case "put" -> put(request);
             case "get" -> get(request);
@@ -125,7 +125,7 @@ public final class Driver {
             case "converse" -> CompletableFuture.supplyAsync(() -> new Conversation(client, request).run());
             case "load" -> load(request);
             case "stop" -> CompletableFuture.runAsync(stops.getOrDefault(request.of, () -> {}));
-            default -> throw new IllegalArgumentException(request.what);
+            default -> throw new IllegalArgumentException(request.command);
         };
     }
 
@@ -155,7 +155,7 @@ public final class Driver {
             try (Client first = builder.timeout(WARMUP).build()) {
                 first.kv()
                         .put(put -> put.setKey(copyFromUtf8("chat/warm")))
-                        .handle((answer, error) -> null)
+                        .handle((result, error) -> null)
                         .join();
             }
         }
@@ -204,7 +204,8 @@ public final class Driver {
                     }
                     var error = batch.getResults(0).getError();
                     boolean maybeApplied = error.containsMetadata("applied");
-                    throw KvraftException.told(error.getCode(), error.getReason(), error.getMessage(), maybeApplied);
+                    throw KvraftException.itemError(
+                            error.getCode(), error.getReason(), error.getMessage(), maybeApplied);
                 });
     }
 
@@ -224,12 +225,12 @@ public final class Driver {
         return follow(request, client.receive(device, request.isWorker), message -> {
             messages.put(message.seq(), message);
             String id = message.message().getMessageId();
-            var said =
+            var payload =
                     new HashMap<String, Object>(Map.of("seq", message.seq(), "message_id", id, "text", message.text()));
             if (message.message().getEvent().hasEdited()) {
-                said.put("edited", message.message().getEvent().getEdited().getMessageId());
+                payload.put("edited", message.message().getEvent().getEdited().getMessageId());
             }
-            say(request, "event", said);
+            print(request, "event", payload);
         });
     }
 
@@ -240,7 +241,7 @@ public final class Driver {
             List<String> keys = revision.events().stream()
                     .map(event -> event.getKv().getKey().toStringUtf8())
                     .toList();
-            say(request, "event", Map.of("revision", revision.number(), "keys", keys));
+            print(request, "event", Map.of("revision", revision.number(), "keys", keys));
         });
     }
 
@@ -262,7 +263,7 @@ public final class Driver {
             }
         });
         return held.thenCompose(lease -> {
-            say(request, "event", event.apply(lease));
+            print(request, "event", event.apply(lease));
             return lease.ended();
         });
     }

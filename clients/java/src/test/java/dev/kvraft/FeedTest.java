@@ -16,10 +16,10 @@ import java.util.concurrent.Flow;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
-/** What subscribers may rely on, without a cluster. */
+/** Tests the guarantees to subscribers, without a cluster. */
 @Timeout(20)
 class FeedTest {
-    /** Brings numbers, and runs all in the thread of the test. */
+    /** A feed of numbers that runs entirely in the test's thread. */
     private static final class Numbers extends Feed<Integer> {
 
         Numbers() {
@@ -35,106 +35,106 @@ class FeedTest {
         void begin() {}
 
         @Override
-        void leave() {
+        void stop() {
             finish(null);
         }
     }
 
-    /** Asks for nothing by itself. */
-    private static final class Patient implements Flow.Subscriber<Integer> {
-        private final List<Object> told = new ArrayList<>();
+    /** Records its signals, and requests nothing on its own. */
+    private static final class Recorder implements Flow.Subscriber<Integer> {
+        private final List<Object> signals = new ArrayList<>();
         private Flow.Subscription subscription;
 
         @Override
-        public void onSubscribe(Flow.Subscription begun) {
-            subscription = begun;
+        public void onSubscribe(Flow.Subscription granted) {
+            subscription = granted;
         }
 
         @Override
         public void onNext(Integer number) {
-            told.add(number);
+            signals.add(number);
         }
 
         @Override
         public void onError(Throwable error) {
-            told.add(error);
+            signals.add(error);
         }
 
         @Override
         public void onComplete() {
-            told.add("complete");
+            signals.add("complete");
         }
     }
 
     private final Numbers numbers = new Numbers();
-    private final Patient patient = new Patient();
+    private final Recorder recorder = new Recorder();
 
     @Test
-    void givesNoMoreThanWasRequested() {
-        numbers.subscribe(patient);
-        List.of(1, 2, 3).forEach(numbers::give);
-        assertEquals(List.of(), patient.told);
-        patient.subscription.request(2);
-        assertEquals(List.of(1, 2), patient.told);
+    void deliversNoMoreThanRequested() {
+        numbers.subscribe(recorder);
+        List.of(1, 2, 3).forEach(numbers::emit);
+        assertEquals(List.of(), recorder.signals);
+        recorder.subscription.request(2);
+        assertEquals(List.of(1, 2), recorder.signals);
         assertEquals(1, numbers.backlog());
     }
 
     @Test
-    void saysThatItIsClosed() {
-        numbers.subscribe(patient);
-        numbers.give(1);
+    void completesOnClose() {
+        numbers.subscribe(recorder);
+        numbers.emit(1);
         numbers.close();
-        assertEquals(List.of("complete"), patient.told);
+        assertEquals(List.of("complete"), recorder.signals);
     }
 
     @Test
-    void saysNothingToWhoHasCancelled() {
-        numbers.subscribe(patient);
-        patient.subscription.cancel();
-        numbers.give(1);
-        patient.subscription.request(1);
-        assertEquals(List.of(), patient.told);
+    void sendsNoSignalAfterCancel() {
+        numbers.subscribe(recorder);
+        recorder.subscription.cancel();
+        numbers.emit(1);
+        recorder.subscription.request(1);
+        assertEquals(List.of(), recorder.signals);
     }
 
     @Test
-    void refusesDemandForNothing() {
-        numbers.subscribe(patient);
-        patient.subscription.request(0);
-        assertInstanceOf(IllegalArgumentException.class, patient.told.get(0));
+    void rejectsZeroDemand() {
+        numbers.subscribe(recorder);
+        recorder.subscription.request(0);
+        assertInstanceOf(IllegalArgumentException.class, recorder.signals.get(0));
     }
 
     @Test
     void hasOneSubscriber() {
-        numbers.subscribe(new Patient());
-        numbers.subscribe(patient);
-        assertInstanceOf(IllegalStateException.class, patient.told.get(0));
+        numbers.subscribe(new Recorder());
+        numbers.subscribe(recorder);
+        assertInstanceOf(IllegalStateException.class, recorder.signals.get(0));
     }
 
     @Test
-    void endsWithWhatTheHandlerHasThrown() {
+    void failsWithTheHandlersException() {
         CompletableFuture<Void> consumed = numbers.consume(number -> {
             throw new ArithmeticException(number.toString());
         });
-        numbers.give(1);
-        numbers.give(2);
+        numbers.emit(1);
+        numbers.emit(2);
         Throwable failure =
                 assertThrows(CompletionException.class, consumed::join).getCause();
         assertEquals("1", assertInstanceOf(ArithmeticException.class, failure).getMessage());
     }
 
     @Test
-    void endsWithItsClient() {
+    void failsWhenItsClientIsClosed() {
         Client client =
                 Client.builder("127.0.0.1:1").timeout(Duration.ofMinutes(1)).build();
         Feed<Revision> watch = client.watch(WatchCreate.getDefaultInstance());
-        List<CompletableFuture<?>> goingOn = List.of(
+        List<CompletableFuture<?>> pending = List.of(
                 watch.consume(revision -> {}),
                 client.receive(new Device("bob", "phone")).consume(message -> {}),
                 client.hold(Duration.ofSeconds(10)),
                 client.cluster().status(status -> {}),
                 client.kv().put(put -> {}));
         client.close();
-        for (CompletableFuture<?> each : goingOn) {
+        for (CompletableFuture<?> each : pending) {
             Throwable failure =
                     assertThrows(CompletionException.class, each::join).getCause();
             assertEquals(

@@ -14,23 +14,23 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 
-/** Many callers, each of whom puts the same key again and again. */
+/** Concurrent callers, each of which puts its own key in a loop. */
 final class Load {
     private final Function<PutRequest, CompletableFuture<PutResponse>> put;
-    private final long until;
+    private final long deadline;
     private final AtomicLong puts = new AtomicLong();
 
     private Load(double seconds, Function<PutRequest, CompletableFuture<PutResponse>> put) {
         this.put = put;
-        until = System.nanoTime() + (long) (seconds * 1e9);
+        deadline = System.nanoTime() + (long) (seconds * 1e9);
     }
 
-    /** Returns how many puts the library had answered. */
+    /** Returns the number of successful puts through the library. */
     static CompletableFuture<Long> ofLibrary(Client client, int callers, double seconds) {
         return new Load(seconds, client.kv()::put).run(callers);
     }
 
-    /** Returns how many unary calls of the generated code were answered, by the same node. */
+    /** Returns the number of successful puts through the generated stub, at the same node. */
     static CompletableFuture<Long> ofPlainCalls(Client client, int callers, double seconds) {
         ManagedChannel channel = Grpc.newChannelBuilder(
                         client.channel().authority(), InsecureChannelCredentials.create())
@@ -45,8 +45,8 @@ final class Load {
         CompletableFuture<PutResponse> result = new CompletableFuture<>();
         stub.put(request, new StreamObserver<>() {
             @Override
-            public void onNext(PutResponse answer) {
-                result.complete(answer);
+            public void onNext(PutResponse response) {
+                result.complete(response);
             }
 
             @Override
@@ -68,7 +68,7 @@ final class Load {
 
     private CompletableFuture<Void> caller(int number) {
         CompletableFuture<Void> end = new CompletableFuture<>();
-        again(
+        putNext(
                 PutRequest.newBuilder()
                         .setKey(ByteString.copyFromUtf8("load " + number))
                         .setValue(ByteString.copyFrom(new byte[256]))
@@ -77,19 +77,19 @@ final class Load {
         return end;
     }
 
-    private void again(PutRequest request, CompletableFuture<Void> end) {
-        if (System.nanoTime() >= until) {
+    private void putNext(PutRequest request, CompletableFuture<Void> end) {
+        if (System.nanoTime() >= deadline) {
             end.complete(null);
             return;
         }
-        put.apply(request).whenComplete((answer, error) -> {
+        put.apply(request).whenComplete((response, error) -> {
             if (error == null) {
                 puts.incrementAndGet();
-            } else if (Status.fromThrowable(error).getCode() != Status.Code.UNAVAILABLE) { // one stream too many
+            } else if (Status.fromThrowable(error).getCode() != Status.Code.UNAVAILABLE) { // too many streams: retry
                 end.completeExceptionally(error);
                 return;
             }
-            again(request, end);
+            putNext(request, end);
         });
     }
 }

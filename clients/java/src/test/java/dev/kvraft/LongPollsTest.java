@@ -36,15 +36,15 @@ class LongPollsTest {
         final List<Attempt> attempts = new CopyOnWriteArrayList<>();
 
         @Override
-        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> answer) {
+        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> observer) {
             long leftMs = Context.current().getDeadline().timeRemaining(TimeUnit.MILLISECONDS);
             attempts.add(new Attempt(LongPolls.waitOf(request).toMillis(), leftMs));
             if (attempts.size() == 1) {
-                answer.onError(Status.UNAVAILABLE.asException());
+                observer.onError(Status.UNAVAILABLE.asException());
                 return;
             }
-            answer.onNext(PullMessagesResponse.getDefaultInstance());
-            answer.onCompleted();
+            observer.onNext(PullMessagesResponse.getDefaultInstance());
+            observer.onCompleted();
         }
     }
 
@@ -65,36 +65,36 @@ class LongPollsTest {
         }
 
         @Override
-        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> answer) {
+        public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> observer) {
             if (!hangs) {
-                respond(answer, PullMessagesResponse.getDefaultInstance());
+                respond(observer, PullMessagesResponse.getDefaultInstance());
             }
         }
 
         @Override
-        public void getLease(GetLeaseRequest request, StreamObserver<GetLeaseResponse> answer) {
-            respond(answer, GetLeaseResponse.getDefaultInstance());
+        public void getLease(GetLeaseRequest request, StreamObserver<GetLeaseResponse> observer) {
+            respond(observer, GetLeaseResponse.getDefaultInstance());
         }
 
         @Override
-        public void status(StatusRequest request, StreamObserver<StatusResponse> answer) {
+        public void status(StatusRequest request, StreamObserver<StatusResponse> observer) {
             var status = StatusResponse.newBuilder().setVersion("0.6.0");
             status.getHeaderBuilder().setLeaderId(1);
-            respond(answer, status.build());
+            respond(observer, status.build());
             isHung = hangs;
         }
 
-        private <A> void respond(StreamObserver<A> answer, A response) {
+        private <A> void respond(StreamObserver<A> observer, A response) {
             if (!isHung) {
-                answer.onNext(response);
-                answer.onCompleted();
+                observer.onNext(response);
+                observer.onCompleted();
             }
         }
     }
 
     @Test
     @Timeout(45)
-    void aLongPollLeavesAHungNode() throws IOException {
+    void longPollFailsOverFromAHungNode() throws IOException {
         Server hung = new OldNode().start(true);
         Server healthy = new OldNode().start(false);
         String[] endpoints = {"127.0.0.1:" + hung.getPort(), "127.0.0.1:" + healthy.getPort()};

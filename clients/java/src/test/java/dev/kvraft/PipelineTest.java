@@ -31,21 +31,21 @@ import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** What is sent to a node that refuses, without a cluster. */
+/** Tests what is resent after a node rejects or delays a batch, without a cluster. */
 @Timeout(20)
 class PipelineTest {
-    private final CompletableFuture<Void> bothWait = new CompletableFuture<>();
+    private final CompletableFuture<Void> bothQueued = new CompletableFuture<>();
     private CompletableFuture<PutResponse> cancelled;
-    /** Numbers of batches, and their keys. */
+    /** The sequence number and keys of each batch. */
     private final List<String> sent = new CopyOnWriteArrayList<>();
 
     @Test
-    void sendsNothingAgainThatWasRefusedAndGivenUp() throws IOException {
+    void doesNotResendARejectedWriteThatWasCanceled() throws IOException {
         Server node = serve(this::refuseOnce);
         try (Client client = Client.builder("127.0.0.1:" + node.getPort()).build()) {
             cancelled = put(client, "a");
             var other = put(client, "b");
-            bothWait.complete(null);
+            bothQueued.complete(null);
             other.join();
             assertEquals(List.of("1: [a, b]", "2: [b]"), sent);
         } finally {
@@ -55,12 +55,12 @@ class PipelineTest {
 
     @ParameterizedTest
     @ValueSource(strings = {Reason.ANSWER_ERASED, Reason.ANSWER_TOO_LARGE})
-    void endsAWriteWhoseAnswerIsGoneWhenItIsAskedAgain(String gone) throws IOException {
-        Server node = serve((commands, answer) -> answer.getErrorBuilder()
+    void retryFailsIfTheStoredResponseIsGone(String gone) throws IOException {
+        Server node = serve((commands, response) -> response.getErrorBuilder()
                 .setCode(Status.Code.UNAVAILABLE.value())
                 .setReason(sent.size() == 1 ? Reason.OUTCOME_UNKNOWN : gone)
                 .setMaybeApplied(true));
-        bothWait.complete(null);
+        bothQueued.complete(null);
         try (Client client = Client.builder("127.0.0.1:" + node.getPort()).build()) {
             var failed = assertThrows(CompletionException.class, put(client, "a")::join);
             var error = (KvraftException) failed.getCause();
@@ -74,14 +74,14 @@ class PipelineTest {
 
     @Test
     void sendsFurtherBatchesWhileOthersWaitForACell() throws IOException {
-        Server node = serve((commands, answer) -> {
-            answer.setInterim(true);
+        Server node = serve((commands, response) -> {
+            response.setInterim(true);
             int last = commands.size() - 1;
             if (commands.get(last).getPut().getKey().toStringUtf8().equals("served")) {
-                answer.addPositions(last).addResults(WriteResult.newBuilder().setRevision(5));
+                response.addPositions(last).addResults(WriteResult.newBuilder().setRevision(5));
             }
         });
-        bothWait.complete(null);
+        bothQueued.complete(null);
         try (Client client = Client.builder("127.0.0.1:" + node.getPort()).build()) {
             for (int round = 0; round < 3; round++) {
                 var waiting = put(client, "waiting");
@@ -93,21 +93,21 @@ class PipelineTest {
         }
     }
 
-    private Server serve(BiConsumer<List<WriteCommand>, PipelineResponse.Builder> answering) throws IOException {
+    private Server serve(BiConsumer<List<WriteCommand>, PipelineResponse.Builder> responder) throws IOException {
         return Grpc.newServerBuilderForPort(0, InsecureServerCredentials.create())
                 .addService(new Registration())
-                .addService(new Batches(answering))
+                .addService(new Batches(responder))
                 .build()
                 .start();
     }
 
-    /** Refuses the first batch, once one of its callers has given up. */
-    private void refuseOnce(List<WriteCommand> commands, PipelineResponse.Builder answer) {
+    /** Cancels one call of the first batch, and rejects that batch. */
+    private void refuseOnce(List<WriteCommand> commands, PipelineResponse.Builder response) {
         if (!cancelled.isDone()) {
             cancelled.cancel(true);
-            answer.getErrorBuilder().setCode(Status.Code.UNAVAILABLE.value()).setReason(Reason.NO_LEADER);
+            response.getErrorBuilder().setCode(Status.Code.UNAVAILABLE.value()).setReason(Reason.NO_LEADER);
         } else {
-            commands.forEach(each -> answer.addResults(WriteResult.getDefaultInstance()));
+            commands.forEach(each -> response.addResults(WriteResult.getDefaultInstance()));
         }
     }
 
@@ -115,26 +115,26 @@ class PipelineTest {
         return client.kv().put(put -> put.setKey(ByteString.copyFromUtf8(key)));
     }
 
-    /** Takes its time, so that both calls travel together. */
+    /** Delays registration until both calls are queued, so that they share a batch. */
     private final class Registration extends ClientServiceImplBase {
         @Override
-        public void registerClient(RegisterClientRequest request, StreamObserver<RegisterClientResponse> answer) {
-            bothWait.join();
-            answer.onNext(RegisterClientResponse.newBuilder().setClientId(1).build());
-            answer.onCompleted();
+        public void registerClient(RegisterClientRequest request, StreamObserver<RegisterClientResponse> observer) {
+            bothQueued.join();
+            observer.onNext(RegisterClientResponse.newBuilder().setClientId(1).build());
+            observer.onCompleted();
         }
     }
 
-    /** Notes each batch, and answers as it is told. */
+    /** Records each batch, and responds with the given function. */
     private final class Batches extends PipelineServiceImplBase {
-        private final BiConsumer<List<WriteCommand>, PipelineResponse.Builder> answering;
+        private final BiConsumer<List<WriteCommand>, PipelineResponse.Builder> responder;
 
-        Batches(BiConsumer<List<WriteCommand>, PipelineResponse.Builder> answering) {
-            this.answering = answering;
+        Batches(BiConsumer<List<WriteCommand>, PipelineResponse.Builder> responder) {
+            this.responder = responder;
         }
 
         @Override
-        public StreamObserver<PipelineRequest> pipeline(StreamObserver<PipelineResponse> answers) {
+        public StreamObserver<PipelineRequest> pipeline(StreamObserver<PipelineResponse> responses) {
             return new StreamObserver<>() {
                 @Override
                 public void onNext(PipelineRequest request) {
@@ -143,9 +143,9 @@ class PipelineTest {
                             + commands.stream()
                                     .map(each -> each.getPut().getKey().toStringUtf8())
                                     .toList());
-                    var answer = PipelineResponse.newBuilder().setTag(request.getTag());
-                    answering.accept(commands, answer);
-                    answers.onNext(answer.build());
+                    var response = PipelineResponse.newBuilder().setTag(request.getTag());
+                    responder.accept(commands, response);
+                    responses.onNext(response.build());
                 }
 
                 @Override
