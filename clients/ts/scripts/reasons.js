@@ -1,4 +1,4 @@
-// Makes src/gen/reasons.ts from the contract's table of reasons.
+// Generates src/gen/reasons.ts from the gRPC API's table of error reasons.
 import { readFileSync, writeFileSync } from "node:fs";
 
 const reasons = JSON.parse(readFileSync(new URL("../../../protos/errors.json", import.meta.url), "utf8"));
@@ -9,7 +9,7 @@ writeFileSync(
   new URL("../src/gen/reasons.ts", import.meta.url),
   `// Generated from protos/errors.json by scripts/reasons.js.
 
-/** What a client does after each failure that a node gives a reason for. */
+/** The client's action for each error reason that a node can return. */
 export const ACTIONS = {
 ${rows.join("\n")}
 } as const;

@@ -1,4 +1,4 @@
-// Installs, generates and builds what is older than what it is made from.
+// Installs dependencies and rebuilds the package if they are older than their inputs.
 import { execSync } from "node:child_process";
 import { readdirSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +6,11 @@ import { fileURLToPath } from "node:url";
 
 const here = fileURLToPath(new URL("..", import.meta.url));
 
-/** Returns when a file, or any in a folder, was changed; 0 if there is none. @param {string} path @returns {number} */
+/**
+ * Returns the latest modification time of a file or directory tree, or 0 if it does not exist.
+ *
+ * @param {string} path @returns {number}
+ */
 function changedAt(path) {
   const stat = statSync(join(here, path), { throwIfNoEntry: false });
   if (!stat?.isDirectory()) return stat?.mtimeMs ?? 0;

@@ -17,30 +17,30 @@ import {
 
 export type Kind = "writes" | "reads";
 
-/** A call that travels with others, and who waits for it. */
+/** A read or write that is sent in a batch, and the callbacks that complete it. */
 export interface Call {
   readonly part: Part;
   readonly sizeBytes: number;
   readonly timeoutMs: number;
   /** In terms of `performance.now`. */
   readonly deadline: number;
-  /** In which it is under way. */
+  /** The batch in flight that holds this call. */
   batch: Batch | undefined;
-  /** Nobody waits any more. */
-  isGone: boolean;
+  /** Whether the caller has its result or has stopped waiting. */
+  isFinished: boolean;
   /** Whether its batch has ended without settling an attempt that may have been applied. */
   isInDoubt: boolean;
-  answer(header: ResponseHeader, result: WriteResult | ReadResult): void;
+  complete(header: ResponseHeader, result: WriteResult | ReadResult): void;
   fail(error: KvraftError): void;
 }
 
-/** Calls that travel together. */
+/** Reads or writes that are sent in one request. */
 export class Batch {
   readonly kind: Kind;
   readonly request: PipelineRequest;
-  /** Of writes: whether any attempt may have been applied, or may still be. */
+  /** Writes only: whether any attempt may have been applied, or may still be. */
   maybeApplied = false;
-  /** The same, of the attempts before the latest. */
+  /** Whether an attempt before the latest one may have been applied. */
   maybeAppliedBefore = false;
   /** Whether it waits for an unavailable cell. It then does not hold back further batches. */
   isStalled = false;
@@ -49,7 +49,7 @@ export class Batch {
   constructor(
     tag: bigint,
     readonly calls: readonly Call[],
-    /** What makes the batch safe to repeat; of writes. */
+    /** Writes only: deduplicates retries of the batch. */
     readonly requestId?: RequestId,
   ) {
     this.kind = requestId ? "writes" : "reads";
@@ -62,7 +62,7 @@ export class Batch {
     for (const call of calls) call.batch = this;
   }
 
-  /** Notes that a write batch is being sent, and tells the node how long its last caller still waits. */
+  /** Records an attempt of a write batch, and sets its timeout from the latest deadline of its calls. */
   send(droppedWrites: number): void {
     this.request.droppedWrites = droppedWrites;
     this.maybeApplied = true;
@@ -72,7 +72,7 @@ export class Batch {
   }
 }
 
-/** The commands are encoded already: they stand where this message has its own. */
+/** The commands are already encoded, so they are attached as raw bytes of the `commands` field. */
 function writesOf(calls: readonly Call[], requestId: RequestId): WriteBatch {
   const batch = create(WriteBatchSchema, { requestId, allowPartial: true, allowInterim: true, tracksAttempts: true });
   batch.$unknown = calls.map(({ part }) => ({
@@ -88,9 +88,9 @@ function readsOf(calls: readonly Call[]): ReadBatch {
   return create(ReadBatchSchema, { keys: parts.map((each) => each.key), consistency: parts[0]!.consistency });
 }
 
-/** Whether a batch was refused because of the call at this place in it: as in writes.commands[3].put.key. */
-export function isNamed(place: number, said: PipelineError): boolean {
-  if (said.refusedPositions.length) return said.refusedPositions.includes(place);
-  const named = /\[(\d+)\]/.exec(said.field);
-  return !named || Number(named[1]) === place;
+/** Whether the call at this index caused its batch to be rejected. A field reads like writes.commands[3].put.key. */
+export function causedError(index: number, reported: PipelineError): boolean {
+  if (reported.refusedPositions.length) return reported.refusedPositions.includes(index);
+  const named = /\[(\d+)\]/.exec(reported.field);
+  return !named || Number(named[1]) === index;
 }

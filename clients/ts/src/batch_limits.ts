@@ -1,8 +1,8 @@
 import type { Call } from "./batch.js";
 
 /**
- * Keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on an idle node, and so
- * says nothing about a longer one.
+ * Keeps separate limits for timeouts that differ by a factor of 2. A short timeout can expire on an idle node, so its
+ * expiry is no evidence about a longer one.
  */
 export class LimitsByTimeout {
   readonly #limits = new Map<number, BatchLimits>();
@@ -24,20 +24,20 @@ class BatchLimits {
   /** The shorter of the last two latencies, so that an election does not count. */
   #latencyMs = 0;
   #lastMs = 0;
-  /** From an OVERLOADED until the queue fits in a batch. */
-  #isRefused = false;
+  /** Set from an OVERLOADED error until the queue fits in one batch. */
+  #isOverloaded = false;
 
   /** Adapts to a response, in which `resent` commands have failed with TOO_MUCH_WORK. */
-  note(executed: number, resent: number, tookMs: number): void {
-    this.#latencyMs = Math.min(tookMs, this.#lastMs);
-    this.#lastMs = tookMs;
+  note(executed: number, resent: number, elapsedMs: number): void {
+    this.#latencyMs = Math.min(elapsedMs, this.#lastMs);
+    this.#lastMs = elapsedMs;
     this.callsMax = resent ? Math.max(1, executed) : Math.max(this.callsMax, Math.floor(1.25 * executed) + 1);
   }
 
   /** Adapts to a batch that has failed with OVERLOADED. The batches of all clients share one queue. */
   noteOverload(calls: number): void {
     this.callsMax = Math.max(1, Math.floor(calls / 2));
-    this.#isRefused = true;
+    this.#isOverloaded = true;
   }
 
   /**
@@ -54,12 +54,12 @@ class BatchLimits {
    * Removes and counts the oldest writes that would probably time out in flight, or be refused. They are left to time
    * out. The last batch of a queue is always sent.
    */
-  dropLate(queue: Call[], most: number): number {
-    this.#isRefused &&= queue.length > most;
+  dropLate(queue: Call[], sizeMax: number): number {
+    this.#isOverloaded &&= queue.length > sizeMax;
     const now = performance.now();
-    const isKept = ({ deadline, timeoutMs }: Call, place: number): boolean =>
-      queue.length - place <= most ||
-      deadline - now >= (this.#isRefused ? 0.75 * timeoutMs : Math.min(3 * this.#latencyMs, timeoutMs / 2));
+    const isKept = ({ deadline, timeoutMs }: Call, index: number): boolean =>
+      queue.length - index <= sizeMax ||
+      deadline - now >= (this.#isOverloaded ? 0.75 * timeoutMs : Math.min(3 * this.#latencyMs, timeoutMs / 2));
     return queue.splice(0, queue.findIndex(isKept)).length;
   }
 }

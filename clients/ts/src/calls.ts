@@ -12,13 +12,13 @@ import { type Consistency, type ResponseHeader, ResponseHeaderSchema } from "./g
 import { GetRequestSchema, type KeyValue } from "./gen/kvraft/v1/kv_pb.js";
 import { type ReadResult, WriteCommandSchema, type WriteResult } from "./gen/kvraft/v1/pipeline_pb.js";
 import { UserDataCommandSchema } from "./gen/kvraft/v1/user_data_pb.js";
-import { isEphemeral, isNumbered, waitOf } from "./invoke.js";
+import { hasRequestId, isEphemeral, waitOf } from "./invoke.js";
 
-/** What a call is in a pipeline: a command, as it is sent, or a key to read. */
+/** A call's payload in a batch: an encoded command, or a key to read. */
 export type Part = { command: Uint8Array } | { key: Uint8Array; consistency: Consistency };
 
-/** In which fields of a WriteCommand a request travels, the innermost first, by the name of its type. */
-const PLACES = new Map<string, number[]>(
+/** Maps the name of each batchable request type to its field numbers in a WriteCommand, innermost first. */
+const COMMAND_PATHS = new Map<string, number[]>(
   WriteCommandSchema.fields.flatMap((field) =>
     field.message?.typeName === UserDataCommandSchema.typeName
       ? UserDataCommandSchema.fields.map((inner): [string, number[]] => [
@@ -29,16 +29,16 @@ const PLACES = new Map<string, number[]>(
   ),
 );
 
-/** Returns what a request is in a pipeline; nothing if it has to go by itself. */
+/** Returns the batched form of a request, or undefined if it must be sent as a unary RPC. */
 export function partOf(schema: DescMessage, request: Message): Part | undefined {
-  if (isNumbered(request) || isEphemeral(request)) return undefined;
+  if (hasRequestId(request) || isEphemeral(request)) return undefined;
   // A pipeline would ignore the wait.
   if (waitOf(request)) return undefined;
   if (schema === GetRequestSchema) {
     const { key, consistency, minRevision } = request as MessageShape<typeof GetRequestSchema>;
     return minRevision ? undefined : { key: key.slice(), consistency };
   }
-  const path = PLACES.get(schema.typeName);
+  const path = COMMAND_PATHS.get(schema.typeName);
   if (!path) return undefined;
   // Encoded now: the caller may change the request afterwards.
   let command = toBinary(schema, request);
@@ -46,26 +46,26 @@ export function partOf(schema: DescMessage, request: Message): Part | undefined 
   return { command };
 }
 
-/** Returns the response that the call would have had by itself. */
+/** Returns the response that the equivalent unary RPC would have returned. */
 export function responseOf<O extends DescMessage>(
   method: DescMethodUnary<DescMessage, O>,
   header: ResponseHeader,
   result: WriteResult | ReadResult,
 ): MessageShape<O> {
-  const response = (foundIn(result) ?? create(method.output)) as MessageShape<O> & {
+  const response = (responseIn(result) ?? create(method.output)) as MessageShape<O> & {
     header?: ResponseHeader;
     kv?: KeyValue;
   };
   let { revision } = header;
   if (result.$typeName === "kvraft.v1.WriteResult") revision = result.revision;
   else if (result.kv) response.kv = result.kv;
-  // One that is there already says when a message was accepted.
+  // An existing revision is the one at which a message was first accepted.
   response.header = { ...clone(ResponseHeaderSchema, header), revision: response.header?.revision || revision };
   return response;
 }
 
-/** Returns what a command has answered, if that is more than a revision. */
-function foundIn(result: WriteResult | ReadResult): Message | undefined {
+/** Returns a command's response message, if its result holds more than a revision. */
+function responseIn(result: WriteResult | ReadResult): Message | undefined {
   if (result.$typeName === "kvraft.v1.ReadResult") return undefined;
   const { value } = result.result;
   return value?.$typeName === "kvraft.v1.UserDataResponse" ? value.response.value : value;

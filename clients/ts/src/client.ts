@@ -4,7 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { createClient, type Client as Stub, type Transport } from "@connectrpc/connect";
 
 import { partOf } from "./calls.js";
-import { failed } from "./errors.js";
+import { rpcError } from "./errors.js";
 import { AdminService } from "./gen/kvraft/v1/admin_pb.js";
 import { AuthService } from "./gen/kvraft/v1/auth_pb.js";
 import { CellService } from "./gen/kvraft/v1/cell_pb.js";
@@ -63,13 +63,13 @@ export class Client {
         : invoke(this.#nodes, method, request, { signal, timeoutMs }, headers));
       return { stream: false, service: method.parent, method, header: new Headers(), trailer: new Headers(), message };
     },
-    // At the node in use, with which it ends.
+    // Streams use the current node, and do not fail over.
     stream: async (method, signal, timeoutMs, headers, input) => {
       const at = this.#nodes.current;
       const response = await at.transport.stream(method, signal, timeoutMs, headers, input).catch((error: unknown) => {
-        throw failed(error, at.address);
+        throw rpcError(error, at.address);
       });
-      return { ...response, message: explained(response.message, at.address) };
+      return { ...response, message: withConvertedErrors(response.message, at.address) };
     },
   };
 
@@ -90,12 +90,12 @@ export class Client {
   readonly sessions: Stub<typeof SessionService> = createClient(SessionService, this.#transport);
   readonly settings: Stub<typeof SettingsService> = createClient(SettingsService, this.#transport);
 
-  /** It connects with the first call. Throws TypeError if this can be no client. */
-  constructor({ endpoints: given, timeoutMs = 5_000, ...access }: Config) {
-    const endpoints = given.map((each) => each.trim()).filter(Boolean);
+  /** Creates a client, which connects on first use. Throws TypeError for invalid settings. */
+  constructor({ endpoints: configured, timeoutMs = 5_000, ...access }: Config) {
+    const endpoints = configured.map((each) => each.trim()).filter(Boolean);
     if (!endpoints.length) throw new TypeError("endpoints is empty");
-    const wrong = endpoints.find((each) => !/^(unix:\/.+|(\[[\da-f:.]+\]|[^:/]+):\d+)$/i.test(each));
-    if (wrong !== undefined) throw new TypeError(`${wrong} is not an endpoint: write host:port, or unix:/path`);
+    const invalid = endpoints.find((each) => !/^(unix:\/.+|(\[[\da-f:.]+\]|[^:/]+):\d+)$/i.test(each));
+    if (invalid !== undefined) throw new TypeError(`${invalid} is not an endpoint: write host:port, or unix:/path`);
     if (access.token !== undefined && !access.tls && !endpoints.every(isLocal)) {
       throw new TypeError("a token requires TLS: set the tls option");
     }
@@ -171,11 +171,11 @@ function isLocal(endpoint: string): boolean {
   );
 }
 
-/** Passes on what a stream brings, and says how it failed. */
-async function* explained<T>(messages: AsyncIterable<T>, address: string): AsyncGenerator<T> {
+/** Yields a stream's messages, and converts its error to a KvraftError. */
+async function* withConvertedErrors<T>(messages: AsyncIterable<T>, address: string): AsyncGenerator<T> {
   try {
     yield* messages;
   } catch (error) {
-    throw failed(error, address);
+    throw rpcError(error, address);
   }
 }

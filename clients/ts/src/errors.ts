@@ -42,7 +42,7 @@ export class KvraftError extends Error {
   ) {
     const outcome = maybeApplied ? "the write may have been applied or may still be" : "nothing was applied";
     const text = maybeApplied ? withoutOutcome(rawMessage) : rawMessage;
-    // Nodes say so by themselves.
+    // A node's message may already state the outcome.
     super(`${text}${text.includes(outcome) ? "" : `; ${outcome}`} [${reason}]`, { cause });
     this.reason = reason;
     this.rawMessage = rawMessage;
@@ -52,8 +52,8 @@ export class KvraftError extends Error {
     this.metadata = metadata;
   }
 
-  /** @internal The same failure where more, or less, is known of the outcome. */
-  having(maybeApplied: boolean): KvraftError {
+  /** @internal Returns the same failure with another outcome. */
+  withMaybeApplied(maybeApplied: boolean): KvraftError {
     return maybeApplied === this.maybeApplied
       ? this
       : new KvraftError(this.reason, this.rawMessage, { ...this, cause: this.cause, maybeApplied });
@@ -74,14 +74,14 @@ export function withoutOutcome(message: string): string {
 /** No connection to a node could be made, so nothing was sent. */
 export class ConnectFailure extends Error {}
 
-/** Returns the error of an attempt at a node. Without a word of the node it is unknown what became of what was sent. */
-export function failed(error: unknown, address: string): KvraftError {
-  const said = ConnectError.from(error);
-  const message = `${address}: ${said.rawMessage}`;
-  const { code, cause } = said;
-  const info = said.findDetails(ErrorInfoSchema).find((each) => each.domain === "kvraft");
+/** Converts the error of an RPC. A request that was sent may have been applied, unless the node reports otherwise. */
+export function rpcError(error: unknown, address: string): KvraftError {
+  const reported = ConnectError.from(error);
+  const message = `${address}: ${reported.rawMessage}`;
+  const { code, cause } = reported;
+  const info = reported.findDetails(ErrorInfoSchema).find((each) => each.domain === "kvraft");
   if (info) {
-    const delay = said.findDetails(RetryInfoSchema)[0]?.retryDelay;
+    const delay = reported.findDetails(RetryInfoSchema)[0]?.retryDelay;
     const retryAfterMs = delay ? durationMs(delay) : 0;
     return new KvraftError(info.reason as Reason, message, {
       code,
@@ -93,7 +93,7 @@ export function failed(error: unknown, address: string): KvraftError {
   if (cause instanceof ConnectFailure)
     return new KvraftError("CONNECT_FAILED", message, { code: Code.Unavailable, cause });
   if (code === Code.Unimplemented) return new KvraftError("UNIMPLEMENTED", message, { code });
-  if (said.rawMessage.includes("writeMaxBytes")) return new KvraftError("MESSAGE_TOO_LARGE", message, { code });
+  if (reported.rawMessage.includes("writeMaxBytes")) return new KvraftError("MESSAGE_TOO_LARGE", message, { code });
   return new KvraftError("CONNECTION_LOST", message, { code, cause, maybeApplied: true });
 }
 
@@ -104,18 +104,18 @@ export function isUnread(error: unknown): boolean {
     .some((each) => each.domain === "kvraft" && "unread" in each.metadata);
 }
 
-/** Returns the error that a stream tells of one of the things it carries. */
-export function told(
-  said: { code: number; reason: string; message: string; metadata?: Record<string, string> },
+/** Returns an error that a stream reported for one of its batches, attachments or watches. */
+export function itemError(
+  reported: { code: number; reason: string; message: string; metadata?: Record<string, string> },
   maybeApplied = false,
   retryAfterMs = 0,
 ): KvraftError {
-  const { code, metadata = {} } = said;
-  return new KvraftError(said.reason as Reason, said.message, { code, maybeApplied, retryAfterMs, metadata });
+  const { code, metadata = {} } = reported;
+  return new KvraftError(reported.reason as Reason, reported.message, { code, maybeApplied, retryAfterMs, metadata });
 }
 
-export function ofBatch(said: PipelineError): KvraftError {
-  return told(said, said.maybeApplied, Number(said.retryAfterMs));
+export function batchError(reported: PipelineError): KvraftError {
+  return itemError(reported, reported.maybeApplied, Number(reported.retryAfterMs));
 }
 
 /** Reasons for which a cell or a gateway refuses one attempt of a command. */
@@ -131,13 +131,13 @@ const UNSTORED = [
   "IDEMPOTENCY_KEY_REUSED",
 ];
 
-/** Tells whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say. */
+/** Whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag. */
 export function isStored({ stored, code, reason }: PipelineError): boolean {
   return stored ?? (code !== Code.Unavailable && !UNSTORED.includes(reason));
 }
 
-/** Returns the error of a call whose time is up, or that was cancelled. `last` is what went wrong before. */
-export function late(
+/** Returns the error of a call that timed out or was canceled. `last` is the previous failure. */
+export function expiredError(
   signal: AbortSignal | undefined,
   last: KvraftError | undefined,
   maybeApplied: boolean,

@@ -2,7 +2,7 @@ import { create } from "@bufbuild/protobuf";
 import { durationFromMs } from "@bufbuild/protobuf/wkt";
 import { Code } from "@connectrpc/connect";
 
-import { KvraftError, told } from "./errors.js";
+import { itemError, KvraftError } from "./errors.js";
 import {
   type Delivery,
   type ReceiveCommand,
@@ -13,7 +13,7 @@ import {
 import { ReceivedMessage, type Verdict } from "./received_message.js";
 import { Change, sleep } from "./waiting.js";
 
-/** With so many waiting, messages that are stored nowhere are dropped. */
+/** Ephemeral messages are dropped while this many messages are buffered. */
 const EPHEMERAL_MAX = 1_000;
 const DETACH_MS = 5_000;
 
@@ -37,27 +37,27 @@ export interface Device {
 
 /** The stream that an inbox is attached to. */
 interface InboxStream {
-  say(inbox: Inbox): void;
+  markDue(inbox: Inbox): void;
   remove(inbox: Inbox): void;
 }
 
 /**
- * What is known of the messages of one device that is attached. The node delivers a message again to every new attachment
- * until its acknowledgement is applied; what was handed out and comes again is passed over here.
+ * Tracks the messages of one attached device. The node redelivers a message to every new attachment until its
+ * acknowledgement is applied. The inbox skips those that the application has already received.
  */
 export class Inbox {
-  /** What `next` returns has changed. */
+  /** Notified when `next` may have a new result. */
   readonly changed = new Change();
   readonly #waiting: ReceivedMessage[] = [];
-  /** Those that are in the queue, as far as is known. */
+  /** The delivered messages that may still be in the queue, by sequence number. */
   readonly #messages = new Map<bigint, ReceivedMessage>();
-  /** The highest number of this attachment: no later one can be acknowledged. */
+  /** The highest sequence number of this attachment. Later ones cannot be acknowledged. */
   #delivered = 0n;
-  /** Of the device's registration, with which its numbers began. */
+  /** The revision of the device's registration, at which its sequence numbers started. */
   #revision = 0n;
-  #isLeaving = false;
-  /** Aborted at the end. */
-  readonly #left = new AbortController();
+  #isDetaching = false;
+  /** Aborted when the attachment ends. */
+  readonly #ended = new AbortController();
   #error: KvraftError | undefined;
 
   constructor(
@@ -66,80 +66,83 @@ export class Inbox {
     readonly device: Device & { epoch: bigint },
   ) {}
 
-  /** Returns the next message that is there. Throws why there will be none any more. */
+  /** Returns the next buffered message, if any. Once the buffer is empty, throws the error that ended the inbox. */
   next(): ReceivedMessage | undefined {
     const message = this.#waiting.shift();
     if (!message && this.#error) throw this.#error;
     return message;
   }
 
-  /** Notes what the application says of a message, once. */
-  judge(message: ReceivedMessage, verdict: Verdict): void {
+  /** Records the application's ack or nack. Only the first one for a message counts. */
+  setVerdict(message: ReceivedMessage, verdict: Verdict): void {
     if (message.verdict.is !== "open" || !message.seq) return;
     message.verdict = verdict;
-    message.isNew = true;
+    message.needsSend = true;
     if (this.#error) message.settle(this.#error);
     else if (this.#messages.get(message.seq) !== message)
-      message.settle(); // it is gone
-    else this.all.say(this);
+      message.settle(); // no longer in the queue
+    else this.all.markDue(this);
   }
 
-  /** Returns the command that begins anew: what was on its way is lost, and everything that is open comes again. */
+  /**
+   * Returns the command that starts a new attachment. Commands in flight are lost, and every unacknowledged message
+   * will be redelivered.
+   */
   attach(): ReceiveCommand {
     for (const [seq, message] of this.#messages) {
-      message.isNew = message.verdict.is === "acknowledged";
+      message.needsSend = message.verdict.is === "acknowledged";
       if (message.verdict.is === "refused") this.#messages.delete(seq);
     }
-    this.#delivered = 0n; // until the node says where it begins, nothing can be acknowledged
-    if (this.#isLeaving) this.all.say(this);
+    this.#delivered = 0n; // nothing can be acknowledged until the node reports the ack floor
+    if (this.#isDetaching) this.all.markDue(this);
     const { userId, deviceId, epoch, windowMessages = 0, failOnDisconnect = false } = this.device;
     const value = { attachmentId: this.id, userId, deviceId, epoch, windowMessages, failOnDisconnect };
     return create(ReceiveCommandSchema, { command: { case: "attach", value } });
   }
 
-  /** Returns what is to be said now. */
+  /** Returns the commands that are ready to send. */
   commands(): ReceiveCommand[] {
-    const said = create(ReceiveCommand_AcknowledgeSchema, { attachmentId: this.id });
-    let isOpen = false; // a message before this one was not acknowledged
-    let isMore = false; // one cannot be acknowledged yet
+    const ack = create(ReceiveCommand_AcknowledgeSchema, { attachmentId: this.id });
+    let hasGap = false; // whether an earlier message is unacknowledged
+    let hasMore = false; // whether an ack or nack must wait for its message to be redelivered
     for (const [seq, message] of [...this.#messages].sort(([a], [b]) => (a < b ? -1 : 1))) {
       const { verdict } = message;
-      isOpen ||= verdict.is !== "acknowledged";
-      if (!message.isNew) continue;
+      hasGap ||= verdict.is !== "acknowledged";
+      if (!message.needsSend) continue;
       if (seq > this.#delivered) {
-        isMore = true;
+        hasMore = true;
         continue;
       }
-      message.isNew = false;
+      message.needsSend = false;
       if (verdict.is === "refused") {
-        said.nacks.push({
+        ack.nacks.push({
           $typeName: "kvraft.v1.Nack",
           seq,
           delay: durationFromMs(verdict.delayMs),
           reason: verdict.reason,
         });
-      } else if (isOpen) {
-        said.seqs.push(seq);
+      } else if (hasGap) {
+        ack.seqs.push(seq);
       } else {
-        said.throughSeq = seq;
+        ack.throughSeq = seq;
       }
     }
     const commands: ReceiveCommand[] = [];
-    if (said.throughSeq || said.seqs.length || said.nacks.length) {
-      commands.push(create(ReceiveCommandSchema, { command: { case: "acknowledge", value: said } }));
+    if (ack.throughSeq || ack.seqs.length || ack.nacks.length) {
+      commands.push(create(ReceiveCommandSchema, { command: { case: "acknowledge", value: ack } }));
     }
-    if (this.#isLeaving && !isMore) {
+    if (this.#isDetaching && !hasMore) {
       commands.push(create(ReceiveCommandSchema, { command: { case: "detach", value: { attachmentId: this.id } } }));
     }
     return commands;
   }
 
-  /** Deals with what the node says of the device, but for its end. */
-  take({ event }: ReceiveEvent): void {
-    if (this.#isLeaving) this.all.say(this); // afterwards there may be nothing left to say
+  /** Handles every event of the attachment except Closed. */
+  handleEvent({ event }: ReceiveEvent): void {
+    if (this.#isDetaching) this.all.markDue(this); // the event may allow the Detach to be sent
     if (event.case === "attached") {
       const { deviceRevision, ackFloor } = event.value;
-      // Another life of the device: its numbers began anew, and what was there before is gone.
+      // If the device was registered again, its sequence numbers restarted and its old queue is gone.
       if (deviceRevision !== this.#revision) this.#confirm(() => true);
       this.#revision = deviceRevision;
       this.#delivered = ackFloor;
@@ -150,11 +153,11 @@ export class Inbox {
       const { ackFloor, seqs } = event.value;
       this.#confirm((seq) => seq <= ackFloor || seqs.includes(seq));
     } else if (event.case === "commandRefused") {
-      this.end(told(event.value));
+      this.end(itemError(event.value));
     }
   }
 
-  /** Lets go of messages that are not in the queue any more. */
+  /** Removes the messages that are no longer in the queue, and completes their acknowledgements. */
   #confirm(isGone: (seq: bigint, message: ReceivedMessage) => boolean): void {
     for (const [seq, message] of this.#messages) {
       if (!isGone(seq, message)) continue;
@@ -166,12 +169,12 @@ export class Inbox {
   #deliver(delivery: Delivery): void {
     const { seq } = delivery;
     if (seq) {
-      // What was acknowledged and did not come again before this one is gone.
+      // An acknowledged message that was not redelivered before this one has left the queue.
       this.#confirm((each, { verdict }) => this.#delivered < each && each < seq && verdict.is === "acknowledged");
       if (seq > this.#delivered) this.#delivered = seq;
       const known = this.#messages.get(seq);
       if (known && known.verdict.is !== "refused") {
-        this.all.say(this); // what was lost can be said again now
+        this.all.markDue(this); // its acknowledgement may have been lost, and can be resent now
         return;
       }
     } else if (this.#waiting.length >= EPHEMERAL_MAX) {
@@ -184,27 +187,27 @@ export class Inbox {
     this.changed.notify();
   }
 
-  /** Notes that the attachment is over; without an error in good order. */
+  /** Closes the attachment. There is no error after a clean detach. */
   end(error?: KvraftError): void {
     if (this.#error) return;
     this.#error = error ?? new KvraftError("SESSION_CLOSED", "the receiver is closed; the message will be redelivered");
-    // Which acknowledgements reached the log nobody says any more.
-    const open = { code: Code.Unavailable, maybeApplied: true, cause: error };
+    // The outcome of unconfirmed acknowledgements remains unknown.
+    const inDoubt = { code: Code.Unavailable, maybeApplied: true, cause: error };
     for (const { verdict, settle } of this.#messages.values()) {
       if (verdict.is === "acknowledged")
         settle(
-          new KvraftError("OUTCOME_UNKNOWN", "the receiver closed before the acknowledgement was confirmed", open),
+          new KvraftError("OUTCOME_UNKNOWN", "the receiver closed before the acknowledgement was confirmed", inDoubt),
         );
     }
-    this.#left.abort();
+    this.#ended.abort();
     this.changed.notify();
   }
 
-  /** Says what is still to be said, and waits for the node's word. */
-  async leave(): Promise<void> {
-    this.#isLeaving = true;
-    this.all.say(this);
-    await sleep(DETACH_MS, this.#left.signal);
+  /** Flushes pending acknowledgements, and waits for the node to close the attachment. */
+  async detach(): Promise<void> {
+    this.#isDetaching = true;
+    this.all.markDue(this);
+    await sleep(DETACH_MS, this.#ended.signal);
     this.end();
     this.all.remove(this);
   }

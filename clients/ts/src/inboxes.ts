@@ -1,7 +1,7 @@
 import { create } from "@bufbuild/protobuf";
 import { createClient } from "@connectrpc/connect";
 
-import { closed, failed, KvraftError, told } from "./errors.js";
+import { closed, itemError, KvraftError, rpcError } from "./errors.js";
 import {
   MessageService,
   type ReceiveCommand,
@@ -14,17 +14,20 @@ import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
 import { anyOf, Change } from "./waiting.js";
 
-/** Of a frame. */
+/** Per frame. */
 const COMMANDS_MAX = 1_000;
-/** A stream that has received something more recently stays at its node, whatever a probe says. */
+/** A stream that was active more recently does not fail over, regardless of the probe. */
 const SILENCE_MS = 1_500;
 
-/** Those of all devices for which a client receives, over one stream to the leader. When that ends, each is attached anew. */
+/**
+ * Multiplexes all receiving devices of a client over one stream to the leader. When the stream ends, each device is
+ * reattached on the next one.
+ */
 export class Inboxes {
   readonly #open = new Map<bigint, Inbox>();
   #lastId = 0n;
   #attach: Inbox[] = [];
-  /** Have something to say. */
+  /** The inboxes that may have commands to send. */
   readonly #due = new Set<Inbox>();
   readonly #changed = new Change();
   readonly #over = new AbortController();
@@ -37,7 +40,7 @@ export class Inboxes {
     this.#failAll(closed());
   }
 
-  /** Attaches a device from now on. */
+  /** Creates an inbox for a device and schedules its attachment. */
   add(device: Device & { epoch: bigint }): Inbox {
     if (this.#over.signal.aborted) throw closed();
     const added = new Inbox(this, ++this.#lastId, device);
@@ -56,8 +59,8 @@ export class Inboxes {
     this.#changed.notify();
   }
 
-  /** Notes that a device has something to say. */
-  say(inbox: Inbox): void {
+  /** Schedules the sending of an inbox's commands. */
+  markDue(inbox: Inbox): void {
     this.#due.add(inbox);
     this.#changed.notify();
   }
@@ -67,80 +70,82 @@ export class Inboxes {
     this.#open.clear();
   }
 
-  /** Keeps a stream to the leader while there are devices. */
+  /** Maintains a stream to the leader while there are devices. */
   async #run(): Promise<void> {
     const signal = this.#over.signal;
-    let pause = this.nodes.pacing();
-    let until = performance.now() + this.nodes.timeoutMs;
+    let backOff = this.nodes.newBackoff();
+    let deadline = performance.now() + this.nodes.timeoutMs;
     while (this.#open.size) {
       let failure: KvraftError | undefined;
       try {
-        const leader = await this.nodes.find(signal);
-        const { hasServed, why } = await this.#stream(leader);
-        failure = why;
+        const leader = await this.nodes.findLeader(signal);
+        const { hasServed, cause } = await this.#stream(leader);
+        failure = cause;
         if (hasServed) {
-          pause = this.nodes.pacing();
-          until = performance.now() + this.nodes.timeoutMs;
+          backOff = this.nodes.newBackoff();
+          deadline = performance.now() + this.nodes.timeoutMs;
         }
         if (failure) this.nodes.forget(leader);
       } catch (error) {
         failure = error as KvraftError;
       }
       if (!failure) continue;
-      if (!failure.repeats || performance.now() > until) this.#failAll(failure);
-      else await pause(signal);
+      if (!failure.repeats || performance.now() > deadline) this.#failAll(failure);
+      else await backOff(signal);
     }
     this.#isRunning = false;
   }
 
-  /** Receives from a node until it does not serve any more, and says why; or until there are no devices. */
-  async #stream(at: Node): Promise<{ hasServed: boolean; why?: KvraftError }> {
-    const left = new AbortController();
-    const signal = anyOf(left.signal, this.#over.signal);
+  /** Receives from a node until the stream fails, and returns the cause. Without devices left, it returns no cause. */
+  async #stream(at: Node): Promise<{ hasServed: boolean; cause?: KvraftError }> {
+    const stop = new AbortController();
+    const signal = anyOf(stop.signal, this.#over.signal);
     this.#attach = [...this.#open.values()];
     this.#due.clear();
     let hasServed = false;
-    let heard = performance.now();
+    let lastResponse = performance.now();
     const release = this.nodes.stalls.watch(at, () => {
-      if (performance.now() - heard >= SILENCE_MS) left.abort();
+      if (performance.now() - lastResponse >= SILENCE_MS) stop.abort();
     });
     const headers = this.nodes.relayHeaders(at);
     // Leaves a relay once the leader is reachable, unless that would count as a failed delivery.
     const watch = setInterval(() => {
       if (!headers || !this.nodes.isDirect(at)) return;
-      if (![...this.#open.values()].some((each) => each.device.failOnDisconnect)) left.abort();
+      if (![...this.#open.values()].some((each) => each.device.failOnDisconnect)) stop.abort();
     }, SILENCE_MS);
     try {
       const service = createClient(MessageService, at.transport);
-      for await (const { events } of service.receiveMessages(this.#requests(left, signal), { signal, headers })) {
-        heard = performance.now();
+      for await (const { events } of service.receiveMessages(this.#requests(stop, signal), { signal, headers })) {
+        lastResponse = performance.now();
         for (const event of events) {
           hasServed ||= event.event.case === "attached";
-          const moved = this.#take(event);
-          if (moved) return { hasServed, why: moved };
+          const failure = this.#handleEvent(event);
+          if (failure) return { hasServed, cause: failure };
         }
       }
-      return { hasServed, why: new KvraftError("CONNECTION_LOST", `${at.address}: the stream ended`) };
+      return { hasServed, cause: new KvraftError("CONNECTION_LOST", `${at.address}: the stream ended`) };
     } catch (error) {
-      return this.#open.size ? { hasServed, why: failed(error, at.address).having(false) } : { hasServed };
+      return this.#open.size
+        ? { hasServed, cause: rpcError(error, at.address).withMaybeApplied(false) }
+        : { hasServed };
     } finally {
       release();
       clearInterval(watch);
-      left.abort();
-      this.#changed.notify(); // whoever waits for a request of this stream
+      stop.abort();
+      this.#changed.notify(); // lets this stream's request generator exit
     }
   }
 
-  async *#requests(left: AbortController, signal: AbortSignal): AsyncGenerator<ReceiveMessagesRequest> {
+  async *#requests(stop: AbortController, signal: AbortSignal): AsyncGenerator<ReceiveMessagesRequest> {
     while (!signal.aborted) {
       const commands = this.#commands();
       if (commands.length) yield create(ReceiveMessagesRequestSchema, { commands });
-      else if (!this.#open.size) left.abort();
+      else if (!this.#open.size) stop.abort();
       else await this.#changed.next();
     }
   }
 
-  /** Returns what is to be said next. */
+  /** Returns the commands of the next frame. */
   #commands(): ReceiveCommand[] {
     const found: ReceiveCommand[] = [];
     while (this.#attach.length && found.length < COMMANDS_MAX) {
@@ -155,19 +160,19 @@ export class Inboxes {
     return found;
   }
 
-  /** Gives an event to its device. Returns an error if this node does not serve any more. */
-  #take(event: ReceiveEvent): KvraftError | undefined {
-    const to = this.#open.get(event.attachmentId);
-    if (!to) return undefined;
+  /** Passes an event to its inbox. Returns an error if the stream must fail over. */
+  #handleEvent(event: ReceiveEvent): KvraftError | undefined {
+    const inbox = this.#open.get(event.attachmentId);
+    if (!inbox) return undefined;
     if (event.event.case !== "closed") {
-      to.take(event);
+      inbox.handleEvent(event);
       return undefined;
     }
     const end = event.event.value;
-    const failure = told(end);
+    const failure = itemError(end);
     if (end.code && failure.repeats) return failure;
     this.#open.delete(event.attachmentId);
-    to.end(end.code ? failure : undefined);
+    inbox.end(end.code ? failure : undefined);
     return undefined;
   }
 }

@@ -8,7 +8,7 @@ import {
   MethodOptions_IdempotencyLevel as Level,
 } from "@bufbuild/protobuf/wkt";
 
-import { failed, KvraftError, late, withoutOutcome } from "./errors.js";
+import { expiredError, KvraftError, rpcError, withoutOutcome } from "./errors.js";
 import { RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import { BatchSendMessagesResponseSchema, SendMessageRequestSchema } from "./gen/kvraft/v1/message_pb.js";
 import { RevokeSessionsRequestSchema } from "./gen/kvraft/v1/session_pb.js";
@@ -25,31 +25,31 @@ export interface Limits {
   timeoutMs?: number | undefined;
 }
 
-/** Makes a unary call, at one node after the other, until it is answered or may not be repeated. Throws KvraftError. */
+/** Performs a unary RPC, with retries and failover where they are safe. Throws KvraftError. */
 export async function invoke<I extends DescMessage, O extends DescMessage>(
   nodes: Nodes,
   method: DescMethodUnary<I, O>,
-  given: MessageShape<I>,
-  { signal, timeoutMs = nodes.timeoutMs + waitOf(given) }: Limits,
+  original: MessageShape<I>,
+  { signal, timeoutMs = nodes.timeoutMs + waitOf(original) }: Limits,
   headers?: ConstructorParameters<typeof Headers>[0],
 ): Promise<MessageShape<O>> {
-  let request = given;
+  let request = original;
   const waitEnd = performance.now() + waitOf(request);
-  const until = performance.now() + timeoutMs;
-  const isOver = (): boolean => signal?.aborted || performance.now() >= until;
-  const isRepeatable = method.idempotency !== Level.IDEMPOTENCY_UNKNOWN || isNumbered(request);
-  const pause = nodes.pacing();
+  const deadline = performance.now() + timeoutMs;
+  const isOver = (): boolean => signal?.aborted || performance.now() >= deadline;
+  const isIdempotent = method.idempotency !== Level.IDEMPOTENCY_UNKNOWN || hasRequestId(request);
+  const backOff = nodes.newBackoff();
   let last: KvraftError | undefined;
   let maybeApplied = false;
   while (!isOver()) {
     let at: Node | undefined;
     let release: (() => void) | undefined;
     try {
-      at = isEphemeral(request) ? await nodes.find(signal) : nodes.current;
-      const leftMs = until - performance.now();
-      // Time for another node, if that may be asked.
+      at = isEphemeral(request) ? await nodes.findLeader(signal) : nodes.current;
+      const leftMs = deadline - performance.now();
+      // An idempotent call reserves half of the time beyond its wait for a retry at another node.
       const sharedMs = Math.min(leftMs, (leftMs + waitOf(request)) / 2);
-      const attemptMs = Math.ceil(isRepeatable && nodes.given.length > 1 ? sharedMs : leftMs);
+      const attemptMs = Math.ceil(isIdempotent && nodes.endpointNodes.length > 1 ? sharedMs : leftMs);
       const sent = (isEphemeral(request) && nodes.relayHeaders(at, headers)) || headers;
       let end = signal;
       if (waitOf(request)) {
@@ -58,24 +58,24 @@ export async function invoke<I extends DescMessage, O extends DescMessage>(
         end = anyOf(signal, stalled.signal);
       }
       const { message } = await at.transport.unary(method, end, Math.max(attemptMs, 1), sent, request);
-      if (maybeApplied) doubtResults(message);
+      if (maybeApplied) markInDoubt(message);
       return message;
     } catch (error) {
-      last = error instanceof KvraftError ? error : failed(error, at!.address);
+      last = error instanceof KvraftError ? error : rpcError(error, at!.address);
     } finally {
       release?.();
     }
     maybeApplied ||= last.maybeApplied && method.idempotency !== Level.NO_SIDE_EFFECTS;
-    if (at && last.repeats && !signal?.aborted) nodes.leave(at); // also for the next call, if this one ends
+    if (at && last.repeats && !signal?.aborted) nodes.failOver(at); // even if this call ends
     if (isOver() && last.repeats) break;
-    if (!last.repeats || (maybeApplied && !isRepeatable)) throw last.having(maybeApplied);
-    await pause(signal, until);
+    if (!last.repeats || (maybeApplied && !isIdempotent)) throw last.withMaybeApplied(maybeApplied);
+    await backOff(signal, deadline);
     // The retry of a long poll has the rest of its wait, unless a request ID requires the same request.
-    if (waitOf(request) && !isNumbered(request)) {
+    if (waitOf(request) && !hasRequestId(request)) {
       request = { ...request, wait: durationFromMs(Math.max(0, Math.floor(waitEnd - performance.now()))) };
     }
   }
-  throw late(signal, last, maybeApplied);
+  throw expiredError(signal, last, maybeApplied);
 }
 
 /** Returns how many milliseconds a node may hold the response to a request: 0 unless it is a long poll. */
@@ -86,22 +86,22 @@ export function waitOf(request: object): number {
 
 /** Keeps RevokeSessions out of batches by giving it an idempotency key: the node may hold its response for a second. */
 export function withOwnKey<R extends object>(request: R): R {
-  if (!isMessage(request, RevokeSessionsRequestSchema) || isNumbered(request)) return request;
+  if (!isMessage(request, RevokeSessionsRequestSchema) || hasRequestId(request)) return request;
   return { ...request, requestId: create(RequestIdSchema, { idempotencyKey: randomBytes(16) }) };
 }
 
-/** Whether the caller has given the request a number or a key of its own. */
-export function isNumbered(request: object): boolean {
+/** Whether the caller has set a request ID or an idempotency key. */
+export function hasRequestId(request: object): boolean {
   return "requestId" in request && request.requestId !== undefined;
 }
 
-/** Whether the request is for the leader alone: a message that is stored nowhere. */
+/** Whether the request sends an unstored message, which only the leader can deliver. */
 export function isEphemeral(request: object): boolean {
   return isMessage(request, SendMessageRequestSchema) && request.ephemeral;
 }
 
 /** Marks the errors within the response to a retry: an earlier attempt may have been applied. */
-function doubtResults(response: unknown): void {
+function markInDoubt(response: unknown): void {
   if (!isMessage(response, BatchSendMessagesResponseSchema)) return;
   for (const { result } of response.results) {
     if (result.case !== "error") continue;

@@ -1,5 +1,5 @@
 import { createClient, type Client as Stub } from "@connectrpc/connect";
-import { failed, KvraftError } from "./errors.js";
+import { KvraftError, rpcError } from "./errors.js";
 import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
 import type { Limits } from "./invoke.js";
 import type { Nodes } from "./nodes.js";
@@ -11,9 +11,9 @@ interface LeaseClient {
 
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
-/** A moment by both clocks: one goes on while the machine sleeps, and the other is never set. */
-interface Moment {
-  steady: number;
+/** A reading of two clocks: the wall clock advances during suspend, and the monotonic clock is never reset. */
+interface Timestamp {
+  monotonic: number;
   wall: number;
 }
 
@@ -30,11 +30,11 @@ export class Lease {
     private readonly client: LeaseClient,
     private readonly nodes: Nodes,
     private readonly ttlMs: number,
-    /** When the last renewal that was answered left. */
-    private renewed: Moment,
+    /** When the last successful renewal was sent. */
+    private renewed: Timestamp,
   ) {
-    this.#renewAt = renewed.steady + ttlMs / 3;
-    this.#look();
+    this.#renewAt = renewed.monotonic + ttlMs / 3;
+    this.#keepAlive();
   }
 
   /** @internal */
@@ -54,7 +54,7 @@ export class Lease {
 
   /** Whether the lease may have expired while held, according to the current time. */
   get isLost(): boolean {
-    if (!this.#over.signal.aborted && this.#leftMs <= 0) this.#lose("it was not renewed in time");
+    if (!this.#over.signal.aborted && this.#remainingMs <= 0) this.#lose("it was not renewed in time");
     return this.lost.aborted;
   }
 
@@ -74,10 +74,10 @@ export class Lease {
     return this.release();
   }
 
-  /** How long it is certain to live: less a thousandth, by which clocks may differ. */
-  get #leftMs(): number {
-    const { steady, wall } = now();
-    return this.ttlMs * 0.999 - Math.max(steady - this.renewed.steady, wall - this.renewed.wall);
+  /** How long the lease is guaranteed to last, allowing 0.1% for clock drift. */
+  get #remainingMs(): number {
+    const { monotonic, wall } = now();
+    return this.ttlMs * 0.999 - Math.max(monotonic - this.renewed.monotonic, wall - this.renewed.wall);
   }
 
   #lose(why: string): void {
@@ -90,24 +90,27 @@ export class Lease {
     this.#over.abort();
   }
 
-  /** Does what is due, and comes again when the next thing is. */
-  #look(): void {
+  /** Renews the lease or marks it lost, whichever is due, and schedules the next check. */
+  #keepAlive(): void {
     clearTimeout(this.#timer);
     if (this.isLost || this.#over.signal.aborted) return;
-    const { steady } = now();
-    if (steady >= this.#renewAt) {
-      // If it is not answered by then another attempt begins beside it, at the next node.
-      this.#renewAt = steady + this.ttlMs / 6;
+    const { monotonic } = now();
+    if (monotonic >= this.#renewAt) {
+      // Without a response by then, a concurrent attempt starts at the next node.
+      this.#renewAt = monotonic + this.ttlMs / 6;
       void this.#renew();
     }
-    this.#timer = setTimeout(() => this.#look(), Math.min(this.#leftMs, this.#renewAt - steady, TIMER_MS_MAX));
+    this.#timer = setTimeout(
+      () => this.#keepAlive(),
+      Math.min(this.#remainingMs, this.#renewAt - monotonic, TIMER_MS_MAX),
+    );
   }
 
-  /** Makes one attempt, which may take as long as the lease lives. */
+  /** Makes one renewal attempt, with the TTL as its timeout. */
   async #renew(): Promise<void> {
     const sent = now();
     const at = this.nodes.current;
-    const leaving = setTimeout(() => this.nodes.leave(at), Math.min(this.ttlMs / 6, TIMER_MS_MAX));
+    const failover = setTimeout(() => this.nodes.failOver(at), Math.min(this.ttlMs / 6, TIMER_MS_MAX));
     try {
       const leases = createClient(LeaseService, at.transport);
       await leases.keepAliveLease(
@@ -117,21 +120,21 @@ export class Lease {
           timeoutMs: Math.min(this.ttlMs, TIMER_MS_MAX),
         },
       );
-      if (sent.steady > this.renewed.steady) this.renewed = sent;
-      this.#renewAt = Math.max(this.#renewAt, sent.steady + this.ttlMs / 3);
+      if (sent.monotonic > this.renewed.monotonic) this.renewed = sent;
+      this.#renewAt = Math.max(this.#renewAt, sent.monotonic + this.ttlMs / 3);
     } catch (error) {
       if (this.#over.signal.aborted) return;
-      const failure = failed(error, at.address);
+      const failure = rpcError(error, at.address);
       if (failure.reason === "LEASE_NOT_FOUND") return this.#lose("it has expired or was revoked");
-      if (failure.repeats) this.nodes.leave(at);
-      this.#renewAt = Math.min(this.#renewAt, now().steady + Math.min(200, this.ttlMs / 30));
+      if (failure.repeats) this.nodes.failOver(at);
+      this.#renewAt = Math.min(this.#renewAt, now().monotonic + Math.min(200, this.ttlMs / 30));
     } finally {
-      clearTimeout(leaving);
+      clearTimeout(failover);
     }
-    this.#look();
+    this.#keepAlive();
   }
 }
 
-function now(): Moment {
-  return { steady: performance.now(), wall: Date.now() };
+function now(): Timestamp {
+  return { monotonic: performance.now(), wall: Date.now() };
 }

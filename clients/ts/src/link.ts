@@ -21,8 +21,8 @@ export interface TlsFiles {
 }
 
 /**
- * The connection to a node: made when a call needs it, and made again when it is lost. It does not keep the process
- * running; who waits for an answer does.
+ * The connection to a node, which is established on demand and again after it is lost. It does not keep the process
+ * running; a pending call does.
  */
 export class Link {
   readonly authority: string;
@@ -32,7 +32,7 @@ export class Link {
   constructor(
     private readonly address: string,
     private readonly files: TlsFiles | undefined,
-    private readonly patienceMs: number,
+    private readonly connectTimeoutMs: number,
   ) {
     const isLocal = address.startsWith("unix:");
     this.authority = new URL(`${files && !isLocal ? "https" : "http"}://${isLocal ? "localhost" : address}`).origin;
@@ -55,7 +55,7 @@ export class Link {
   }
 
   notifyResponseByteRead(): void {
-    // Pings go out in any case.
+    // Pings are sent regardless of traffic.
   }
 
   close(): void {
@@ -83,12 +83,12 @@ export class Link {
         settings: { initialWindowSize: WINDOW_BYTES, enablePush: false },
       });
       await new Promise((resolve, reject) => {
-        const timer = setTimeout(() => session.destroy(new Error("the connection timed out")), this.patienceMs);
+        const timer = setTimeout(() => session.destroy(new Error("the connection timed out")), this.connectTimeoutMs);
         session.on("error", reject).once("close", () => {
           clearTimeout(timer);
           reject(new Error("the node closed the connection immediately; it may require TLS"));
         });
-        // Not before: what wants TLS, or speaks no HTTP/2, takes a connection as well.
+        // Wait for the settings: a server that requires TLS or does not speak HTTP/2 also accepts the connection.
         session.once("remoteSettings", () => {
           clearTimeout(timer);
           resolve(undefined);
@@ -107,11 +107,11 @@ export class Link {
     if (this.address.startsWith("unix:")) return net.connect(this.address.slice("unix:".length));
     const colon = this.address.lastIndexOf(":");
     const host = this.address.slice(0, colon).replace(/^\[|\]$/g, "");
-    const to = { host, port: Number(this.address.slice(colon + 1)), noDelay: true };
-    if (!this.files) return net.connect(to);
+    const target = { host, port: Number(this.address.slice(colon + 1)), noDelay: true };
+    if (!this.files) return net.connect(target);
     const { caFile, certFile, keyFile } = this.files;
     return tls.connect({
-      ...to,
+      ...target,
       ca: readFileSync(caFile),
       ALPNProtocols: ["h2"],
       ...(net.isIP(host) ? {} : { servername: host }),
@@ -119,14 +119,14 @@ export class Link {
     });
   }
 
-  /** Notices a connection that is half open. */
+  /** Detects a half-open connection. */
   #ping(session: http2.ClientHttp2Session): void {
     const timer = setInterval(() => {
-      const late = setTimeout(
+      const deadline = setTimeout(
         () => session.destroy(new Error("the node is not responding to pings")),
         PING_TIMEOUT_MS,
       ).unref();
-      if (!session.destroyed) session.ping(() => clearTimeout(late));
+      if (!session.destroyed) session.ping(() => clearTimeout(deadline));
     }, PING_INTERVAL_MS).unref();
     session.once("close", () => clearInterval(timer));
   }

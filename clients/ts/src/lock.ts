@@ -14,7 +14,7 @@ interface LockClient {
   watch(keys: WatchKeys, options: { signal: AbortSignal }): AsyncIterable<Revision>;
 }
 
-const PLACES_PER_PAGE = 1_000;
+const WAITERS_PER_PAGE = 1_000;
 
 /**
  * A distributed lock, held for the lifetime of its lease.
@@ -45,11 +45,11 @@ export class Lock {
     try {
       const update = { case: "value", value: new Uint8Array() } as const;
       const { header } = await client.kv.compareAndSet({ key, leaseId: lease.id, update }, { signal: end });
-      await untilFirst(client, prefix, header!.revision, end);
+      await awaitTurn(client, prefix, header!.revision, end);
       return new Lock(lease, key, header!.revision);
     } catch (error) {
       if (lease.isLost) throw lease.lost.reason;
-      await lease.release().catch(() => undefined); // make way
+      await lease.release().catch(() => undefined); // leave the queue
       throw error;
     }
   }
@@ -64,43 +64,44 @@ export class Lock {
   }
 }
 
-/** Waits until a place in the queue is the first. */
-async function untilFirst(client: LockClient, prefix: Uint8Array, token: bigint, signal: AbortSignal): Promise<void> {
+/** Waits until the waiter with this fencing token is first in the queue. */
+async function awaitTurn(client: LockClient, prefix: Uint8Array, token: bigint, signal: AbortSignal): Promise<void> {
   for (;;) {
-    const { before, revision } = await placeBefore(client, prefix, token, signal);
-    if (!before) return;
-    const range = { start: before.key, end: Buffer.concat([before.key, new Uint8Array(1)]) };
+    const { predecessor, revision } = await findPredecessor(client, prefix, token, signal);
+    if (!predecessor) return;
+    const range = { start: predecessor.key, end: Buffer.concat([predecessor.key, new Uint8Array(1)]) };
     try {
       for await (const _ of client.watch({ range, startRevision: revision + 1n, exclude: [EventKind.PUT] }, { signal }))
         break;
     } catch (error) {
-      // So much has happened that only another look can tell.
+      // After a compaction, read the queue again.
       if (!(error instanceof KvraftError && error.reason === "COMPACTED")) throw error;
     }
   }
 }
 
-/** Returns the place right before one, if there is any, and the revision at which it was there. */
-async function placeBefore(
+/** Returns the waiter just ahead of the one with this fencing token, if any, and the revision of the read. */
+async function findPredecessor(
   client: LockClient,
   prefix: Uint8Array,
   token: bigint,
   signal: AbortSignal,
-): Promise<{ before: KeyValue | undefined; revision: bigint }> {
-  let before: KeyValue | undefined;
-  let [revision, isThere, pageToken] = [0n, false, ""];
+): Promise<{ predecessor: KeyValue | undefined; revision: bigint }> {
+  let predecessor: KeyValue | undefined;
+  let [revision, isQueued, pageToken] = [0n, false, ""];
   do {
     const page = await client.kv.range(
-      { range: { prefix }, pageSize: PLACES_PER_PAGE, pageToken, keysOnly: true },
+      { range: { prefix }, pageSize: WAITERS_PER_PAGE, pageToken, keysOnly: true },
       { signal },
     );
-    for (const place of page.kvs) {
-      isThere ||= place.createRevision === token;
-      if (place.createRevision < token && place.createRevision > (before?.createRevision ?? 0n)) before = place;
+    for (const waiter of page.kvs) {
+      isQueued ||= waiter.createRevision === token;
+      if (waiter.createRevision < token && waiter.createRevision > (predecessor?.createRevision ?? 0n))
+        predecessor = waiter;
     }
     revision ||= page.header!.revision;
     pageToken = page.nextPageToken;
   } while (pageToken);
-  if (!isThere) throw new KvraftError("LEASE_LOST", "the lease was lost before the lock was acquired");
-  return { before, revision };
+  if (!isQueued) throw new KvraftError("LEASE_LOST", "the lease was lost before the lock was acquired");
+  return { predecessor, revision };
 }

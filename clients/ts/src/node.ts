@@ -1,7 +1,7 @@
 import { createClient, type Client as Stub, type Transport } from "@connectrpc/connect";
 import { createGrpcTransport } from "@connectrpc/connect-node";
 
-import { failed } from "./errors.js";
+import { rpcError } from "./errors.js";
 import { ClusterService } from "./gen/kvraft/v1/cluster_pb.js";
 import { KvService } from "./gen/kvraft/v1/kv_pb.js";
 import { LeaseService } from "./gen/kvraft/v1/lease_pb.js";
@@ -25,7 +25,7 @@ export class Node {
   readonly transport: Transport;
   readonly kv: Stub<typeof KvService>;
   readonly cluster: Stub<typeof ClusterService>;
-  /** Who answers there; 0: nobody did yet. */
+  /** The member that responds at this address; 0 until one has. */
   memberId = 0n;
 
   constructor(
@@ -33,7 +33,7 @@ export class Node {
     { tls, token }: Access,
     timeoutMs: number,
   ) {
-    // Half of the time of a call, so that another node can be asked.
+    // Half of a call's timeout, which leaves time to try another node.
     this.#link = new Link(address, tls, timeoutMs / 2);
     this.transport = createGrpcTransport({
       baseUrl: this.#link.authority,
@@ -66,7 +66,7 @@ export class Node {
         { signal, timeoutMs, headers: FIND_LEADER },
       );
     } catch (error) {
-      const failure = failed(error, this.address);
+      const failure = rpcError(error, this.address);
       if (failure.repeats) throw failure;
     }
   }

@@ -2,10 +2,10 @@ import { setMaxListeners } from "node:events";
 
 import { create, type DescMessage, type DescMethodUnary, type MessageShape } from "@bufbuild/protobuf";
 import { Code, createClient } from "@connectrpc/connect";
-import { Batch, type Call, isNamed, type Kind } from "./batch.js";
+import { Batch, type Call, causedError, type Kind } from "./batch.js";
 import { LimitsByTimeout } from "./batch_limits.js";
 import { type Part, responseOf } from "./calls.js";
-import { closed, failed, isStored, isUnread, KvraftError, late, ofBatch, type Reason } from "./errors.js";
+import { batchError, closed, expiredError, isStored, isUnread, KvraftError, type Reason, rpcError } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
 import { type RequestId, RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import {
@@ -19,47 +19,47 @@ import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
 import { anyOf, Change } from "./waiting.js";
 
-/** Of a kind, under way: one is on the disks while the next one travels. */
+/** In flight, for reads and for writes: one is being persisted while the next is in transit. */
 const BATCHES_MAX = 2;
 const BATCH_CALLS_MAX = 1_000;
 const BATCH_BYTES_MAX = 1 << 20;
 /**
- * Of more calls each batch has its share. Otherwise one would have nearly all of a crowd for ever, since those who are
- * answered together call again together.
+ * Above this number, calls are split evenly between the batches in flight. Otherwise one batch would keep nearly all
+ * callers, because callers that get their responses together send their next calls together.
  */
 const SHARED_CALLS_MIN = 256;
 const COMMAND_BYTES_MAX = 4 << 20;
 const UNREGISTER_MS = 1_000;
 /** Reasons for which nothing that was sent over a stream can have reached a service. */
 const NEVER_ARRIVED: Reason[] = ["CONNECT_FAILED", "UNIMPLEMENTED"];
-/** What a number is answered that was done with before: asked again, it is the same. */
-const ANSWER_GONE: Reason[] = ["ANSWER_ERASED", "ANSWER_TOO_LARGE"];
+/** Reasons that a completed request's stored response is unavailable. Another retry would get the same error. */
+const RESPONSE_LOST: Reason[] = ["ANSWER_ERASED", "ANSWER_TOO_LARGE"];
 
 /**
- * Carries the calls of a client: all that wait together, over one stream, to the leader if that is among the nodes. What
- * may have been applied when a stream ends goes out again over the next one, under its number.
+ * Sends a client's calls in batches over one stream, to the leader if that is an endpoint. When the stream ends,
+ * batches that may have been applied are resent on the next one with the same request ID.
  */
 export class Pipeline {
   readonly #waiting: Record<Kind, Call[]> = { writes: [], reads: [] };
-  /** In the order in which they were made. */
-  #underWay: Batch[] = [];
-  /** Of these: those that this stream has not seen. */
+  /** In order of creation. */
+  #inFlight: Batch[] = [];
+  /** The batches in flight that have not been sent on the current stream. */
   #resend: Batch[] = [];
   readonly #limits = new LimitsByTimeout();
-  /** The late writes that the node has not been told of. */
+  /** The number of late writes not yet reported to the node. */
   #dropped = 0;
   #tag = 0n;
   /** 0: not registered. */
   #clientId = 0n;
-  /** The latest number. */
+  /** The last sequence number assigned. */
   #sequence = 0n;
   #isRegistering = false;
-  /** What went wrong since the last answer. */
+  /** The most recent failure since the last successful response. */
   #failure: KvraftError | undefined;
-  /** Since when something is under way and nothing comes. */
+  /** Since when a response has been outstanding. */
   #silentSince: number | undefined;
-  /** Whether the node in use is to be left. */
-  #leaves = false;
+  /** Whether to fail over from the current node. */
+  #mustFailOver = false;
   #running: Promise<void> | undefined;
   readonly #changed = new Change();
   readonly #over = new AbortController();
@@ -76,28 +76,28 @@ export class Pipeline {
       const kind = "command" in part ? "writes" : "reads";
       const sizeBytes = "command" in part ? part.command.length : part.key.length;
       if (this.#over.signal.aborted) throw closed();
-      if (signal?.aborted) throw late(signal, undefined, false);
+      if (signal?.aborted) throw expiredError(signal, undefined, false);
       if (sizeBytes > COMMAND_BYTES_MAX) {
         throw new KvraftError("MESSAGE_TOO_LARGE", "the request exceeds the limit of 4 MiB", {
           code: Code.ResourceExhausted,
         });
       }
-      const giveUp = (): void => {
+      const abandon = (): void => {
         const { batch } = call;
-        call.fail(late(signal, this.#failure, batch?.maybeApplied ?? false));
-        if (!batch) this.#dropGone(kind);
-        else if (batch.calls.every((each) => each.isGone)) {
+        call.fail(expiredError(signal, this.#failure, batch?.maybeApplied ?? false));
+        if (!batch) this.#dropFinished(kind);
+        else if (batch.calls.every((each) => each.isFinished)) {
           if (kind === "writes" && !signal?.aborted) this.#limits.of(batch.calls[0]!).noteTimeout(batch.calls.length);
-          this.#end(batch); // no node will apply it from the next batch on
+          this.#end(batch); // no node applies it after receiving the next batch
         }
       };
-      const timer = setTimeout(giveUp, timeoutMs);
-      if (signal) setMaxListeners(0, signal); // one for thousands of calls is no leak
-      signal?.addEventListener("abort", giveUp);
+      const timer = setTimeout(abandon, timeoutMs);
+      if (signal) setMaxListeners(0, signal); // thousands of calls may share one signal
+      signal?.addEventListener("abort", abandon);
       const end = (): void => {
-        call.isGone = true;
+        call.isFinished = true;
         clearTimeout(timer);
-        signal?.removeEventListener("abort", giveUp);
+        signal?.removeEventListener("abort", abandon);
       };
       const call: Call = {
         part,
@@ -105,15 +105,15 @@ export class Pipeline {
         timeoutMs,
         deadline: performance.now() + timeoutMs,
         batch: undefined,
-        isGone: false,
+        isFinished: false,
         isInDoubt: false,
-        answer: (header, result) => {
-          if (!call.isGone) resolve(responseOf(method, header, result));
+        complete: (header, result) => {
+          if (!call.isFinished) resolve(responseOf(method, header, result));
           end();
         },
         fail: (error) => {
           end();
-          reject(call.isInDoubt ? error.having(true) : error);
+          reject(call.isInDoubt ? error.withMaybeApplied(true) : error);
         },
       };
       this.#waiting[kind].push(call);
@@ -122,13 +122,13 @@ export class Pipeline {
     });
   }
 
-  /** Removes the first calls of a queue that have ended. A search for each would take quadratic time. */
-  #dropGone(kind: Kind): void {
+  /** Removes the finished calls at the front of a queue. A search for each would take quadratic time. */
+  #dropFinished(kind: Kind): void {
     const waiting = this.#waiting[kind];
-    while (waiting[0]?.isGone) waiting.shift();
+    while (waiting[0]?.isFinished) waiting.shift();
   }
 
-  /** Ends all calls, and gives the client's id back. */
+  /** Fails all calls, and unregisters the client ID. */
   async close(): Promise<void> {
     this.#over.abort();
     this.#failAll(closed());
@@ -140,58 +140,59 @@ export class Pipeline {
     }
   }
 
-  /** Ends all calls because of what no other node would do better. */
+  /** Fails all calls, after an error that any node would return. */
   #failAll(failure: KvraftError): void {
-    const underWay = this.#underWay.splice(0).flatMap((each) => each.calls);
+    const inFlight = this.#inFlight.splice(0).flatMap((each) => each.calls);
     const waiting = Object.values(this.#waiting).flatMap((calls) => calls.splice(0));
-    for (const call of [...underWay, ...waiting]) call.fail(failure.having(call.batch?.maybeApplied ?? false));
+    for (const call of [...inFlight, ...waiting])
+      call.fail(failure.withMaybeApplied(call.batch?.maybeApplied ?? false));
   }
 
-  /** Uses one stream after the other for as long as the client is open. */
+  /** Opens successive streams until the client is closed. */
   async #run(): Promise<void> {
-    let pause = this.nodes.pacing();
+    let backOff = this.nodes.newBackoff();
     while (!this.#over.signal.aborted) {
-      if (!this.#underWay.length && !this.#waiting.writes.length && !this.#waiting.reads.length) {
+      if (!this.#inFlight.length && !this.#waiting.writes.length && !this.#waiting.reads.length) {
         await this.#changed.next();
         continue;
       }
       const at = this.nodes.current;
-      if (await this.#stream(at)) pause = this.nodes.pacing();
-      if (!this.nodes.move() && !this.#over.signal.aborted) {
-        this.nodes.leave(at);
-        await pause(this.#over.signal);
+      if (await this.#stream(at)) backOff = this.nodes.newBackoff();
+      if (!this.nodes.switchToLeader() && !this.#over.signal.aborted) {
+        this.nodes.failOver(at);
+        await backOff(this.#over.signal);
       }
     }
   }
 
-  /** Sends batches to a node until the stream ends or is left. Returns whether any was answered. */
+  /** Sends batches to a node until the stream ends. Returns whether any batch succeeded. */
   async #stream(at: Node): Promise<boolean> {
-    const left = new AbortController();
-    const signal = anyOf(left.signal, this.#over.signal);
-    const patienceMs = this.nodes.timeoutMs / 2;
+    const stop = new AbortController();
+    const signal = anyOf(stop.signal, this.#over.signal);
+    const silenceMs = this.nodes.timeoutMs / 2;
     const watch = setInterval(() => {
-      // To another node, under the same numbers.
-      const isSilent = this.#silentSince !== undefined && performance.now() - this.#silentSince > patienceMs;
-      if (isSilent && this.nodes.given.length > 1) left.abort();
-    }, patienceMs / 4).unref();
-    this.#resend = [...this.#underWay];
-    this.#leaves = false;
+      // Fail over, and resend with the same request IDs.
+      const isSilent = this.#silentSince !== undefined && performance.now() - this.#silentSince > silenceMs;
+      if (isSilent && this.nodes.endpointNodes.length > 1) stop.abort();
+    }, silenceMs / 4).unref();
+    this.#resend = [...this.#inFlight];
+    this.#mustFailOver = false;
     let hasServed = false;
     let hasArrived = true;
     let failure: KvraftError | undefined;
     try {
       const service = createClient(PipelineService, at.transport);
       for await (const response of service.pipeline(this.#requests(signal), { signal })) {
-        hasServed = this.#take(response, at) || hasServed;
-        if (this.#leaves || this.nodes.isElsewhere) break;
+        hasServed = this.#handleResponse(response, at) || hasServed;
+        if (this.#mustFailOver || this.nodes.hasBetter) break;
       }
     } catch (error) {
-      if (!signal.aborted) failure = this.#failure = failed(error, at.address);
+      if (!signal.aborted) failure = this.#failure = rpcError(error, at.address);
       hasArrived = !failure || !(NEVER_ARRIVED.includes(failure.reason) || isUnread(error));
     } finally {
       clearInterval(watch);
-      left.abort();
-      this.#changed.notify(); // whoever waits for a request of this stream
+      stop.abort();
+      this.#changed.notify(); // lets this stream's request generator exit
       this.#silentSince = undefined;
     }
     this.#settle(hasArrived);
@@ -200,17 +201,17 @@ export class Pipeline {
   }
 
   /**
-   * Notes that a stream has ended. What may have been applied goes out again over the next one, as it is. All else is
-   * dissolved, and its calls wait again: but not those whose callers gave up, and were told that nothing was applied.
+   * Handles the end of a stream. Batches that may have been applied will be resent unchanged. The calls of all other
+   * batches are requeued, except abandoned ones: their callers were told that nothing was applied.
    */
   #settle(hasArrived: boolean): void {
-    for (const batch of this.#underWay.toReversed()) {
-      // What never reached the node is as it was before.
+    for (const batch of this.#inFlight.toReversed()) {
+      // An attempt that never reached the node does not change the batch's outcome.
       if (hasArrived) batch.maybeAppliedBefore = batch.maybeApplied;
       else batch.maybeApplied = batch.maybeAppliedBefore;
       if (batch.maybeApplied) continue;
       this.#end(batch);
-      this.#again(batch.kind, batch.calls);
+      this.#requeue(batch.kind, batch.calls);
     }
   }
 
@@ -231,43 +232,43 @@ export class Pipeline {
     }
   }
 
-  /** Returns what is to be sent now. */
+  /** Returns the batch to send now, if any. */
   #next(): Batch | undefined {
     while (this.#resend.length) {
-      const again = this.#resend.shift()!;
-      if (this.#underWay.includes(again)) return again;
+      const batch = this.#resend.shift()!;
+      if (this.#inFlight.includes(batch)) return batch;
     }
-    return this.#gather("reads") ?? this.#gather("writes");
+    return this.#dequeue("reads") ?? this.#dequeue("writes");
   }
 
-  /** Makes the next batch of a kind of those that wait. */
-  #gather(kind: Kind): Batch | undefined {
+  /** Creates the next read or write batch from its queue, if one is due. */
+  #dequeue(kind: Kind): Batch | undefined {
     const waiting = this.#waiting[kind];
-    const batches = this.#underWay.filter((each) => each.kind === kind && !each.isStalled);
+    const batches = this.#inFlight.filter((each) => each.kind === kind && !each.isStalled);
     if (!waiting.length || batches.length >= BATCHES_MAX) return undefined;
     if (kind === "writes" && !this.#clientId) {
       if (!this.#isRegistering) void this.#register();
       return undefined;
     }
     const callCount = batches.reduce((sum, each) => sum + each.calls.length, waiting.length);
-    // A few let many pass: a batch costs the nodes as much as dozens of its calls.
+    // Let a short queue accumulate more calls: a batch costs the nodes as much as dozens of its calls.
     if (3 * waiting.length < callCount) return undefined;
     // Calls that only the limit has split keep their order: a second batch could overtake a resent call.
     const isSplit = kind === "writes" && batches.some((each) => this.#limits.of(each.calls[0]!).callsMax < callCount);
     if (isSplit && callCount <= SHARED_CALLS_MIN) return undefined;
-    const limits = this.#limits.of(waiting.find((each) => !each.isGone) ?? waiting[0]!);
+    const limits = this.#limits.of(waiting.find((each) => !each.isFinished) ?? waiting[0]!);
     const share = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, Math.ceil(callCount / BATCHES_MAX)));
-    const most = kind === "writes" ? Math.min(share, limits.callsMax) : share;
-    if (kind === "writes") this.#dropped += limits.dropLate(waiting, most);
+    const sizeMax = kind === "writes" ? Math.min(share, limits.callsMax) : share;
+    if (kind === "writes") this.#dropped += limits.dropLate(waiting, sizeMax);
     const taken: Call[] = [];
     let [count, sizeBytes] = [0, 0];
     for (const call of waiting) {
-      if (!call.isGone) {
+      if (!call.isFinished) {
         const { part } = call;
         const first = taken[0]?.part ?? part;
         sizeBytes += call.sizeBytes;
         const isAlike = "command" in part || "command" in first || part.consistency === first.consistency;
-        if (taken.length && (taken.length === most || sizeBytes > BATCH_BYTES_MAX || !isAlike)) break;
+        if (taken.length && (taken.length === sizeMax || sizeBytes > BATCH_BYTES_MAX || !isAlike)) break;
         taken.push(call);
       }
       count++;
@@ -280,94 +281,94 @@ export class Pipeline {
     const requestId =
       kind === "writes" ? create(RequestIdSchema, { clientId: this.#clientId, sequence: ++this.#sequence }) : undefined;
     const batch = new Batch(++this.#tag, calls, requestId);
-    this.#underWay.push(batch);
+    this.#inFlight.push(batch);
     return batch;
   }
 
-  /** The lowest number for which somebody waits, of those under this id. */
+  /** Returns the lowest sequence number in flight for a client ID. */
   #firstUnacknowledged({ clientId }: RequestId): bigint {
-    return this.#underWay.find((each) => each.requestId?.clientId === clientId)!.requestId!.sequence;
+    return this.#inFlight.find((each) => each.requestId?.clientId === clientId)!.requestId!.sequence;
   }
 
-  /** Forgets a batch: it is answered, or nobody waits for it. */
+  /** Removes a batch that is complete or abandoned. */
   #end(batch: Batch): void {
-    this.#underWay = this.#underWay.filter((each) => each !== batch);
+    this.#inFlight = this.#inFlight.filter((each) => each !== batch);
     this.#changed.notify();
   }
 
-  /** Puts calls that were certainly not applied before all others. */
-  #again(kind: Kind, calls: readonly Call[]): void {
-    const wanted = calls.filter((each) => !each.isGone);
-    for (const call of wanted) call.batch = undefined;
-    this.#waiting[kind].unshift(...wanted);
+  /** Puts calls that are known not to have been applied at the front of their queue. */
+  #requeue(kind: Kind, calls: readonly Call[]): void {
+    const pending = calls.filter((each) => !each.isFinished);
+    for (const call of pending) call.batch = undefined;
+    this.#waiting[kind].unshift(...pending);
     this.#changed.notify();
   }
 
-  /** Gives an answer to those who wait for it. Returns whether it is one. */
-  #take(response: PipelineResponse, at: Node): boolean {
-    if (response.header) this.nodes.hear(response.header, at);
-    const batch = this.#underWay.find((each) => each.request.tag === response.tag);
+  /** Completes the calls of a batch. Returns false if the batch failed as a whole. */
+  #handleResponse(response: PipelineResponse, at: Node): boolean {
+    if (response.header) this.nodes.observe(response.header, at);
+    const batch = this.#inFlight.find((each) => each.request.tag === response.tag);
     if (batch && response.error) {
-      this.#refused(batch, response.error);
+      this.#handleError(batch, response.error);
     } else if (batch) {
       this.#failure = undefined;
       const wasStalled = batch.isStalled || response.interim;
       batch.isStalled = response.interim;
       if (response.interim) this.#changed.notify();
       else this.#end(batch);
-      this.#answered(batch, response, wasStalled);
+      this.#handleResults(batch, response, wasStalled);
     }
-    this.#silentSince = this.#underWay.length ? performance.now() : undefined;
+    this.#silentSince = this.#inFlight.length ? performance.now() : undefined;
     return response.error === undefined;
   }
 
-  #answered(
+  #handleResults(
     { kind, calls: all, maybeAppliedBefore, sentAt }: Batch,
     response: PipelineResponse,
     wasStalled: boolean,
   ): void {
-    const calls = response.interim ? response.positions.map((place) => all[place]!) : all;
-    const left: Call[] = [];
-    calls.forEach((call, place) => {
-      const result = kind === "writes" ? response.results[place]! : response.values[place]!;
+    const calls = response.interim ? response.positions.map((index) => all[index]!) : all;
+    const toResend: Call[] = [];
+    calls.forEach((call, index) => {
+      const result = kind === "writes" ? response.results[index]! : response.values[index]!;
       const error = "result" in result && result.result.case === "error" ? result.result.value : undefined;
       if (error && maybeAppliedBefore && !isStored(error)) call.isInDoubt = true;
-      if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") left.push(call);
-      else if (error) call.fail(ofBatch(error));
-      else call.answer(response.header!, result);
+      if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") toResend.push(call);
+      else if (error) call.fail(batchError(error));
+      else call.complete(response.header!, result);
     });
     if (kind === "writes" && !wasStalled) {
-      this.#limits.of(all[0]!).note(calls.length - left.length, left.length, performance.now() - sentAt);
+      this.#limits.of(all[0]!).note(calls.length - toResend.length, toResend.length, performance.now() - sentAt);
     }
-    if (left.length) this.#again(kind, left);
+    if (toResend.length) this.#requeue(kind, toResend);
   }
 
-  /** Deals with a batch that failed as a whole. */
-  #refused(batch: Batch, said: PipelineError): void {
-    const failure = ofBatch(said);
+  /** Handles a batch that failed as a whole. */
+  #handleError(batch: Batch, reported: PipelineError): void {
+    const failure = batchError(reported);
     if (failure.reason === "OVERLOADED" && batch.kind === "writes") {
       this.#limits.of(batch.calls[0]!).noteOverload(batch.calls.length);
     }
-    const isForgotten = failure.reason === "UNKNOWN_CLIENT";
-    const isGone = batch.maybeAppliedBefore && ANSWER_GONE.includes(failure.reason);
-    if (!isGone && (failure.repeats || (batch.maybeAppliedBefore && !isForgotten))) {
-      // A refusal says nothing of an earlier attempt; only an answer to the number does.
-      batch.maybeApplied = batch.maybeAppliedBefore || (batch.kind === "writes" && said.maybeApplied);
+    const isUnknownClient = failure.reason === "UNKNOWN_CLIENT";
+    const isResponseLost = batch.maybeAppliedBefore && RESPONSE_LOST.includes(failure.reason);
+    if (!isResponseLost && (failure.repeats || (batch.maybeAppliedBefore && !isUnknownClient))) {
+      // A rejection does not settle an earlier attempt; only the stored response for the request ID does.
+      batch.maybeApplied = batch.maybeAppliedBefore || (batch.kind === "writes" && reported.maybeApplied);
       this.#failure = failure;
-      this.#leaves = true;
+      this.#mustFailOver = true;
       return;
     }
     this.#end(batch);
-    if (isForgotten && batch.requestId?.clientId === this.#clientId) this.#clientId = 0n;
-    const others = batch.calls.filter((call, place) => {
-      const isGuilty = isForgotten ? batch.maybeAppliedBefore : isNamed(place, said);
-      if (isGuilty) call.fail(failure.having(batch.maybeAppliedBefore || failure.maybeApplied));
-      return !isGuilty;
+    if (isUnknownClient && batch.requestId?.clientId === this.#clientId) this.#clientId = 0n;
+    const unaffected = batch.calls.filter((call, index) => {
+      const isAffected = isUnknownClient ? batch.maybeAppliedBefore : causedError(index, reported);
+      if (isAffected) call.fail(failure.withMaybeApplied(batch.maybeAppliedBefore || failure.maybeApplied));
+      return !isAffected;
     });
-    if (others.length) this.#again(batch.kind, others);
+    if (unaffected.length) this.#requeue(batch.kind, unaffected);
   }
 
-  /** Asks for the id under which writes are numbered. */
+  /** Obtains the client ID for the request IDs of writes. */
   async #register(): Promise<void> {
     this.#isRegistering = true;
     const method = ClientService.method.registerClient;
@@ -376,8 +377,8 @@ export class Pipeline {
       this.#clientId = response.clientId;
       this.#sequence = 0n;
     } catch (error) {
-      // Of the writes that wait nothing was sent.
-      const failure = (error as KvraftError).having(false);
+      // The queued writes were never sent.
+      const failure = (error as KvraftError).withMaybeApplied(false);
       this.#failure = failure;
       if (!failure.repeats) for (const call of this.#waiting.writes.splice(0)) call.fail(failure);
     }

@@ -1,5 +1,5 @@
 import type { Client as Stub } from "@connectrpc/connect";
-import { KvraftError, late } from "./errors.js";
+import { expiredError, KvraftError } from "./errors.js";
 import type { SessionService } from "./gen/kvraft/v1/session_pb.js";
 import type { Device } from "./inbox.js";
 import type { Inboxes } from "./inboxes.js";
@@ -25,25 +25,25 @@ export async function* receive(
     ? { lease: undefined, epoch: device.epoch }
     : await openSession(client, device, signal);
   const inbox = inboxes.add({ ...device, epoch });
-  const look = (): void => inbox.changed.notify();
-  for (const each of [signal, lease?.lost]) each?.addEventListener("abort", look);
+  const wake = (): void => inbox.changed.notify();
+  for (const each of [signal, lease?.lost]) each?.addEventListener("abort", wake);
   try {
     for (;;) {
       if (lease?.isLost) throw new KvraftError("SESSION_EXPIRED", "the lease of the session was lost");
-      if (signal?.aborted) throw late(signal, undefined, false);
+      if (signal?.aborted) throw expiredError(signal, undefined, false);
       const message = inbox.next();
       if (message) yield message;
       else await inbox.changed.next();
     }
   } finally {
-    signal?.removeEventListener("abort", look);
-    // What was acknowledged is said, and no session stays behind.
-    await inbox.leave();
+    signal?.removeEventListener("abort", wake);
+    // Flush acknowledgements and close the session.
+    await inbox.detach();
     await lease?.release().catch(() => undefined);
   }
 }
 
-/** Opens a session under a lease of its own, with which it ends. */
+/** Opens a session that is bound to a new lease. */
 async function openSession(
   client: SessionClient,
   { userId, deviceId }: Device,

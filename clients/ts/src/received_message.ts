@@ -1,7 +1,7 @@
 import type { KvraftError } from "./errors.js";
 import type { Delivery, Message } from "./gen/kvraft/v1/message_pb.js";
 
-/** What the application has said of a message. */
+/** Whether the application has acknowledged or nacked a message. */
 export type Verdict = { is: "open" } | { is: "acknowledged" } | { is: "refused"; delayMs: number; reason: string };
 
 /** A delivered message. It stays queued until it is acknowledged. */
@@ -9,21 +9,21 @@ export class ReceivedMessage {
   readonly #confirmed: Promise<void>;
   /** @internal */
   verdict: Verdict = { is: "open" };
-  /** @internal Whether the node has to be told of the verdict. */
-  isNew = false;
-  /** @internal Ends the acknowledgement. */
+  /** @internal Whether the verdict has yet to be sent to the node. */
+  needsSend = false;
+  /** @internal Resolves or rejects the promise of `ack`. */
   settle!: (error?: KvraftError) => void;
 
   /** @internal */
   constructor(
     /** The message with its delivery metadata. */
     readonly delivery: Delivery,
-    private readonly inbox: { judge(message: ReceivedMessage, verdict: Verdict): void },
+    private readonly inbox: { setVerdict(message: ReceivedMessage, verdict: Verdict): void },
   ) {
     this.#confirmed = new Promise((resolve, reject) => {
       this.settle = (error) => (error ? reject(error) : resolve());
     });
-    this.#confirmed.catch(() => undefined); // perhaps nobody waits
+    this.#confirmed.catch(() => undefined); // the application may never await it
   }
 
   /** The sequence number, or 0 for an ephemeral message, which needs no acknowledgement. */
@@ -51,7 +51,7 @@ export class ReceivedMessage {
 
   /** Acknowledges without waiting. Pending acknowledgements are flushed when the receive loop ends. */
   ackSoon(): void {
-    this.inbox.judge(this, { is: "acknowledged" });
+    this.inbox.setVerdict(this, { is: "acknowledged" });
   }
 
   /**
@@ -59,6 +59,6 @@ export class ReceivedMessage {
    * letter with the given reason (at most 256 bytes).
    */
   nack({ delayMs = 0, reason = "" } = {}): void {
-    this.inbox.judge(this, { is: "refused", delayMs, reason });
+    this.inbox.setVerdict(this, { is: "refused", delayMs, reason });
   }
 }

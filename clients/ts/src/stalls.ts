@@ -1,4 +1,4 @@
-import { failed } from "./errors.js";
+import { rpcError } from "./errors.js";
 import type { Node } from "./node.js";
 import { sleep } from "./waiting.js";
 
@@ -6,7 +6,7 @@ const INTERVAL_MS = 1_500;
 const PROBE_MS = 5_000;
 /** If a probe takes longer, the other nodes are probed too. */
 const SUSPECT_MS = 500;
-/** The time that a node has left once another has responded, besides the round trips of a new connection. */
+/** The node's remaining time to respond once another has responded, plus the round trips of a new connection. */
 const CONFIRM_MS = 1_000;
 const OLD_VERSION = /^0\.[0-6]\./;
 
@@ -20,7 +20,7 @@ export class Stalls {
   readonly #upgraded = new Set<Node>();
 
   constructor(
-    private readonly given: readonly Node[],
+    private readonly endpointNodes: readonly Node[],
     private readonly connect: (address: string) => Node,
   ) {}
 
@@ -31,7 +31,7 @@ export class Stalls {
   /** Calls `interrupt` whenever a node is found stalled, until the returned function is called. */
   watch(at: Node, interrupt: () => void): () => void {
     const { streams, over } = this.#monitors.get(at) ?? { streams: new Set<() => void>(), over: new AbortController() };
-    const others = this.given.filter((each) => each !== at);
+    const others = this.endpointNodes.filter((each) => each !== at);
     const schedule = (): void => {
       setTimeout(async () => {
         if (over.signal.aborted) return;
@@ -57,7 +57,7 @@ export class Stalls {
         if (!OLD_VERSION.test(version)) this.#upgraded.add(at);
         else if (header?.leaderId) return;
       } catch (error) {
-        if (!failed(error, at.address).repeats) this.#upgraded.add(at);
+        if (!rpcError(error, at.address).repeats) this.#upgraded.add(at);
       }
     }
     signal.throwIfAborted();
@@ -91,10 +91,10 @@ export class Stalls {
   }
 }
 
-/** Returns the latency of a node that serves. The first probe may wait for a connection or an election. */
+/** Returns the latency of a healthy node. The first probe may wait for a connection or an election. */
 async function roundTripOf(node: Node, signal: AbortSignal): Promise<number> {
   await node.read(PROBE_MS, signal);
-  const began = performance.now();
+  const start = performance.now();
   await node.read(PROBE_MS, signal);
-  return performance.now() - began;
+  return performance.now() - start;
 }

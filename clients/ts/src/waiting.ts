@@ -1,4 +1,4 @@
-/** Lets tasks wait for the next change of something. Who looks, and waits at once, misses none. */
+/** A condition variable. A task that checks its condition and calls `next` without yielding misses no change. */
 export class Change {
   #waiting: (() => void)[] = [];
 
@@ -11,7 +11,7 @@ export class Change {
   }
 }
 
-/** Waits for so long, or until the signal is aborted. */
+/** Waits for `ms` milliseconds, or until the signal is aborted. */
 export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve) => {
     if (signal?.aborted) return resolve();
@@ -25,7 +25,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
   });
 }
 
-/** Returns a signal that is aborted with the first of these. */
+/** Returns a signal that is aborted as soon as any of these is. */
 export function anyOf(...signals: (AbortSignal | undefined)[]): AbortSignal {
   return AbortSignal.any(signals.filter((each) => each !== undefined));
 }

@@ -1,7 +1,7 @@
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import { Code } from "@connectrpc/connect";
 
-import { failed, KvraftError, late, told } from "./errors.js";
+import { expiredError, itemError, KvraftError, rpcError } from "./errors.js";
 import {
   type Event,
   type WatchCanceled,
@@ -13,9 +13,9 @@ import type { Node } from "./node.js";
 import type { Nodes } from "./nodes.js";
 import { anyOf } from "./waiting.js";
 
-/** A node says something every 20 seconds. */
+/** A node sends a progress notification every 20 seconds. */
 const SILENCE_MS = 30_000;
-/** So long a node without a leader may take to bring something. */
+/** The silence allowed for a node without a leader. */
 const LEADERLESS_MS = 1_000;
 
 /** The key range, start revision and event filters of a watch. */
@@ -29,86 +29,87 @@ export interface Revision {
 }
 
 export async function* watch(nodes: Nodes, keys: WatchKeys, signal?: AbortSignal): AsyncGenerator<Revision, never> {
-  const watching = new Watching(create(WatchCreateSchema, keys));
+  const state = new WatchState(create(WatchCreateSchema, keys));
   const compacted = new Set<Node>();
-  let pause = nodes.pacing();
-  let until = performance.now() + nodes.timeoutMs;
+  let backOff = nodes.newBackoff();
+  let deadline = performance.now() + nodes.timeoutMs;
   for (;;) {
     const at = nodes.current;
     let failure: KvraftError;
     try {
-      failure = yield* watching.follow(nodes, at, signal);
+      failure = yield* state.follow(nodes, at, signal);
     } catch (error) {
-      failure = failed(error, at.address).having(false);
+      failure = rpcError(error, at.address).withMaybeApplied(false);
     }
-    if (signal?.aborted) throw late(signal, undefined, false);
-    if (watching.hasServed) {
-      watching.hasServed = false;
-      pause = nodes.pacing();
-      until = performance.now() + nodes.timeoutMs;
+    if (signal?.aborted) throw expiredError(signal, undefined, false);
+    if (state.hasServed) {
+      state.hasServed = false;
+      backOff = nodes.newBackoff();
+      deadline = performance.now() + nodes.timeoutMs;
       compacted.clear();
     }
     if (failure.reason === "COMPACTED") compacted.add(at);
-    if (!failure.repeats || performance.now() > until || compacted.size === nodes.given.length) throw failure;
-    nodes.leave(at);
-    await pause(signal);
+    if (!failure.repeats || performance.now() > deadline || compacted.size === nodes.endpointNodes.length)
+      throw failure;
+    nodes.failOver(at);
+    await backOff(signal);
   }
 }
 
-/** How far a watch has come. */
-class Watching {
-  /** The first revision that was not given yet; 0: whatever comes next. */
+/** The progress of a watch across streams. */
+class WatchState {
+  /** The first revision not yet yielded; 0 starts at the next change. */
   #next: bigint;
-  /** Of a revision of which more is to come. */
+  /** The events of an incomplete revision. */
   #events: Event[] = [];
-  /** Whether a node that follows a leader has said something. */
+  /** Whether a node that has a leader has responded. */
   hasServed = false;
 
   constructor(private readonly keys: WatchCreate) {
     this.#next = keys.startRevision;
   }
 
-  /** Gives what one node brings, until that fails. Returns why, or throws what gRPC says. */
+  /** Yields revisions from one node until its stream ends. Returns the cause, or throws the gRPC error. */
   async *follow(nodes: Nodes, at: Node, signal?: AbortSignal): AsyncGenerator<Revision, KvraftError> {
-    const left = new AbortController();
-    let timer = setTimeout(() => left.abort(), SILENCE_MS);
+    const stop = new AbortController();
+    let timer = setTimeout(() => stop.abort(), SILENCE_MS);
     const request = {
       case: "create",
       value: { ...this.keys, watchId: 1n, startRevision: this.#next, progressNotify: true },
     } as const;
     this.#events = [];
-    const release = nodes.stalls.watch(at, () => left.abort());
+    const release = nodes.stalls.watch(at, () => stop.abort());
     try {
-      const responses = at.kv.watch(only({ request }), { signal: anyOf(left.signal, signal) });
+      const responses = at.kv.watch(only({ request }), { signal: anyOf(stop.signal, signal) });
       for await (const response of responses) {
         clearTimeout(timer);
-        if (response.canceled) return ofWatch(response.canceled, at.address);
-        const follows = response.header!.leaderId !== 0n;
-        this.hasServed ||= follows;
-        yield* this.#take(response);
-        timer = setTimeout(() => left.abort(), follows ? SILENCE_MS : LEADERLESS_MS);
+        if (response.canceled) return watchError(response.canceled, at.address);
+        const hasLeader = response.header!.leaderId !== 0n;
+        this.hasServed ||= hasLeader;
+        yield* this.#handleResponse(response);
+        timer = setTimeout(() => stop.abort(), hasLeader ? SILENCE_MS : LEADERLESS_MS);
       }
       return new KvraftError("CONNECTION_LOST", `${at.address}: the watch ended`);
     } finally {
       release();
       clearTimeout(timer);
-      left.abort();
+      stop.abort();
     }
   }
 
-  /** Gives the revisions that are whole now. */
-  *#take({ header, created, events, fragment }: WatchResponse): Generator<Revision> {
+  /** Yields the revisions that a response completes. */
+  *#handleResponse({ header, created, events, fragment }: WatchResponse): Generator<Revision> {
     if (created && !this.#next) this.#next = header!.revision + 1n;
     for (const event of events) {
-      if (this.#events[0] && this.#events[0].kv!.modRevision !== event.kv!.modRevision) yield this.#whole();
+      if (this.#events[0] && this.#events[0].kv!.modRevision !== event.kv!.modRevision) yield this.#flush();
       this.#events.push(event);
     }
     if (fragment) return;
-    if (this.#events.length) yield this.#whole();
-    if (header!.revision >= this.#next) this.#next = header!.revision + 1n; // a node that is behind says less
+    if (this.#events.length) yield this.#flush();
+    if (header!.revision >= this.#next) this.#next = header!.revision + 1n; // a lagging node reports a lower one
   }
 
-  #whole(): Revision {
+  #flush(): Revision {
     const events = this.#events;
     const revision = events[0]!.kv!.modRevision;
     this.#events = [];
@@ -121,7 +122,7 @@ async function* only<T>(value: T): AsyncGenerator<T> {
   yield value;
 }
 
-function ofWatch({ reason, message, oldestRevision }: WatchCanceled, address: string): KvraftError {
+function watchError({ reason, message, oldestRevision }: WatchCanceled, address: string): KvraftError {
   const oldest = reason === "COMPACTED" ? `; the oldest available revision is ${oldestRevision}` : "";
-  return told({ code: Code.Aborted, reason, message: `${address}: ${message}${oldest}` });
+  return itemError({ code: Code.Aborted, reason, message: `${address}: ${message}${oldest}` });
 }

@@ -9,8 +9,8 @@ test("a token requires TLS or a local endpoint", () => {
   const tls = { caFile: "ca.pem" };
   new Client({ endpoints: ["127.0.0.1:1", "[::1]:1", "localhost:1", "unix:/run/kvraft"], token });
   new Client({ endpoints: ["node1:1"], token, tls });
-  for (const away of ["node1:1", "127.0.0.1.example.com:1"]) {
-    assert.throws(() => new Client({ endpoints: ["127.0.0.1:1", away], token }), TypeError);
+  for (const remote of ["node1:1", "127.0.0.1.example.com:1"]) {
+    assert.throws(() => new Client({ endpoints: ["127.0.0.1:1", remote], token }), TypeError);
   }
 });
 

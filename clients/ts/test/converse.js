@@ -1,4 +1,4 @@
-// Calls each service of a messenger; tests/clients/conversation.py lists the steps.
+// Calls each messaging service; tests/clients/conversation.py lists the steps.
 import { createHash } from "node:crypto";
 
 import { KvraftError } from "kvraft";
@@ -8,22 +8,22 @@ import { ContentType } from "kvraft/v1/message";
 export async function converse(client, fields) {
   const { sender_id: senderId, user_id: userId, device_id: deviceId, message_id: messageId } = fields;
   /** @type {Record<string, any>} */
-  const said = { extra_devices: [], file: "" };
+  const report = { extra_devices: [], file: "" };
   const { settings } = await client.settings.updateUserSettings({
     userId,
     settings: { historyRetention: { maxMessages: 7 } },
   });
-  said.max_messages = settings?.historyRetention?.maxMessages;
+  report.max_messages = settings?.historyRetention?.maxMessages;
   await client.push.setPushToken({ userId, deviceId, token: { token: fields.token } });
-  const began = performance.now();
+  const start = performance.now();
   await client.push.leasePushEntries({ wait: { nanos: 300_000_000 } });
-  said.waited_ms = performance.now() - began;
+  report.waited_ms = performance.now() - start;
   const stop = new AbortController();
   for await (const { presences } of client.sessions.watchPresence(
     { viewerId: senderId, userIds: [userId] },
     { signal: stop.signal },
   )) {
-    said.watched = presences[0]?.userId;
+    report.watched = presences[0]?.userId;
     break;
   }
   stop.abort();
@@ -35,7 +35,7 @@ export async function converse(client, fields) {
   for (const request of [stale, { ...stale, requestId: { idempotencyKey: Buffer.from(fields.key) } }]) {
     await client.messages.sendMessage(request).catch((error) => {
       if (!(error instanceof KvraftError && error.reason === "DEVICE_LIST_STALE")) throw error;
-      said.extra_devices.push(error.metadata.extra_devices);
+      report.extra_devices.push(error.metadata.extra_devices);
     });
   }
 
@@ -48,11 +48,11 @@ export async function converse(client, fields) {
   if (!media?.ref) throw new Error("the upload returned no reference");
   await client.messages.sendMessage({ message: { ...message, media: media.ref }, keepHistory: true });
   const download = client.media.downloadMedia({ userId: senderId, mediaId: media.mediaId, viewerId: userId });
-  for await (const chunk of download) said.file += Buffer.from(chunk.data).toString();
+  for await (const chunk of download) report.file += Buffer.from(chunk.data).toString();
 
   await client.messages.editMessage({ messageId, senderId, destination, payload: Buffer.from(fields.text) });
   const { entries } = await client.history.listHistory({ userId, conversation: { case: "peerId", value: senderId } });
-  said.history = Buffer.from(entries[0]?.message?.payload ?? []).toString();
-  said.token = (await client.push.leasePushEntries({})).entries[0]?.token?.token;
-  return said;
+  report.history = Buffer.from(entries[0]?.message?.payload ?? []).toString();
+  report.token = (await client.push.leasePushEntries({})).entries[0]?.token?.token;
+  return report;
 }

@@ -1,4 +1,4 @@
-// Does what the scripts of tests/clients say: its module driver.py has the protocol.
+// Runs the commands of the tests in tests/clients. driver.py there describes the protocol.
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 
@@ -12,9 +12,9 @@ import { converse } from "./converse.js";
 
 /** @import { ReceivedMessage } from "kvraft" */
 /** @typedef {Record<string, any>} Fields */
-/** @typedef {{ signal: AbortSignal, tell: (event: Fields) => void, received: Map<number, ReceivedMessage> }} Context */
+/** @typedef {{ signal: AbortSignal, emitEvent: (event: Fields) => void, received: Map<number, ReceivedMessage> }} Context */
 
-/** What `load` puts. */
+/** The value that `load` puts. */
 const VALUE = new Uint8Array(256);
 
 /** @param {Fields} fields */
@@ -31,7 +31,7 @@ const sendRequest = ({ sender_id, user_id, message_id, text }) => ({
 let endpoint = "127.0.0.1:1";
 let client = new Client({ endpoints: [endpoint] });
 /** @type {Map<number, { stop: AbortController, ended: Promise<void>, received: Map<number, ReceivedMessage> }>} */
-const begun = new Map();
+const started = new Map();
 
 /** @type {Record<string, (fields: Fields, context: Context) => Promise<Fields | void>>} */
 const commands = {
@@ -73,33 +73,33 @@ const commands = {
     // @ts-expect-error The constructor is internal.
     throw new KvraftError(reason, message, { maybeApplied: metadata.applied === "unknown" });
   },
-  async receive({ user_id, device_id, is_worker }, { signal, tell, received }) {
+  async receive({ user_id, device_id, is_worker }, { signal, emitEvent, received }) {
     const device = { userId: user_id, deviceId: device_id, failOnDisconnect: is_worker };
     for await (const message of client.receive(device, { signal })) {
       received.set(Number(message.seq), message);
       const event = message.message.event?.event;
       const edited = event?.case === "edited" ? event.value.messageId : undefined;
-      tell({ seq: message.seq, message_id: message.message.messageId, text: message.text, edited });
+      emitEvent({ seq: message.seq, message_id: message.message.messageId, text: message.text, edited });
     }
   },
   async ack({ of, seq }) {
-    await begun.get(of)?.received.get(seq)?.ack();
+    await started.get(of)?.received.get(seq)?.ack();
   },
-  async watch({ prefix, start_revision }, { signal, tell }) {
+  async watch({ prefix, start_revision }, { signal, emitEvent }) {
     const keys = { range: { prefix: Buffer.from(prefix) }, startRevision: BigInt(start_revision) };
     for await (const { revision, events } of client.watch(keys, { signal })) {
-      tell({ revision, keys: events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString()) });
+      emitEvent({ revision, keys: events.map(({ kv }) => Buffer.from(kv?.key ?? []).toString()) });
     }
   },
-  async hold({ ttl_s }, { signal, tell }) {
+  async hold({ ttl_s }, { signal, emitEvent }) {
     const lease = await client.hold(ttl_s * 1000, { signal });
-    tell({ lease_id: lease.id });
+    emitEvent({ lease_id: lease.id });
     await aborted(signal, lease.lost);
     await lease.release();
   },
-  async lock({ name, ttl_s }, { signal, tell }) {
+  async lock({ name, ttl_s }, { signal, emitEvent }) {
     const lock = await client.lock(name, ttl_s * 1000, { signal });
-    tell({ fencing_token: lock.fencingToken });
+    emitEvent({ fencing_token: lock.fencingToken });
     await aborted(signal, lock.lease.lost);
     await lock.release();
   },
@@ -123,8 +123,8 @@ const commands = {
     return { puts };
   },
   async stop({ of }) {
-    begun.get(of)?.stop.abort();
-    await begun.get(of)?.ended;
+    started.get(of)?.stop.abort();
+    await started.get(of)?.ended;
   },
 };
 
@@ -134,20 +134,22 @@ async function aborted(...signals) {
   if (!any.aborted) await new Promise((resolve) => any.addEventListener("abort", resolve));
 }
 
-/** @param {number} id @param {string} kind @param {Fields} said */
-function say(id, kind, said) {
-  const line = JSON.stringify({ id, [kind]: said }, (_, value) => (typeof value === "bigint" ? Number(value) : value));
+/** @param {number} id @param {string} kind @param {Fields} payload */
+function emit(id, kind, payload) {
+  const line = JSON.stringify({ id, [kind]: payload }, (_, value) =>
+    typeof value === "bigint" ? Number(value) : value,
+  );
   process.stdout.write(`${line}\n`);
 }
 
 /** @param {Fields} fields @param {Context} context */
-async function serve({ id, do: what, ...fields }, context) {
+async function serve({ id, do: command, ...fields }, context) {
   try {
-    say(id, "ok", (await commands[what]?.(fields, context)) ?? {});
+    emit(id, "ok", (await commands[command]?.(fields, context)) ?? {});
   } catch (error) {
-    if (context.signal.aborted) say(id, "ok", {});
+    if (context.signal.aborted) emit(id, "ok", {});
     else if (error instanceof KvraftError) {
-      say(id, "error", {
+      emit(id, "error", {
         reason: error.reason,
         applied: error.maybeApplied ? "unknown" : "no",
         message: error.rawMessage,
@@ -160,7 +162,11 @@ for await (const line of createInterface(process.stdin)) {
   const request = JSON.parse(line);
   const stop = new AbortController();
   const received = new Map();
-  const ended = serve(request, { signal: stop.signal, received, tell: (event) => say(request.id, "event", event) });
-  begun.set(request.id, { stop, ended, received });
+  const ended = serve(request, {
+    signal: stop.signal,
+    received,
+    emitEvent: (event) => emit(request.id, "event", event),
+  });
+  started.set(request.id, { stop, ended, received });
 }
 await client.close();

@@ -12,12 +12,13 @@ import { PipelineResponseSchema, PipelineService } from "kvraft/v1/pipeline";
 /** @import { PipelineRequest } from "kvraft/v1/pipeline" */
 
 /**
- * Returns a client of a node that answers each batch as it is told: for what a real one says only when it is in trouble.
+ * Returns a client of a fake node that responds to each batch with `respond`. It produces responses that a real node
+ * sends only under faults.
  *
  * @param {TestContext} test
- * @param {(request: PipelineRequest) => MessageInitShape<typeof PipelineResponseSchema>} answer
+ * @param {(request: PipelineRequest) => MessageInitShape<typeof PipelineResponseSchema>} respond
  */
-export async function clientOf(test, answer) {
+export async function clientOf(test, respond) {
   let clientId = 0n;
   const node = createServer(
     connectNodeAdapter({
@@ -32,7 +33,7 @@ export async function clientOf(test, answer) {
               yield create(PipelineResponseSchema, {
                 tag: request.tag,
                 header: create(ResponseHeaderSchema),
-                ...answer(request),
+                ...respond(request),
               });
             }
           },

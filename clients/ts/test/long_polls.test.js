@@ -36,7 +36,7 @@ test("each attempt of a long poll outlasts its wait", async (context) => {
   for (const { waitMs, leftMs } of attempts) assert.ok(leftMs > waitMs, `${leftMs} ms for a wait of ${waitMs}`);
 });
 
-test("a long poll leaves a hung node", async (context) => {
+test("a long poll fails over from a hung node", async (context) => {
   /** @returns {Promise<never>} */
   const hang = () => new Promise(() => undefined);
   let statuses = 0;

@@ -26,7 +26,7 @@ test("concurrent calls are batched", async (t) => {
   const seen = [];
   const client = await clientOf(t, (request) => {
     seen.push(request);
-    return { results: writesOf(request).keys.map((_, place) => ({ revision: BigInt(place + 1) })) };
+    return { results: writesOf(request).keys.map((_, index) => ({ revision: BigInt(index + 1) })) };
   });
   const written = await Promise.all(["a", "b", "c"].map((key) => client.kv.put(put(key))));
   assert.deepEqual(seen.map(writesOf), [{ clientId: 1n, sequence: 1n, keys: ["a", "b", "c"] }]);
@@ -54,10 +54,10 @@ test("a refused call does not fail the rest of its batch", async (t) => {
   const client = await clientOf(t, (request) => {
     seen.push(request);
     const { keys } = writesOf(request);
-    const place = keys.indexOf("bad");
-    if (place < 0) return { results: keys.map(() => ({ revision: 1n })) };
+    const index = keys.indexOf("bad");
+    if (index < 0) return { results: keys.map(() => ({ revision: 1n })) };
     return {
-      error: { code: INVALID_ARGUMENT, reason: "INVALID_ARGUMENT", field: `writes.commands[${place}].put.key` },
+      error: { code: INVALID_ARGUMENT, reason: "INVALID_ARGUMENT", field: `writes.commands[${index}].put.key` },
     };
   });
   const ended = await Promise.allSettled(["a", "bad", "c"].map((key) => client.kv.put(put(key))));
@@ -112,9 +112,9 @@ test("a refused write is not resent once its caller has given up", async (t) => 
 
 test("a retry fails if the stored response is gone", async (t) => {
   for (const reason of ["ANSWER_ERASED", "ANSWER_TOO_LARGE"]) {
-    const said = ["OUTCOME_UNKNOWN", reason];
+    const reasons = ["OUTCOME_UNKNOWN", reason];
     const client = await clientOf(t, () => ({
-      error: { code: UNAVAILABLE, reason: said.shift() ?? "ASKED_TOO_OFTEN", maybeApplied: true },
+      error: { code: UNAVAILABLE, reason: reasons.shift() ?? "ASKED_TOO_OFTEN", maybeApplied: true },
     }));
     await assert.rejects(client.kv.put(put("a")), { reason, maybeApplied: true });
   }
@@ -132,7 +132,7 @@ test("an expired client registers again", async (t) => {
 test("a value omitted from a full response is requested again", async (t) => {
   const client = await clientOf(t, ({ batch }) => {
     assert(batch.case === "reads");
-    return { values: batch.value.keys.map((key, place) => (place ? { omitted: true } : { kv: { key, value: key } })) };
+    return { values: batch.value.keys.map((key, index) => (index ? { omitted: true } : { kv: { key, value: key } })) };
   });
   const found = await Promise.all(["a", "b", "c"].map((key) => client.kv.get(put(key))));
   assert.deepEqual(
@@ -145,7 +145,7 @@ test("a canceled write may be applied if in flight, but not if unsent", async (t
   const arrived = new EventEmitter();
   const client = await clientOf(t, () => {
     arrived.emit("write");
-    return { tag: 0n }; // an answer to nobody
+    return { tag: 0n }; // matches no batch
   });
   const stop = new AbortController();
   const sent = client.kv.put(put("sent"), { signal: stop.signal });
