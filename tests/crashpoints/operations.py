@@ -1,7 +1,7 @@
-"""What a node does with its disk, one operation at a time, so that each call of it can be made to fail.
+"""The disk operations of a node, each isolated so that any of its system calls can be made to fail.
 
-An operation says how a node is brought up to it (`prepare`), which files it is about (`files`), how it is
-set off (`perform`), and whether a failed call may, must or must not stop the node (`exit_codes`).
+An operation defines its setup (`prepare`), the files that it changes (`files`), its trigger (`perform`), and
+whether a failed call may, must or must not stop the node (`exit_codes`).
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.cluster.support.unary import UnaryClient
 from tests.crashpoints.strace import Point
 
 Files = dict[str, list[Path]]
-"""The files of an operation by what they are called in the report."""
+"""The files of an operation, by their label in the report."""
 
 PATIENCE_S = 60.0
 _NEVER_MS = 600_000
@@ -33,21 +33,21 @@ _SMALL_SEGMENT = "--segment-bytes=65536"
 _VALUE_BYTES = 16_000
 """Four writes fill a small segment."""
 _STOPS = frozenset({exit_codes.STORAGE_FAILURE})
-_GOES_ON = frozenset({None})
+_CONTINUES = frozenset({None})
 
 
 class Scene:
-    """A cluster, the node whose disk fails, and everything that the cluster was asked to keep."""
+    """A cluster, the node whose disk fails (the victim), and the outcome of every write."""
 
     def __init__(self, cluster: Cluster, victim: int) -> None:
         self.cluster = cluster
         self.victim = victim
         self.acknowledged: dict[bytes, bytes] = {}
         self.refused: set[bytes] = set()
-        """Keys of writes that are said not to be applied."""
+        """Keys of writes that were reported as not applied."""
         self.was_last_acknowledged = False
         self.absence: AbsenceLoad | None = None
-        self._asked = 0
+        self._write_count = 0
 
     @property
     def others(self) -> list[int]:
@@ -58,7 +58,7 @@ class Scene:
         return self.cluster.processes[self.victim].pid
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         return self.cluster.processes[self.victim].poll() is not None
 
     @property
@@ -70,28 +70,27 @@ class Scene:
         return self.cluster.data_directory(self.victim) / "state"
 
     def segments(self) -> list[Path]:
-        """The segments of the victim's log, the one that is written to last."""
+        """The victim's log segments, with the active one last."""
         return sorted(self.log_directory.glob("*.log"))
 
     async def is_flushed(self) -> bool:
-        """Whether the state on the victim's disk includes everything."""
+        """Whether the victim's state on disk includes its whole log."""
         statuses = await self.cluster.statuses(self.victim)
         return any(status.flushed_index == status.last_log_index for status in statuses)
 
     async def fill(self, size_bytes: int, *node_ids: int) -> None:
-        """A write before any fault. It is repeated with another key if an election or a timeout interrupts
-        it."""
+        """Writes before any fault is injected. Retries with another key after an election or a timeout."""
         await eventually(lambda: self.put(size_bytes, *node_ids), "a write before any fault")
 
     async def put(self, size_bytes: int, *node_ids: int) -> bool:
-        """A write of a new key through these nodes, or any: whether it was acknowledged."""
+        """Writes a new key through these nodes, or any node. Returns whether it was acknowledged."""
         self.was_last_acknowledged = False
-        self._asked += 1
-        key = b"key/%06d" % self._asked
-        value = (b"%06d" % self._asked) * (size_bytes // 6)
+        self._write_count += 1
+        key = b"key/%06d" % self._write_count
+        value = (b"%06d" % self._write_count) * (size_bytes // 6)
         members = self.cluster.members
-        asked = ",".join(members[each].client_address for each in node_ids or self.cluster.node_ids)
-        async with UnaryClient(asked, timeout_s=2.0) as client:
+        endpoints = ",".join(members[each].client_address for each in node_ids or self.cluster.node_ids)
+        async with UnaryClient(endpoints, timeout_s=2.0) as client:
             try:
                 await client.put(key, value)
             except KvraftError as error:
@@ -103,27 +102,27 @@ class Scene:
         return True
 
     async def until(self, condition: Callable[[], Awaitable[bool]], what: str) -> None:
-        """Waits until it is so, or the victim has ended."""
+        """Waits until the condition holds or the victim has exited."""
 
         async def is_over() -> bool:
-            return self.has_ended or await condition()
+            return self.has_exited or await condition()
 
         await eventually(is_over, what, PATIENCE_S)
 
     async def assert_kept(self) -> None:
-        """The victim has every acknowledged write, no refused one, and the same state as the others."""
+        """Checks that the victim has every acknowledged write, no refused one, and its peers' state."""
         async with self.cluster.client(self.victim) as client:
             found = {kv.key: kv.value async for kv in client.kv.stream_range(KeyRange.prefix(b"key/"))}
             if self.absence is not None:
                 await self.absence.assert_kept(client)
         lost = [key for key, value in self.acknowledged.items() if found.get(key) != value]
         assert not lost, f"{len(lost)} of {len(self.acknowledged)} acknowledged writes are lost: {lost[:5]}"
-        there = sorted(self.refused & found.keys())
-        assert not there, f"writes that were answered with 'not applied' are there: {there[:5]}"
+        present = sorted(self.refused & found.keys())
+        assert not present, f"writes reported as not applied are present: {present[:5]}"
         await self.cluster.assert_equal_states()
 
-    async def assert_tidy(self) -> None:
-        """Nothing that was begun is left over."""
+    async def assert_no_leftovers(self) -> None:
+        """Checks that no temporary or unfinished files remain."""
 
         async def tidy() -> bool:
             log = {file.name for file in self.log_directory.iterdir() if file.suffix != ".log"}
@@ -139,49 +138,49 @@ class Scene:
             )
 
         try:
-            await eventually(tidy, "tidy", PATIENCE_S)
+            await eventually(tidy, "no leftover files", PATIENCE_S)
         except AssertionError:
             left = sorted(map(str, self.log_directory.parent.rglob("*")))
-            raise AssertionError(f"something is left over: {left}") from None
+            raise AssertionError(f"leftover files: {left}") from None
 
 
 class Operation(ABC):
-    """See above."""
+    """A disk operation; see the module docstring."""
 
     name: str
     nodes = 1
     flags: tuple[str, ...] = ()
 
-    async def prepare(self, scene: Scene) -> None:  # noqa: B027 - most begin wherever the node is
-        """Up to where the faults begin. The victim runs, and need not serve yet."""
+    async def prepare(self, scene: Scene) -> None:  # noqa: B027 - most operations need no setup
+        """Sets up the operation before fault injection. Afterwards the victim runs, but may not serve yet."""
 
     @abstractmethod
     def files(self, scene: Scene) -> Files:
-        """What the operation is about to write, make, rename or delete."""
+        """The files that the operation will write, create, rename or delete."""
 
     @abstractmethod
     async def perform(self, scene: Scene) -> None:
-        """Sets it off and waits until it is done, or the victim has ended. AssertionError if neither."""
+        """Triggers the operation, and waits until it ends or the victim exits. AssertionError on timeout."""
 
     async def repeat(self, scene: Scene) -> None:
         """Checks that a node that survived a fault accepts writes, and completes the operation. After
         ENOSPC, it refuses writes until it has retried the failed call."""
         await scene.until(lambda: scene.put(300), "writes resume")
-        if not scene.has_ended:
+        if not scene.has_exited:
             await self.prepare(scene)
             await self.perform(scene)
 
     @abstractmethod
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        """How the node may end when this call fails; None: it goes on, and does it again by itself."""
+        """The allowed exit codes when this call fails. None means that the node keeps running and retries."""
 
-    def is_awaited(self, point: Point) -> bool:
-        """Whether a write must not be acknowledged when this call was not made."""
+    def gates_ack(self, point: Point) -> bool:
+        """Whether this call must succeed before a write is acknowledged."""
         return False
 
 
 class Commit(Operation):
-    """One write, alone: a record of the log."""
+    """A single write, which appends one log record."""
 
     name = "commit"
     flags = (*_ONE_NODE, "--segment-bytes=1048576", f"--flush-interval-ms={_NEVER_MS}")
@@ -195,12 +194,12 @@ class Commit(Operation):
     def exit_codes(self, point: Point) -> frozenset[int | None]:
         return _STOPS
 
-    def is_awaited(self, point: Point) -> bool:
+    def gates_ack(self, point: Point) -> bool:
         return True
 
 
 class Flush(Operation):
-    """What was applied goes from memory to LMDB."""
+    """Applied changes are flushed from memory to LMDB."""
 
     name = "flush"
     flags = (*_ONE_NODE, "--segment-bytes=1048576", "--flush-interval-ms=100")
@@ -243,7 +242,7 @@ class LongRead(Operation):
             await scene.cluster.ended(scene.victim)
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        return _GOES_ON
+        return _CONTINUES
 
 
 class Pruning(Flush):
@@ -263,14 +262,15 @@ class Pruning(Flush):
 
 
 class HistoryChange(Operation):
-    """The history of a node that was started goes on in a new file, and soon nothing of the one before is
-    kept, which is deleted."""
+    """After a restart, the history continues in a new file. The previous file soon holds no retained
+    revision, and is deleted.
+    """
 
     name = "history change"
     flags = (*Flush.flags, "--history-revisions-max=1")
 
     async def prepare(self, scene: Scene) -> None:
-        for _ in range(2):  # else the first flush of a node that was killed makes the file
+        for _ in range(2):  # otherwise the first flush after the kill creates the file
             await scene.fill(300)
             await eventually(scene.is_flushed, "the state is flushed")
         await scene.cluster.kill(scene.victim)
@@ -296,15 +296,16 @@ class HistoryChange(Operation):
 
 
 class SegmentChange(Operation):
-    """The log goes on in other files: one that is too large for a segment, one that is made when it is
-    needed, one that was made ahead."""
+    """The log rotates to three kinds of file: one for an oversized record, one created on demand, and one
+    preallocated.
+    """
 
     name = "segment change"
     flags = (*_ONE_NODE, _SMALL_SEGMENT, f"--flush-interval-ms={_NEVER_MS}")
 
     def files(self, scene: Scene) -> Files:
         directory = scene.log_directory
-        newest = int(scene.segments()[-1].stem, 16)  # a segment is called by the number of its first record
+        newest = int(scene.segments()[-1].stem, 16)  # a segment's name is its first record number
         return {
             "next.tmp": [directory / "next.tmp"],
             "log/": [directory],
@@ -313,32 +314,32 @@ class SegmentChange(Operation):
         }
 
     async def perform(self, scene: Scene) -> None:
-        goes_on = await scene.put(100_000)
+        succeeded = await scene.put(100_000)
         for _ in range(2):
             active = scene.segments()[-1]
-            while goes_on and scene.segments()[-1] == active:
-                goes_on = await scene.put(_VALUE_BYTES)
+            while succeeded and scene.segments()[-1] == active:
+                succeeded = await scene.put(_VALUE_BYTES)
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        return _STOPS if self.is_awaited(point) else _GOES_ON
+        return _STOPS if self.gates_ack(point) else _CONTINUES
 
-    def is_awaited(self, point: Point) -> bool:
+    def gates_ack(self, point: Point) -> bool:
         return point.file != "spare.tmp" or point.call.startswith("rename")
 
 
 class Compaction(Operation):
-    """Segments whose entries are in the flushed state go: the first becomes a spare, the rest is deleted."""
+    """Segments covered by the flushed state are removed: the first becomes a spare, the rest are deleted."""
 
     name = "compaction"
     flags = (*_ONE_NODE, _SMALL_SEGMENT, "--log-retained-bytes=65536", "--flush-interval-ms=500")
 
     async def prepare(self, scene: Scene) -> None:
-        spare, begun = scene.log_directory / "spare.tmp", 0
-        while begun < 3 or len(scene.segments()) < 4 or spare.exists():
+        spare, rotations = scene.log_directory / "spare.tmp", 0
+        while rotations < 3 or len(scene.segments()) < 4 or spare.exists():
             active = scene.segments()[-1]
             while scene.segments()[-1] == active:
                 await scene.fill(_VALUE_BYTES)
-            begun += 1
+            rotations += 1
 
     def files(self, scene: Scene) -> Files:
         directory = scene.log_directory
@@ -349,7 +350,7 @@ class Compaction(Operation):
         }
 
     async def perform(self, scene: Scene) -> None:
-        """Where the flush that sets it off came a moment too early, there is nothing left to be done."""
+        """If the triggering flush has already happened, no compaction is left to do."""
         await scene.put(300)
         await scene.until(scene.is_flushed, "the state is flushed")
 
@@ -364,20 +365,21 @@ class Compaction(Operation):
         await scene.until(gone, "the oldest segment is gone")
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        return _GOES_ON
+        return _CONTINUES
 
 
 class Erasure(Operation):
-    """A user is erased, and the files are made anew: the state is copied beside itself, the log begins anew
-    after it and says that the copy is the state now, and what was before is deleted. (How segments are made
-    and deleted is looked at by the two above.)"""
+    """A user is erased, and the files are rewritten: the state is copied to a new generation, the log
+    restarts with a record that installs the copy, and the old files are deleted. `SegmentChange` and
+    `Compaction` cover the creation and deletion of segments.
+    """
 
     name = "erasure"
     flags = (*_ONE_NODE, _SMALL_SEGMENT, "--flush-interval-ms=100", "--erasure-delay-ms=300")
     _user = "erin"
 
     async def prepare(self, scene: Scene) -> None:
-        """Erasures that a fault held up are done with first."""
+        """First waits for erasures that an earlier fault delayed."""
         async with scene.cluster.client(scene.victim) as client:
             await client.sessions.register_device(self._user, "phone")
         await scene.fill(_VALUE_BYTES)
@@ -386,7 +388,7 @@ class Erasure(Operation):
             return await self._is_clean(scene)
 
         await eventually(settled, "the files hold nothing of earlier erasures", PATIENCE_S)
-        await scene.assert_tidy()
+        await scene.assert_no_leftovers()
 
     async def _is_clean(self, scene: Scene) -> bool:
         """Whether the victim's files hold nothing that was erased."""
@@ -417,8 +419,8 @@ class Erasure(Operation):
         }
 
     async def perform(self, scene: Scene) -> None:
-        # Files are made anew when no client can ask again for an answer from before; one that lost its node
-        # could for an hour.
+        # Files are rewritten only when no client can still retry an earlier request. A registered client that
+        # lost its node could do so for an hour.
         address = scene.cluster.members[scene.victim].client_address
         async with UnaryClient(address, timeout_s=2.0) as client:
             try:
@@ -428,17 +430,18 @@ class Erasure(Operation):
         await scene.until(lambda: self._is_clean(scene), "the files hold nothing that was erased")
 
     async def repeat(self, scene: Scene) -> None:
-        """What a fault held up is done in the end."""
+        """An erasure that a fault delayed must eventually complete."""
         await self.prepare(scene)
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        """Segments from before only take space, and are tried again when the log goes on."""
-        return _STOPS | _GOES_ON if point.file == "log/" else _STOPS
+        """Old segments only take up space, and their deletion is retried as the log advances."""
+        return _STOPS | _CONTINUES if point.file == "log/" else _STOPS
 
 
 class SnapshotInstall(Operation):
-    """A follower starts whose place in the log is gone: it receives a state, writes into its log that this
-    is the state now, and deletes the old one."""
+    """A follower starts after its log position was compacted. It receives a snapshot, logs its installation,
+    and deletes the old state.
+    """
 
     name = "snapshot install"
     nodes = 3
@@ -446,7 +449,7 @@ class SnapshotInstall(Operation):
 
     async def prepare(self, scene: Scene) -> None:
         cluster = scene.cluster
-        await scene.assert_tidy()  # the state before may still be on its way out
+        await scene.assert_no_leftovers()  # the previous state may still await deletion
         before = await cluster.status(scene.victim)
         await cluster.kill(scene.victim)
         # If the last fault lost the response to a snapshot, the leader may just have been sending it again.
@@ -493,12 +496,12 @@ class SnapshotInstall(Operation):
         await scene.until(caught_up, "the follower has caught up")
 
     async def repeat(self, scene: Scene) -> None:
-        """It has caught up already, and must not keep what came in vain."""
-        await scene.assert_tidy()
+        """The follower has already caught up. It must not keep the files of a failed transfer."""
+        await scene.assert_no_leftovers()
 
     def exit_codes(self, point: Point) -> frozenset[int | None]:
-        """Segments from before the snapshot only take space, and may stay."""
-        return _STOPS | _GOES_ON if point.file in ("segments", "log/", "spare.tmp") else _STOPS
+        """Segments from before the snapshot only take up space, and may remain."""
+        return _STOPS | _CONTINUES if point.file in ("segments", "log/", "spare.tmp") else _STOPS
 
 
 OPERATIONS: tuple[Operation, ...] = (

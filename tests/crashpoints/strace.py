@@ -1,9 +1,9 @@
-"""Faults at chosen system calls of a running process, by strace's injection.
+"""Injects faults into chosen system calls of a running process, with strace.
 
-strace is attached to the threads of the process and looks only at calls on given files. It counts for each
-thread and each system call by itself, so "the second `fdatasync` of this file" is a point that can be met
-again, whatever other threads do. A call that is to fail is not made at all; SIGKILL comes before the call.
-What was seen is written to a file, a line per call, which is read here.
+strace attaches to the process's threads and traces only calls on given files. It counts per thread and per
+system call, so "the second `fdatasync` of this file" is reproducible regardless of other threads. A call that
+fails is not executed, and SIGKILL arrives before the call. strace writes one line per call to a file, which
+this module parses.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ DISK_CALLS = (
     *("fdatasync", "fsync", "ftruncate", "truncate", "fallocate"),
     *("rename", "renameat", "renameat2", "unlink", "unlinkat", "mkdir", "mkdirat", "rmdir"),
 )
-"""What changes a disk. Not every processor has each of them."""
+"""The system calls that change a disk. Not every CPU architecture has all of them."""
 WRITES = {"pwrite64", "pwritev", "pwritev2", "write", "writev"}
 SYNCS = {"fdatasync", "fsync", "msync", "sync_file_range"}
 DELETIONS = {"unlink", "unlinkat", "rmdir"}
-FULL_FOR = 2
-"""So many calls of a thread in a row find the disk full; then there is room."""
-_QUIET_LOOKS = 5
-"""What was seen is complete when so many looks, 50 ms apart, see no more."""
+ENOSPC_CALLS = 2
+"""The number of consecutive calls of a thread that fail with ENOSPC."""
+_QUIET_POLLS = 5
+"""The trace is complete when its size is the same in this many polls, 50 ms apart."""
 
 _LINE = re.compile(r"(?:(\d+)\s+)?([<+\w].*)")
 _CALL = re.compile(r"(\w+)\((.*)")
@@ -43,7 +43,7 @@ _PATH = re.compile(r'(?<=[<"])/[^">]*(?=[">])')
 
 
 class Fault(Enum):
-    """As strace spells it."""
+    """The values are in strace's injection syntax."""
 
     KILL = "signal=KILL"
     EIO = "error=EIO"
@@ -55,19 +55,19 @@ class Call:
     """One system call of one thread."""
 
     thread_id: int
-    """0 if only one thread is looked at."""
+    """0 if only one thread is traced."""
     name: str
     text: str
     """Arguments and result as strace shows them."""
 
     @property
     def path(self) -> Path | None:
-        """By which strace knows the call: the file that is open, or the first of the names."""
+        """The path by which strace selects the call: its open file, or its first path argument."""
         found = _PATH.search(self.text)
         return None if found is None else Path(found[0])
 
     @property
-    def was_made_to_fail(self) -> bool:
+    def is_injected(self) -> bool:
         return self.text.endswith("(INJECTED)")
 
 
@@ -76,11 +76,11 @@ class Point:
     """The `number`th time (from 1) that a thread makes this system call on one of these files."""
 
     file: str
-    """What the files are called in the report."""
+    """The label of the files in the report."""
     call: str
     number: int
     in_loop: bool
-    """Whether it is the thread of the event loop: errors take another way from there."""
+    """Whether the caller is the event loop's thread, where errors are handled differently."""
 
     def __str__(self) -> str:
         return f"{self.call} {self.number} of {self.file}{' in the loop' if self.in_loop else ''}"
@@ -103,7 +103,7 @@ def why_not() -> str | None:
 
 
 def parse(lines: Iterable[str]) -> list[Call]:
-    """The calls in the order of their beginnings."""
+    """Returns the calls in the order in which they started."""
     calls: list[Call] = []
     unfinished: dict[int, Call] = {}
     for line in lines:
@@ -115,16 +115,16 @@ def parse(lines: Iterable[str]) -> list[Call]:
             continue
         if (resumed := _RESUMED.match(text)) is not None:
             unfinished.pop(thread_id).text += resumed[1]
-        elif (made := _CALL.match(text)) is not None:
-            call = Call(thread_id, made[1], made[2].removesuffix(" <unfinished ...>"))
+        elif (started := _CALL.match(text)) is not None:
+            call = Call(thread_id, started[1], started[2].removesuffix(" <unfinished ...>"))
             calls.append(call)
-            if made[2].endswith("<unfinished ...>"):
+            if started[2].endswith("<unfinished ...>"):
                 unfinished[thread_id] = call
     return calls
 
 
 class Strace:
-    """A look at the calls of a process on some files, and a fault at one of them, while the context lasts."""
+    """A context that traces a process's calls on some files, and optionally injects a fault into one."""
 
     def __init__(
         self,
@@ -134,8 +134,9 @@ class Strace:
         *,
         inject: tuple[Point, Fault] | None = None,
     ) -> None:
-        """`files` are those of the point, if there is one. The event loop's thread is the first of the
-        process, which has its number: it alone is attached to for a point in the loop."""
+        """With `inject`, `files` are those of its point. The event loop runs in the main thread, whose ID is
+        the process ID. For a point in the loop, strace attaches only to that thread.
+        """
         self._output = output
         self._messages = output.with_suffix(".err")
         self._command = ["strace", "-y", "-s", "0", "-p", str(process_id), "-o", str(output)]
@@ -146,17 +147,17 @@ class Strace:
             self._command.append("-f")
         if inject is not None:
             point, fault = inject
-            last = point.number + FULL_FOR - 1 if fault is Fault.ENOSPC else point.number
+            last = point.number + ENOSPC_CALLS - 1 if fault is Fault.ENOSPC else point.number
             self._command += ["-e", f"inject={point.call}:{fault.value}:when={point.number}..{last}"]
 
     async def __aenter__(self) -> Strace:
         self._process = self._start()
 
         async def attached() -> bool:
-            has_ended = self._process.poll() is not None
-            said = self._messages.read_text()
-            assert " attached" in said or not has_ended, said
-            return " attached" in said
+            has_exited = self._process.poll() is not None
+            stderr = self._messages.read_text()
+            assert " attached" in stderr or not has_exited, stderr
+            return " attached" in stderr
 
         await eventually(attached, "strace is attached")
         return self
@@ -171,12 +172,12 @@ class Strace:
         await asyncio.to_thread(self._process.wait)
 
     async def settled(self) -> list[Call]:
-        """What was seen when nothing more comes, or the process has ended."""
-        sizes: deque[int] = deque(maxlen=_QUIET_LOOKS)
+        """Returns the traced calls once no more arrive or the process has exited."""
+        sizes: deque[int] = deque(maxlen=_QUIET_POLLS)
 
         async def is_quiet() -> bool:
             sizes.append(self._output.stat().st_size)
-            return self._process.poll() is not None or sizes.count(sizes[0]) == _QUIET_LOOKS
+            return self._process.poll() is not None or sizes.count(sizes[0]) == _QUIET_POLLS
 
         await eventually(is_quiet, "no more calls")
         with self._output.open(errors="replace") as lines:

@@ -1,9 +1,9 @@
-"""One operation, and a fault at each of its disk calls in turn.
+"""Injects a fault into each disk system call of one operation in turn.
 
-Runs without faults tell which calls there are. Then each of them meets each fault, and one call more
-than was seen, since threads do not always do the same. After each fault the node is started again and must
-hold everything, by itself. The same cluster and the same directories go through all of it, so that what one
-crash leaves behind is there in the next.
+Runs without faults discover the calls. Each fault is then injected into each call, and SIGKILL into one call
+beyond the last, because threads do not always behave the same. After each fault the node is restarted, and
+must recover all data without intervention. The whole sweep uses one cluster and its directories, so that the
+leftovers of one crash are present in the next.
 
 EIO      The node exits with code 5 without acknowledging the write, or retries background work.
 ENOSPC   The node retries. It may exit only after a failed sync or LMDB write, or at startup if a call that
@@ -30,42 +30,42 @@ from tests.cluster.support.harness import Cluster
 from tests.crashpoints.operations import Files, Operation, Scene
 from tests.crashpoints.strace import DELETIONS, SYNCS, WRITES, Call, Fault, Point, Strace
 
-LOOKS = 2
-"""The very first time is not like the others."""
+DISCOVERY_RUNS = 2
+"""The first run makes different calls than later ones."""
 ATTEMPTS = 3
-"""How often a call that was seen before is tried until it is made again."""
+"""How often to run the operation until a discovered call occurs again."""
 _NEED_NO_SPACE_AT_START = {*DELETIONS, "mkdir", "mkdirat", "pwrite64"}
 """The directories exist, and the last record is rewritten in place. `test_full_disk.py` has a real disk."""
 
 
 @dataclass(slots=True)
 class Findings:
-    """What a sweep of one operation met."""
+    """The results of one operation's sweep."""
 
     operation: str
     points: list[Point] = field(default_factory=list)
-    """Seen without faults."""
+    """Discovered without faults."""
     outcomes: dict[tuple[Point, Fault], list[str]] = field(default_factory=dict)
-    """What became of the node, each time a call was hit."""
+    """The node's outcome for each injection."""
     failures: list[str] = field(default_factory=list)
 
     @property
     def missed(self) -> list[str]:
-        """Which calls on which files never met which fault."""
-        met = {(replace(point, number=0), fault) for point, fault in self.outcomes}
+        """The kinds of call into which a fault was never injected."""
+        injected = {(replace(point, number=0), fault) for point, fault in self.outcomes}
         seen = {replace(point, number=0) for point in self.points}
         return [
-            f"{self.operation}: no {kind} met {fault.name}"
+            f"{self.operation}: {fault.name} was never injected into {kind}"
             for kind, fault in itertools.product(sorted(seen), Fault)
-            if (kind, fault) not in met
+            if (kind, fault) not in injected
         ]
 
 
 class Sweep:
-    """A cluster that goes from fault to fault."""
+    """A cluster that undergoes a series of faults."""
 
     def __init__(self, operation: Operation, scene: Scene, directory: Path) -> None:
-        """See `opened`."""
+        """Use `opened`."""
         self.findings = Findings(operation.name)
         self._operation = operation
         self._scene = scene
@@ -75,52 +75,51 @@ class Sweep:
     @classmethod
     @asynccontextmanager
     async def opened(cls, operation: Operation) -> AsyncIterator[Sweep]:
-        """Starts the cluster and has a look at the operation without faults. At the end the victim is
-        stopped and what it holds is verified."""
+        """Starts the cluster and traces the operation without faults. On exit, stops the victim and verifies
+        its data.
+        """
         with tempfile.TemporaryDirectory(prefix="kvraft-crashpoints-") as name:
             directory = Path(name)
             async with Cluster(directory, nodes=operation.nodes, flags=operation.flags) as cluster:
                 victim = (await cluster.followers())[0] if operation.nodes > 1 else cluster.node_ids[0]
                 sweep = cls(operation, Scene(cluster, victim), directory)
-                await sweep._look()
+                await sweep._discover()
                 yield sweep
                 await sweep._verify_stopped()
 
-    async def _look(self) -> None:
+    async def _discover(self) -> None:
         operation, scene = self._operation, self._scene
         points: set[Point] = set()
-        for _ in range(LOOKS):
+        for _ in range(DISCOVERY_RUNS):
             await operation.prepare(scene)
             files = operation.files(scene)
             async with self._strace(itertools.chain(*files.values())) as strace:
                 await operation.perform(scene)
                 points |= points_of(await strace.settled(), files, scene.process_id)
-            assert not scene.has_ended, "the victim ended without a fault"
+            assert not scene.has_exited, "the victim exited without a fault"
         self.findings.points = sorted(points)
 
-    async def meet(self, point: Point, fault: Fault) -> bool:
-        """Whether the call was made, and the fault with it. What goes wrong is among the findings."""
-        said_before = len(self._said())
+    async def inject(self, point: Point, fault: Fault) -> bool:
+        """Returns whether the call occurred and the fault was injected. Failures go to `findings`."""
+        log_start = len(self._log())
         try:
-            outcome = await self._meet(point, fault)
-            assert "Exception in callback" not in self._said()[said_before:], "an error nobody took care of"
+            outcome = await self._inject(point, fault)
+            assert "Exception in callback" not in self._log()[log_start:], "unhandled exception"
         except (AssertionError, TimeoutError) as error:
             outcome = "FAILED"
-            failure = (
-                f"{self._operation.name}, {point}, {fault.name}: {error!r}\n{self._said()[said_before:]}"
-            )
+            failure = f"{self._operation.name}, {point}, {fault.name}: {error!r}\n{self._log()[log_start:]}"
             self.findings.failures.append(failure)
             try:
                 await self._restart()
-            except (AssertionError, TimeoutError) as still:
-                raise AssertionError(f"the sweep cannot go on after {failure}") from still
+            except (AssertionError, TimeoutError) as restart_error:
+                raise AssertionError(f"the sweep cannot continue after {failure}") from restart_error
         if outcome is None:
             return False
         self.findings.outcomes.setdefault((point, fault), []).append(outcome)
         return True
 
-    async def _meet(self, point: Point, fault: Fault) -> str | None:
-        """What became of the node; None if the call was not made."""
+    async def _inject(self, point: Point, fault: Fault) -> str | None:
+        """Returns the node's outcome, or None if the call did not occur."""
         operation, scene = self._operation, self._scene
         await operation.prepare(scene)
         files = operation.files(scene)[point.file]
@@ -133,17 +132,17 @@ class Sweep:
         if not calls:
             await scene.assert_kept()
             return None
-        assert fault is Fault.ENOSPC or not (operation.is_awaited(point) and scene.was_last_acknowledged), (
+        assert fault is Fault.ENOSPC or not (operation.gates_ack(point) and scene.was_last_acknowledged), (
             "a write was acknowledged without this call"
         )
         if code is None:
             await operation.repeat(scene)
             code = await self._exit_code(point, fault)  # a node that stops may need a while to exit
         await self._restart()
-        return "goes on" if code is None else "killed" if code < 0 else f"exit {code}"
+        return "survived" if code is None else "killed" if code < 0 else f"exit {code}"
 
     async def _exit_code(self, point: Point, fault: Fault) -> int | None:
-        """How the node ended; None: it goes on, as it may."""
+        """Returns the node's exit code, or None if it is still running and is allowed to."""
         cluster, victim = self._scene.cluster, self._scene.victim
         allowed = self._operation.exit_codes(point)
         if fault is Fault.KILL:
@@ -151,29 +150,29 @@ class Sweep:
         elif fault is Fault.ENOSPC and point.call in _NEED_NO_SPACE_AT_START and self._has_failed_to_start():
             allowed = frozenset({exit_codes.STORAGE_FAILURE})
         elif fault is Fault.ENOSPC and point.call not in SYNCS and not point.file.endswith("data.mdb"):
-            allowed = frozenset({None})  # it is made again until there is room
+            allowed = frozenset({None})  # the call is retried until space is free
         elif fault is Fault.ENOSPC or point.call in DELETIONS:
-            allowed |= {None}  # of data.mdb, all but the page that says where the newest pages are
-        if None in allowed and not self._scene.has_ended:
+            allowed |= {None}  # in data.mdb, any write except that of the meta page
+        if None in allowed and not self._scene.has_exited:
             return None
         code = await cluster.ended(victim)
-        assert code in allowed, f"the node ended with exit code {code}"
+        assert code in allowed, f"the node exited with code {code}"
         return code
 
     def _has_failed_to_start(self) -> bool:
-        return self._scene.has_ended and "] serving " not in self._said().rpartition("] starting ")[2]
+        return self._scene.has_exited and "] serving " not in self._log().rpartition("] starting ")[2]
 
-    def _said(self) -> str:
+    def _log(self) -> str:
         return self._scene.cluster.log(self._scene.victim)
 
     async def _restart(self) -> None:
         scene = self._scene
-        if not scene.has_ended:
+        if not scene.has_exited:
             await scene.cluster.kill(scene.victim)
         scene.cluster.start(scene.victim)
         await scene.cluster.leader()
         await scene.assert_kept()
-        await scene.assert_tidy()
+        await scene.assert_no_leftovers()
 
     def _strace(self, files: Iterable[Path], *, inject: tuple[Point, Fault] | None = None) -> Strace:
         output = self._directory / f"strace.{next(self._runs)}"
@@ -194,7 +193,7 @@ class Sweep:
 
 
 def points_of(calls: Iterable[Call], files: Files, loop_thread_id: int) -> set[Point]:
-    """Where faults can be put."""
+    """Returns the points at which faults can be injected."""
     names = {path: name for name, paths in files.items() for path in paths}
     counts: Counter[tuple[str, str, int]] = Counter()
     for call in calls:
@@ -208,7 +207,7 @@ def points_of(calls: Iterable[Call], files: Files, loop_thread_id: int) -> set[P
 
 
 def _beyond(points: Iterable[Point]) -> list[Point]:
-    """One call more of each kind than was seen."""
+    """Returns, for each kind of call, the point after the last discovered one."""
     last: dict[tuple[str, str, bool], Point] = {}
     for point in sorted(points):
         kind = (point.file, point.call, point.in_loop)
@@ -218,7 +217,7 @@ def _beyond(points: Iterable[Point]) -> list[Point]:
 
 
 def _from_nth(calls: list[Call], point: Point) -> list[Call]:
-    """The call of the point, and what its thread did after it; empty if it was not reached."""
+    """Returns the point's call and its thread's later calls, or nothing if the point was not reached."""
     counts: Counter[int] = Counter()
     for position, call in enumerate(calls):
         if call.name == point.call:
@@ -229,36 +228,37 @@ def _from_nth(calls: list[Call], point: Point) -> list[Call]:
 
 
 def assert_not_repeated(calls: list[Call], point: Point) -> None:
-    """After a failed write or sync the kernel calls pages clean that never reached the disk: a second one
-    succeeds and means nothing. (LMDB may write back what was there before.)"""
+    """After a failed write or sync, the kernel marks unwritten pages as clean, so a retry succeeds without
+    making them durable. LMDB may still write back the previous contents.
+    """
     failed, *later = _from_nth(calls, point)
-    assert failed.was_made_to_fail, failed
+    assert failed.is_injected, failed
     if failed.name in WRITES | SYNCS:
         useless = SYNCS if point.file.endswith("data.mdb") else WRITES | SYNCS
-        again = [call for call in later if call.name in useless]
-        assert not again, f"after {failed.name} failed: {again}"
+        retries = [call for call in later if call.name in useless]
+        assert not retries, f"after {failed.name} failed: {retries}"
 
 
 async def sweep(operation: Operation) -> Findings:
-    """Every fault at every point, and SIGKILL one further."""
+    """Injects every fault at every point, and SIGKILL one call beyond the last."""
     async with Sweep.opened(operation) as opened:
         points = opened.findings.points
-        await _meet_all(opened, itertools.product(points, Fault))
-        await _meet_all(opened, ((point, Fault.KILL) for point in _beyond(points)), attempts=1)
+        await _inject_all(opened, itertools.product(points, Fault))
+        await _inject_all(opened, ((point, Fault.KILL) for point in _beyond(points)), attempts=1)
     return opened.findings
 
 
 async def sample(operation: Operation, size: int) -> Findings:
-    """Up to `size` points from first to last, the faults in turn."""
+    """Injects faults in rotation at up to `size` evenly spaced points."""
     async with Sweep.opened(operation) as opened:
         points = [point for point in opened.findings.points if point.number == 1]
         chosen = [points[number * len(points) // size] for number in range(size)]
-        await _meet_all(opened, zip(chosen, itertools.cycle(Fault), strict=False))
+        await _inject_all(opened, zip(chosen, itertools.cycle(Fault), strict=False))
     return opened.findings
 
 
-async def _meet_all(sweep: Sweep, faults: Iterable[tuple[Point, Fault]], attempts: int = ATTEMPTS) -> None:
+async def _inject_all(sweep: Sweep, faults: Iterable[tuple[Point, Fault]], attempts: int = ATTEMPTS) -> None:
     for point, fault in faults:
         for _ in range(attempts):
-            if await sweep.meet(point, fault):
+            if await sweep.inject(point, fault):
                 break

@@ -1,4 +1,4 @@
-"""A part of `make crashpoints`: every fault at the commit, and a sample of the rest."""
+"""A subset of `make crashpoints`: every fault in a commit, and a sample for the other operations."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def test_backup_and_node_survive_enospc_at_every_page_write_of_the_undo_file() -
         async with Sweep.opened(LongRead()) as opened:
             for point in opened.findings.points:
                 if point.call == "pwrite64":  # these include the meta page
-                    await opened.meet(point, Fault.ENOSPC)
+                    await opened.inject(point, Fault.ENOSPC)
         return opened.findings
 
     findings = asyncio.run(run())
@@ -38,4 +38,4 @@ def test_backup_and_node_survive_enospc_at_every_page_write_of_the_undo_file() -
 def test_operations_survive_faults_at_sampled_disk_calls(operation: Operation) -> None:
     findings = asyncio.run(sample(operation, SAMPLE))
     assert findings.failures == []
-    assert {fault for _, fault in findings.outcomes} == set(Fault), "not every fault was met"
+    assert {fault for _, fault in findings.outcomes} == set(Fault), "not every fault was injected"

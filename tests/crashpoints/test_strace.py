@@ -1,4 +1,4 @@
-"""What strace prints, read: the points that a sweep goes over, and the invariants it looks for in them."""
+"""Tests the parsing of strace output, the crash points derived from it, and the check for unsafe retries."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_interleaved_syscalls_are_parsed_in_start_order() -> None:
         (11, "rename"),
         (11, "pwrite64"),
     ]
-    assert [call.was_made_to_fail for call in calls] == [False, True, False, False]
+    assert [call.is_injected for call in calls] == [False, True, False, False]
     assert calls[2].path == Path("/data/log/spare.tmp")
 
 
@@ -47,7 +47,7 @@ def test_crash_points_are_counted_per_thread_syscall_and_file() -> None:
 
 def test_strace_line_without_a_thread_id_is_parsed() -> None:
     (call,) = parse(['rmdir("/data/state/00000001") = -1 EIO (Input/output error) (INJECTED)\n'])
-    assert (call.thread_id, call.name, call.was_made_to_fail) == (0, "rmdir", True)
+    assert (call.thread_id, call.name, call.is_injected) == (0, "rmdir", True)
 
 
 def test_identical_calls_of_worker_threads_share_crash_points() -> None:
@@ -58,13 +58,13 @@ def test_identical_calls_of_worker_threads_share_crash_points() -> None:
     }
 
 
-def test_a_sync_after_a_failed_one_is_found() -> None:
+def test_retry_of_a_failed_sync_is_detected() -> None:
     failed = Call(11, "fdatasync", "7</data/log/1.log>) = -1 EIO (Input/output error) (INJECTED)")
-    again = Call(11, "fdatasync", "7</data/log/1.log>) = 0")
-    others = Call(12, "fdatasync", "7</data/log/1.log>) = 0")
-    assert_not_repeated([failed, others], Point("segment", "fdatasync", 1, in_loop=False))
+    retry = Call(11, "fdatasync", "7</data/log/1.log>) = 0")
+    other_thread = Call(12, "fdatasync", "7</data/log/1.log>) = 0")
+    assert_not_repeated([failed, other_thread], Point("segment", "fdatasync", 1, in_loop=False))
     with pytest.raises(AssertionError, match="after fdatasync failed"):
-        assert_not_repeated([failed, again], Point("segment", "fdatasync", 1, in_loop=False))
+        assert_not_repeated([failed, retry], Point("segment", "fdatasync", 1, in_loop=False))
 
 
 def test_lmdb_may_write_back_its_old_root_and_nothing_more() -> None:
