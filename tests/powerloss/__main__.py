@@ -6,5 +6,5 @@ import sys
 
 from tests.powerloss.long_form import main
 
-if __name__ == "__main__":  # not in the processes that it starts
+if __name__ == "__main__":  # not in the worker processes
     sys.exit(main())

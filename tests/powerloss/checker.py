@@ -1,8 +1,8 @@
-"""Cuts the power at every moment of a recording that matters, lets the node start on what may be left, and
-compares with what was acknowledged by then.
+"""Simulates a power cut at each relevant moment of a recording, starts the node on the possible disk images,
+and compares the result with what had been acknowledged.
 
-Moments that matter: right before something becomes durable, and the end. The disks that are possible at any
-other moment are possible at the next one of these as well, where no less has been promised.
+The relevant moments are just before each sync completes, and the end. An image that is possible at any other
+moment is also possible at the next relevant one, when at least as much has been acknowledged.
 """
 
 from __future__ import annotations
@@ -21,22 +21,22 @@ from kvraft.raft.types import HardState, Term
 from kvraft.storage.interfaces import Identity
 from tests.powerloss.cuts import QUICK, Cut, Cuts, Effort
 from tests.powerloss.disk import Disk, Image
-from tests.powerloss.events import Answer, Event, Sync, WriteSync
+from tests.powerloss.events import Ack, Event, Sync, WriteSync
 from tests.powerloss.nodes import SEGMENT_BYTES, rows_at
 from tests.powerloss.recovery import Model, Recovered, Refused, recover
 
 LOST, REFUSED, WRONG, RECOVERED = "lost", "refused", "wrong", "recovered"
 BAD = frozenset({LOST, REFUSED, WRONG})
-"""A power cut is no reason to refuse to start either: nothing is damaged."""
+"""A refusal to start is a failure too, because a power cut corrupts nothing."""
 FINDINGS_MAX = 10
 _NEW = HardState(Term(0), None)
 MEMORY = Path("/dev/shm") if os.path.isdir("/dev/shm") else None
-"""Where disks are best laid out; None: where temporary files are."""
+"""A directory in memory for disk images, or None for the default temporary directory."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recording:
-    """A node's life: what reached its disk and when, and what was promised on its behalf."""
+    """One node's disk events and the acknowledgements that depend on them, in order."""
 
     name: str
     identity: Identity
@@ -44,12 +44,11 @@ class Recording:
     history: Sequence[tuple[bytes, bytes]]
     """The (key, value) put at each revision from 1 on."""
     before: Sequence[Event] = ()
-    """What was on the disk, durably, and had been promised, before the power can fail."""
+    """Durable contents and acknowledgements from before the first possible power cut."""
     needed_after: int = 0
-    """Writes of later revisions could not be acknowledged without this node: all others that were up were
-    needed too. So it holds them."""
+    """After this revision, every quorum included this node, so it must hold all acknowledged writes."""
     votes: bool = True
-    """Likewise elections: it voted for whoever led."""
+    """Whether every election needed this node, so that it must have voted for the leader."""
     model: Model | None = None
     """Replaces `history`."""
 
@@ -62,45 +61,45 @@ class Promise:
     term: int = 0
     leader: int = 0
 
-    def keep(self, answer: Answer) -> None:
-        self.revision = max(self.revision, answer.revision)
-        if answer.term > self.term:
-            self.term, self.leader = answer.term, answer.leader
+    def record(self, ack: Ack) -> None:
+        self.revision = max(self.revision, ack.revision)
+        if ack.term > self.term:
+            self.term, self.leader = ack.term, ack.leader
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """What became of a disk, whatever was promised."""
+    """The result of recovering one image, independent of what was acknowledged."""
 
     verdict: str
-    what: str
-    """What is wrong; empty if nothing is."""
+    problem: str
+    """Empty if the recovery was correct."""
     revision: int = 0
     hard_state: HardState = _NEW
     is_torn: bool = False
-    """An unfinished record was cut off the log."""
+    """Whether an incomplete record was truncated from the log."""
     is_replayed: bool = False
     """The log had entries that the state did not have."""
 
 
 @dataclass(slots=True)
 class Report:
-    """What came out."""
+    """The results of checking one recording."""
 
     name: str
     moments: int = 0
     acknowledged: int = 0
     images: Counter[str] = field(default_factory=Counter)
-    """By the kind of loss."""
+    """The number of images, by kind of loss."""
     opened: int = 0
-    """Different ones."""
+    """The number of distinct images."""
     torn_tails: int = 0
-    """Of these, how many had an unfinished record cut off."""
+    """The distinct images in which an incomplete record was truncated."""
     replayed: int = 0
-    """Of these, how many had entries in the log that the state did not have."""
+    """The distinct images whose log had entries that the state did not have."""
     verdicts: Counter[str] = field(default_factory=Counter)
     findings: list[str] = field(default_factory=list)
-    """What should not be, with what is needed to see it again: the first `FINDINGS_MAX`."""
+    """The first `FINDINGS_MAX` failures, each with the details to reproduce it."""
 
 
 def check(
@@ -111,8 +110,9 @@ def check(
     effort: Effort,
     stop_at: frozenset[str] = BAD,
 ) -> Report:
-    """Ends early after the first moment with a verdict of `stop_at`. `scratch` is an empty directory for the
-    disks, best in memory; those of findings stay there."""
+    """Stops after the first moment with a verdict in `stop_at`. `scratch` is an empty directory for the
+    images, preferably in memory. The images of failures are left there.
+    """
     checker = _Checker(recording, scratch, seed, effort)
     for moment in checker.moments():
         checker.cut_power(moment)
@@ -122,8 +122,9 @@ def check(
 
 
 def interrupted(recording: Recording, scratch: Path, *, seed: int) -> tuple[Image, Promise, int]:
-    """A disk after a power cut in the second half of a recording, with a torn record at the end of the log
-    and a state that lags behind; what had been promised; and the revision at which a node starts on it."""
+    """Finds a power cut in the second half of a recording that leaves a torn log record and a lagging state.
+    Returns its image, what had been acknowledged, and the revision that a node recovers from it.
+    """
     checker = _Checker(recording, scratch, seed, QUICK)
     for moment in checker.moments():
         if 2 * moment < recording.events[-1].moment:
@@ -146,39 +147,39 @@ class _Checker:
         self._outcomes: dict[bytes, Outcome] = {}
 
     def moments(self) -> Iterator[int]:
-        """The moments that matter, one by one; disk and promise are then as they are at that moment."""
+        """Yields each relevant moment, after advancing the disk and the promise to it."""
         for event in self._recording.before:
-            self._take(event)
+            self._apply(event)
         for event in self._recording.events:
             if isinstance(event, Sync | WriteSync):
                 yield event.moment
-            self._take(event)
+            self._apply(event)
         yield self._recording.events[-1].moment + 1
 
     def cut_power(self, moment: int) -> None:
-        """At this moment, the present one."""
+        """Checks the images of the current moment."""
         self.report.moments += 1
         for cut, image, outcome in self.outcomes(moment):
             self.report.images[cut.kind] += 1
-            verdict, what = self._judge(outcome)
+            verdict, problem = self._judge(outcome)
             self.report.verdicts[verdict] += 1
-            if what and len(self.report.findings) < FINDINGS_MAX:
+            if problem and len(self.report.findings) < FINDINGS_MAX:
                 kept = self._scratch / f"found{len(self.report.findings)}"
-                lay_out(image, kept)
-                self.report.findings.append(self._found(verdict, what, moment, cut, kept))
+                write_image(image, kept)
+                self.report.findings.append(self._describe(verdict, problem, moment, cut, kept))
 
     def outcomes(self, moment: int) -> Iterator[tuple[Cut, Image, Outcome]]:
-        """What the disks that are tried come to."""
-        chance = random.Random(f"{self._seed} {moment}")
-        for cut in Cuts(self._disk, chance).chosen(self._effort):
+        """Yields each selected image with the outcome of its recovery."""
+        rng = random.Random(f"{self._seed} {moment}")
+        for cut in Cuts(self._disk, rng).chosen(self._effort):
             image = self._disk.image(cut.chosen)
             yield cut, image, self._outcome(image)
 
-    def _take(self, event: Event) -> None:
-        if isinstance(event, Answer) and event.revision > self._recording.needed_after:
-            self.promise.keep(event)
+    def _apply(self, event: Event) -> None:
+        if isinstance(event, Ack) and event.revision > self._recording.needed_after:
+            self.promise.record(event)
             self.report.acknowledged += 1
-        self._disk.take(event)
+        self._disk.apply(event)
 
     def _outcome(self, image: Image) -> Outcome:
         digest = xxh3_128_digest(
@@ -189,7 +190,7 @@ class _Checker:
         )
         if digest not in self._outcomes:
             directory = self._scratch / "image"
-            lay_out(image, directory)
+            write_image(image, directory)
             found = recover(
                 directory / "data", self._recording.identity, SEGMENT_BYTES, self._recording.model
             )
@@ -202,20 +203,20 @@ class _Checker:
 
     def _outcome_of(self, found: Recovered | Refused) -> Outcome:
         if isinstance(found, Refused):
-            return Outcome(verdict=REFUSED, what=found.error)
+            return Outcome(verdict=REFUSED, problem=found.error)
         history = self._recording.history
-        what = found.problem
+        problem = found.problem
         if not self._recording.model and (
             found.revision > len(history) or found.rows != rows_at(history, found.revision)
         ):
-            what = f"the rows at revision {found.revision} are not those that were put"
-        elif not found.digest_holds:
-            what = "the digest of the state is not that of its rows"
+            problem = f"the rows at revision {found.revision} differ from those that were put"
+        elif not found.digest_matches:
+            problem = "the state's digest does not match its rows"
         elif found.puts != (kept := _puts_of(history, found)):
-            what = f"the history has {len(found.puts)} puts, not the {len(kept)} that it should have"
+            problem = f"the history has {len(found.puts)} puts, expected {len(kept)}"
         return Outcome(
-            verdict=WRONG if what else RECOVERED,
-            what=what,
+            verdict=WRONG if problem else RECOVERED,
+            problem=problem,
             revision=found.revision,
             hard_state=found.hard_state,
             is_torn=found.torn_bytes > 0,
@@ -223,10 +224,10 @@ class _Checker:
         )
 
     def _judge(self, outcome: Outcome) -> tuple[str, str]:
-        """The verdict, and what is wrong if something is."""
+        """Returns the verdict and a description of the problem, if any."""
         promise, hard_state = self.promise, outcome.hard_state
         if outcome.verdict != RECOVERED:
-            return outcome.verdict, outcome.what
+            return outcome.verdict, outcome.problem
         if outcome.revision < promise.revision:
             return LOST, f"the state ends at revision {outcome.revision}, {promise.revision} was acknowledged"
         if hard_state.term < promise.term:
@@ -236,21 +237,22 @@ class _Checker:
             return LOST, f"{hard_state}, but it had voted for {promise.leader}"
         return RECOVERED, ""
 
-    def _found(self, verdict: str, what: str, moment: int, cut: Cut, kept: Path) -> str:
+    def _describe(self, verdict: str, problem: str, moment: int, cut: Cut, kept: Path) -> str:
         return (
-            f"{self._recording.name}: {verdict}: {what} [power cut at line {moment // 2 + 1} of the strace, "
+            f"{self._recording.name}: {verdict}: {problem} "
+            f"[power cut at line {moment // 2 + 1} of the strace, "
             f"{cut.kind}: {cut.chosen}; the disk is in {kept}]"
         )
 
 
 def _puts_of(history: Sequence[tuple[bytes, bytes]], found: Recovered) -> list[tuple[int, bytes, bytes]]:
-    """What a history has that begins where this one does. It may begin late, but not behind its end."""
+    """Returns the puts expected in the recovered history, from its first revision to the state's revision."""
     first = found.puts[0][0] if found.puts else found.revision + 1
     return [(number, *put) for number, put in enumerate(history[: found.revision], 1) if number >= first]
 
 
-def lay_out(image: Image, directory: Path) -> None:
-    """Makes a real directory of an image."""
+def write_image(image: Image, directory: Path) -> None:
+    """Writes an image to a real directory."""
     directory.mkdir(mode=0o700)
     for path, contents in sorted(image.items()):
         if contents is None:

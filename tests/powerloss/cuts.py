@@ -1,5 +1,6 @@
-"""Which of the possible disks of a moment are tried: nothing beyond what is durable, everything, all of them
-where they are few, else seeded random ones; and some with a torn page each."""
+"""Selects the disk images to try at one moment: the one with no unsynced change, the one with all of them,
+every combination if there are few or else a seeded sample, and some with one torn page.
+"""
 
 from __future__ import annotations
 
@@ -16,40 +17,40 @@ _LIKELIHOODS = (0.0, 0.1, 0.5, 0.9, 1.0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Effort:
-    """How many disks are tried at each moment."""
+    """How many images to try at each moment."""
 
-    few: int
-    """So many possible ones, torn pages apart, are all tried: 64 are six changes in any combination."""
+    exhaustive: int
+    """Up to this many images, not counting torn pages, all are tried. 64 covers 6 independent changes."""
     random: int
-    """Else so many random ones."""
+    """The size of the random sample if there are more."""
     torn: int
-    """And so many with a torn page each."""
+    """The number of additional images with one torn page each."""
 
 
-QUICK = Effort(few=8, random=2, torn=1)
-THOROUGH = Effort(few=64, random=40, torn=16)
+QUICK = Effort(exhaustive=8, random=2, torn=1)
+THOROUGH = Effort(exhaustive=64, random=40, torn=16)
 
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """One of the possible disks, and what kind of loss it is."""
+    """One possible image, and its kind of loss."""
 
     kind: str
     chosen: Chosen
 
 
 class Cuts:
-    """The possible disks of one moment."""
+    """The possible images at one moment."""
 
-    def __init__(self, disk: Disk, chance: random.Random) -> None:
+    def __init__(self, disk: Disk, rng: random.Random) -> None:
         files, directories = disk.reachable()
-        self._chance = chance
+        self._rng = rng
         self._pages: dict[int, dict[int, int]] = {
             inode: {number: len(pieces) for number, pieces in disk.files[inode].pages.items()}
             for inode in sorted(files)
             if disk.files[inode].pages
         }
-        """File -> page -> its changes that are not durable."""
+        """The number of unsynced changes, by file and page."""
         self._sizes = {
             inode: len(disk.files[inode].sizes) for inode in sorted(files) if disk.files[inode].sizes
         }
@@ -65,19 +66,19 @@ class Cuts:
 
     @property
     def possible(self) -> int:
-        """How many disks there are, torn pages apart."""
+        """The number of possible images, not counting torn pages."""
         return prod(count + 1 for count in self._counts())
 
     def chosen(self, effort: Effort) -> Iterator[Cut]:
-        """Those to try."""
+        """Yields the cuts to try."""
         yield Cut("nothing unsynced", Chosen(names=self._names_in_order[0]))
         if self.possible > 1:
             yield Cut(
                 "everything unsynced",
                 Chosen(pages=self._page_counts, sizes=self._sizes, names=self._names),
             )
-            if self.possible <= effort.few:
-                yield from map(self._described, self._every())
+            if self.possible <= effort.exhaustive:
+                yield from map(self._described, self._all_choices())
             else:
                 for _ in range(effort.random):
                     yield self._described(self._random())
@@ -88,7 +89,7 @@ class Cuts:
     def _counts(self) -> list[int]:
         return [*self._page_counts.values(), *self._sizes.values(), *self._names.values()]
 
-    def _every(self) -> Iterator[Chosen]:
+    def _all_choices(self) -> Iterator[Chosen]:
         for versions in product(*(range(count + 1) for count in self._counts())):
             rest = iter(versions)
             yield Chosen(
@@ -98,33 +99,33 @@ class Cuts:
             )
 
     def _random(self) -> Chosen:
-        chance = self._chance
+        rng = self._rng
         pages: dict[tuple[int, int], int | TornPage] = {}
         for inode, counts in self._pages.items():
-            # A file that is hardly or almost wholly written is likelier to be told wrong than one at random.
-            likelihood = chance.choice(_LIKELIHOODS)
+            # A nearly empty or nearly complete file is more likely to be misread than a uniformly random one.
+            likelihood = rng.choice(_LIKELIHOODS)
             for number, count in counts.items():
-                pages[inode, number] = chance.randint(1, count) if chance.random() < likelihood else 0
+                pages[inode, number] = rng.randint(1, count) if rng.random() < likelihood else 0
         return Chosen(
             pages=pages,
-            sizes={inode: chance.randint(0, count) for inode, count in self._sizes.items()},
-            names=chance.choice(self._names_in_order)
-            if chance.random() < 0.5
-            else {number: chance.randint(0, count) for number, count in self._names.items()},
+            sizes={inode: rng.randint(0, count) for inode, count in self._sizes.items()},
+            names=rng.choice(self._names_in_order)
+            if rng.random() < 0.5
+            else {number: rng.randint(0, count) for number, count in self._names.items()},
         )
 
     def _torn(self) -> Cut:
-        chance = self._chance
+        rng = self._rng
         chosen = self._random()
-        inode = chance.choice(list(self._pages))
-        number = chance.choice(list(self._pages[inode]))
-        old, new = sorted(chance.sample(range(self._pages[inode][number] + 1), 2))
-        some = chance.randint(1, (1 << SECTORS) - 2)
-        # A transfer that simply stopped is the likeliest of all.
-        first = (1 << chance.randint(1, SECTORS - 1)) - 1
-        torn = TornPage(old, new, chance.choice((some, first)))
+        inode = rng.choice(list(self._pages))
+        number = rng.choice(list(self._pages[inode]))
+        old, new = sorted(rng.sample(range(self._pages[inode][number] + 1), 2))
+        scattered = rng.randint(1, (1 << SECTORS) - 2)
+        # The most likely tear is a transfer that stopped partway.
+        first = (1 << rng.randint(1, SECTORS - 1)) - 1
+        torn = TornPage(old, new, rng.choice((scattered, first)))
         sizes = dict(chosen.sizes)
-        if inode in self._sizes and chance.random() < 0.8:
+        if inode in self._sizes and rng.random() < 0.8:
             sizes[inode] = self._sizes[inode]
         return Cut(
             "torn page",
@@ -132,7 +133,7 @@ class Cuts:
         )
 
     def _described(self, chosen: Chosen) -> Cut:
-        """The kind names what is missing."""
+        """Labels a cut with the kinds of change that are missing."""
         missing = []
         if any(chosen.pages[key] != count for key, count in self._page_counts.items()):
             missing.append("page")

@@ -1,29 +1,28 @@
-"""What a power cut may leave of what was written: a model of a disk under a file system.
+"""A model of what a file system and its disk may retain after a power cut.
 
 Sources: Pillai et al., "All File Systems Are Not Created Equal" (OSDI 2014; ALICE), whose abstract
-persistence model says which system calls may reach the disk apart and in another order; POSIX.1-2017, fsync,
+persistence model defines which system calls may persist partially or out of order; POSIX.1-2017, fsync,
 fdatasync and "synchronized I/O data integrity completion" (3.384); Linux, pwritev2(2), RWF_DSYNC.
 
-1. *Pages.* A write changes pages of 4096 bytes in the cache, and each page reaches the disk by itself, at
-   any time after its write began, in any order, or never. What reaches it is the page as it was at some
-   moment, so of several writes to one page a later one never comes without those before.
-2. *Sectors.* The transfer of a page may be cut between any two sectors of 512 bytes, in any order; a sector
-   is old or new, never a mixture.
-3. *Sizes.* A new size of a file reaches the disk by itself. Bytes beyond the size that did are not there;
-   bytes within it that did not are zero.
-4. *Names.* Creating, renaming and removing names are atomic, each by itself. Those of one directory reach the
-   disk in their order. Those of different ones: in their order too, as with the journal of ext4 or XFS, or
-   independently of each other; both are tried.
-5. *fsync, fdatasync* of a file: its pages and its size, as far as their writes had ended before it began,
-   are on the disk when it ends. Its name is not: that takes an fsync of the directory, which does for names
-   what the former does for pages. (ext4 gives more: any fsync commits its whole journal. Nobody should need
-   that.)
-6. *O_DSYNC, RWF_DSYNC:* the pages of this write and the size it needs are on the disk when it ends, others
-   of the file are not.
-7. What a system call does may be on the disk as soon as it has begun.
+1. *Pages.* A write changes 4096-byte pages in the cache. Each page persists independently: at any time after
+   its write began, in any order, or never. The persisted page is a version that existed in the cache, so a
+   later write to a page never persists without the earlier ones.
+2. *Sectors.* A page write may be interrupted between 512-byte sectors, which persist in any order. Each
+   sector is entirely old or entirely new.
+3. *Sizes.* A file's size persists independently of its data. Bytes beyond the persisted size are absent, and
+   unpersisted bytes within it are zero.
+4. *Names.* Each creation, rename and removal of a directory entry is atomic. Changes to one directory persist
+   in order. Changes to different directories persist either in order, as with the journal of ext4 or XFS, or
+   independently; both are tried.
+5. *fsync, fdatasync* of a file: on completion, the pages and size from all writes that ended before it began
+   are durable. The file's name is not. That requires an fsync of the directory, which gives the same
+   guarantee for its entries. (On ext4, any fsync commits the whole journal, but no code should rely on it.)
+6. *O_DSYNC, RWF_DSYNC:* on completion, this write's pages and the size that it needs are durable. The file's
+   other pages are not.
+7. The effect of a system call may persist as soon as the call has begun.
 
-Not modelled: disks that lie about flushes, bytes that rot, metadata that was torn (journals have checksums),
-stale blocks of other files showing up (data=writeback).
+Not modeled: disks that ignore flushes, bit rot, torn metadata (journals have checksums), and exposure of
+other files' stale blocks (data=writeback).
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from dataclasses import dataclass, field
 
 from tests.powerloss.events import (
     ROOT,
-    Answer,
+    Ack,
     Event,
     Link,
     Name,
@@ -51,7 +50,7 @@ SECTOR_BYTES = 512
 SECTORS = PAGE_BYTES // SECTOR_BYTES
 
 Image = dict[str, bytes | None]
-"""Path -> contents; None: a directory."""
+"""Contents by path; None for a directory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,16 +66,16 @@ class Piece:
 
 @dataclass(slots=True)
 class File:
-    """A file: what is durable, and what may be there on top of it."""
+    """A file's durable contents and its unsynced changes."""
 
     content: bytearray = field(default_factory=bytearray)
     """The durable pages."""
     size: int = 0
     """The durable size."""
     pages: dict[int, list[Piece]] = field(default_factory=dict)
-    """Of each page with changes that are not durable, these in their order."""
+    """The unsynced changes of each page, in order."""
     sizes: list[tuple[int, int, int]] = field(default_factory=list)
-    """(moment, ended, size) of each change of the size that is not durable."""
+    """(moment, ended, size) of each unsynced size change."""
 
     @property
     def latest_size(self) -> int:
@@ -111,21 +110,21 @@ class File:
             self.sizes.append((resize.moment, resize.ended, resize.size))
 
     def sync(self, began: int) -> None:
-        """Everything that had ended before `began` is durable."""
+        """Makes all changes durable that ended before `began`."""
         for number in list(self.pages):
             covered = _covered([piece.ended for piece in self.pages[number]], began)
             self._settle_page(number, covered)
         self._settle_size(_covered([ended for _, ended, _ in self.sizes], began))
 
     def sync_write(self, moment: int) -> None:
-        """The write of this moment is durable."""
+        """Makes the write that began at this moment durable."""
         for number, pieces in list(self.pages.items()):
             if any(piece.moment == moment for piece in pieces):
                 self._settle_page(number, sum(piece.moment <= moment for piece in pieces))
         self._settle_size(sum(each[0] <= moment for each in self.sizes))
 
     def page(self, number: int, version: int) -> bytes:
-        """The page after its first `version` changes that are not durable."""
+        """The page after its first `version` unsynced changes."""
         start = number * PAGE_BYTES
         page = self.content[start : start + PAGE_BYTES]
         page.extend(bytes(PAGE_BYTES - len(page)))
@@ -150,7 +149,7 @@ class File:
 
 @dataclass(slots=True)
 class Directory:
-    """A directory: the durable names, and the changes that may have happened to them."""
+    """A directory's durable entries and its unsynced changes."""
 
     names: dict[str, int] = field(default_factory=dict)
     changes: list[Name] = field(default_factory=list)
@@ -171,36 +170,36 @@ class Directory:
 
 @dataclass(frozen=True, slots=True)
 class TornPage:
-    """A page of which some sectors are of one version, the others of another."""
+    """A page that mixes the sectors of two versions."""
 
     old: int
     new: int
     new_sectors: int
-    """Bit i: sector i is the new one."""
+    """Bit i is set if sector i has the new version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chosen:
-    """Which of the possible disks it is; what is not mentioned is as it is durable."""
+    """Selects one possible image. Anything not listed has only its durable contents."""
 
     pages: Mapping[tuple[int, int], int | TornPage] = field(default_factory=dict)
-    """(file, number of the page) -> how many of its changes are there."""
+    """The number of persisted changes, by file and page number."""
     sizes: Mapping[int, int] = field(default_factory=dict)
-    """File -> how many changes of its size."""
+    """The number of persisted size changes, by file."""
     names: Mapping[int, int] = field(default_factory=dict)
-    """Directory -> how many changes of its names."""
+    """The number of persisted entry changes, by directory."""
 
 
 class Disk:
-    """All the disks that a power cut could leave at one moment."""
+    """The set of images that a power cut could leave at one moment."""
 
     def __init__(self) -> None:
         self.files: defaultdict[int, File] = defaultdict(File)
         self.directories: defaultdict[int, Directory] = defaultdict(Directory, {ROOT: Directory()})
         self._durable_names_until = -1
 
-    def take(self, event: Event) -> None:
-        """The next event."""
+    def apply(self, event: Event) -> None:
+        """Advances the model by one event."""
         match event:
             case Write():
                 self.files[event.file].write(event)
@@ -218,11 +217,11 @@ class Disk:
                 self._sync_directory(self.directories[event.inode], event.began)
             case Sync():
                 self.files[event.inode].sync(event.began)
-            case Answer():
+            case Ack():
                 pass
 
     def reachable(self) -> tuple[set[int], set[int]]:
-        """The files and the directories that one of the possible disks has a name for."""
+        """Returns the files and directories that have a name in at least one possible image."""
         files: set[int] = set()
         directories: set[int] = set()
         waiting = {ROOT}
@@ -239,7 +238,7 @@ class Disk:
         return files, directories
 
     def names_in_order(self, directories: Iterable[int]) -> list[Mapping[int, int]]:
-        """Every choice of names that keeps the order across directories: first the least that is durable."""
+        """Returns every choice of names that keeps the order across directories, the minimal one first."""
         changes = sorted(
             (change.moment, number) for number in directories for change in self.directories[number].changes
         )
@@ -252,7 +251,7 @@ class Disk:
         return [*choices, counts]
 
     def image(self, chosen: Chosen) -> Image:
-        """One of the possible disks."""
+        """Builds the selected image."""
         image: Image = {}
         waiting = [("", ROOT)]
         while waiting:
@@ -293,7 +292,7 @@ class Disk:
 
 
 def _covered(ends: list[int], began: int) -> int:
-    """How many of the first calls had ended when a sync began."""
+    """Returns the number of leading calls that had ended when a sync began."""
     return next((count for count, ended in enumerate(ends) if ended > began), len(ends))
 
 

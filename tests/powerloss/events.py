@@ -1,8 +1,9 @@
-"""What happened to a node's data directory, and what the node promised, in one order.
+"""The changes to a node's data directory and its acknowledgements, in a single order.
 
-An effect stands where its system call began: from then on it may be on the disk. A sync stands where its call
-ended: from then on what it covers is on the disk. An answer stands where it began to leave.
-Inodes are numbers, so that a file keeps its identity through renames.
+A moment is a position in the trace. An effect is placed where its system call began, because it may be on
+disk from then on. A sync is placed where its call ended, because what it covers is durable from then on. An
+acknowledgement is placed where its sending began. Files are identified by inode number, which survives
+renames.
 """
 
 from __future__ import annotations
@@ -10,12 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 ROOT = 0
-"""The directory that holds the data directory. Durable, and empty in the beginning."""
+"""The parent of the data directory. It is durable, and initially empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Write:
-    """Bytes into a file."""
+    """A write to a file."""
 
     moment: int
     ended: int
@@ -36,7 +37,7 @@ class Resize:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """A name for a new file or directory."""
+    """A directory entry for a new file or directory."""
 
     moment: int
     ended: int
@@ -48,7 +49,7 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unlink:
-    """A name goes: unlink, rmdir."""
+    """The removal of a directory entry: unlink, rmdir."""
 
     moment: int
     ended: int
@@ -58,7 +59,7 @@ class Unlink:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rename:
-    """A name replaces another one of its directory, in one step."""
+    """An atomic rename within one directory, which replaces any existing target."""
 
     moment: int
     ended: int
@@ -69,7 +70,7 @@ class Rename:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sync:
-    """fsync or fdatasync of a file or directory: covers what had ended before it began."""
+    """fsync or fdatasync of a file or directory. It covers the changes that ended before it began."""
 
     moment: int
     began: int
@@ -78,7 +79,7 @@ class Sync:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteSync:
-    """The end of a `Write` with O_DSYNC or RWF_DSYNC: durable itself, others are not."""
+    """The end of a `Write` with O_DSYNC or RWF_DSYNC, which makes only that write durable."""
 
     moment: int
     written: int
@@ -87,8 +88,8 @@ class WriteSync:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
-    """A write was acknowledged to a client, by whichever node."""
+class Ack:
+    """Any node's acknowledgement of a write to a client."""
 
     moment: int
     revision: int
@@ -98,4 +99,4 @@ class Answer:
 
 Name = Link | Unlink | Rename
 Effect = Write | Resize | Name
-Event = Effect | Sync | WriteSync | Answer
+Event = Effect | Sync | WriteSync | Ack

@@ -1,4 +1,4 @@
-"""Runs every scenario and every mutant, and prints the results.
+"""Runs every scenario except `long_read`, and every mutant, and prints the results.
 
 Above 64 disk images for a cut, it tries a sample that includes both extremes. The complete recording must
 reproduce the real directory byte for byte. Mutants omit a write, a sync or the wait for it, and each must be
@@ -28,7 +28,7 @@ _MISSING = ("page", "size", "name")
 
 
 def main() -> int:
-    """0: nothing was lost, wrong or refused, and every careless node was found out."""
+    """Returns 0 if no image was lost, wrong or refused, and every mutant was detected."""
     if (reason := strace.why_not()) is not None:
         print(f"power loss cannot be tested: {reason}", file=sys.stderr)
         return 1
@@ -46,8 +46,8 @@ def main() -> int:
         print("\n".join(("", *findings)), flush=True)
         by_name = {recording.name: recording for recording in recordings}
         missed = 0
-        hunts = [(number, by_name[mutant.recording]) for number, mutant in enumerate(MUTANTS)]
-        for mutant, report in zip(MUTANTS, pool.imap(_hunt, hunts), strict=True):
+        mutant_jobs = [(number, by_name[mutant.recording]) for number, mutant in enumerate(MUTANTS)]
+        for mutant, report in zip(MUTANTS, pool.imap(_check_mutant, mutant_jobs), strict=True):
             found = report.verdicts[mutant.verdict] > 0
             missed += not found
             outcome = f"{mutant.verdict} after {report.opened} disks" if found else "NOT FOUND"
@@ -76,14 +76,12 @@ def _check(job: tuple[Recording, int]) -> Report:
     return report
 
 
-def _hunt(job: tuple[int, Recording]) -> Report:
+def _check_mutant(job: tuple[int, Recording]) -> Report:
     number, recording = job
     mutant = MUTANTS[number]
-    careless = mutated(recording, mutant)
+    faulty = mutated(recording, mutant)
     with tempfile.TemporaryDirectory(dir=MEMORY) as scratch:
-        return check(
-            careless, Path(scratch), seed=SEEDS[0], effort=QUICK, stop_at=frozenset({mutant.verdict})
-        )
+        return check(faulty, Path(scratch), seed=SEEDS[0], effort=QUICK, stop_at=frozenset({mutant.verdict}))
 
 
 _HEAD = (

@@ -1,5 +1,6 @@
-"""Recordings of a node that is less careful than ours: a sync, or a wait for one, is taken out. Each must be
-found; a check that cannot fail proves nothing."""
+"""Mutates a recording by removing a sync or the wait for one. Each mutant must be detected, which shows that
+the check can fail.
+"""
 
 from __future__ import annotations
 
@@ -7,32 +8,32 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tests.powerloss.checker import LOST, REFUSED, Recording
-from tests.powerloss.events import Answer, Event, Link, Rename, Sync, Unlink, WriteSync
+from tests.powerloss.events import Ack, Event, Link, Rename, Sync, Unlink, WriteSync
 
 Filter = Callable[["Names", Event], bool]
 
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """A careless node."""
+    """A durability bug, expressed as a change to a recording."""
 
     name: str
     recording: str
-    """The name of one that shows it."""
+    """The name of a recording that exposes it."""
     change: Callable[[Sequence[Event]], Iterable[Event]]
     verdict: str
-    """As what it is found."""
+    """The verdict that detects it."""
 
 
 class Names:
-    """What the files and directories are called, as events pass by."""
+    """Tracks the paths of files and directories through a sequence of events."""
 
     def __init__(self) -> None:
         self._paths: dict[int, str] = {0: ""}
         self._inodes: dict[tuple[int, str], int] = {}
         self._last_change: dict[int, Event] = {}
 
-    def take(self, event: Event) -> None:
+    def apply(self, event: Event) -> None:
         match event:
             case Link():
                 self._inodes[event.directory, event.name] = event.inode
@@ -51,14 +52,14 @@ class Names:
         return self._paths[inode]
 
     def last_change(self, directory: int) -> Event | None:
-        """The last thing that happened to the names in a directory."""
+        """The most recent change to a directory's entries."""
         return self._last_change.get(directory)
 
 
 def mutated(recording: Recording, mutant: Mutant) -> Recording:
-    """The recording as the careless node would have made it. Asserts that anything is different."""
+    """Returns the recording that a node with this bug would have made. It must differ from the original."""
     events = list(mutant.change(recording.events))
-    assert events != list(recording.events), f"nothing in {recording.name} to make {mutant.name!r} of"
+    assert events != list(recording.events), f"{mutant.name!r} does not change {recording.name}"
     return replace(recording, name=f"{recording.name}, {mutant.name}", events=events)
 
 
@@ -66,7 +67,7 @@ def _without(dropped: Filter) -> Callable[[Sequence[Event]], Iterator[Event]]:
     def change(events: Sequence[Event]) -> Iterator[Event]:
         names = Names()
         for event in events:
-            names.take(event)
+            names.apply(event)
             if not dropped(names, event):
                 yield event
 
@@ -98,30 +99,30 @@ def _reused_name(names: Names, event: Event) -> bool:
     return isinstance(change, Rename) and change.old.endswith(".log")
 
 
-def _answers_early(events: Sequence[Event]) -> list[Event]:
-    """Each answer leaves when the write that was made durable last before it had just begun."""
+def _acks_early(events: Sequence[Event]) -> list[Event]:
+    """Moves each acknowledgement back to the start of the last log write or sync that preceded it."""
     names = Names()
     changed: list[Event] = []
     began = 0
     for event in events:
-        names.take(event)
+        names.apply(event)
         if _record(names, event):
             assert isinstance(event, WriteSync | Sync)
             began = event.written if isinstance(event, WriteSync) else event.began
-        changed.append(replace(event, moment=began) if isinstance(event, Answer) else event)
+        changed.append(replace(event, moment=began) if isinstance(event, Ack) else event)
     return sorted(changed, key=lambda event: event.moment)
 
 
 def _term_forgotten(events: Sequence[Event]) -> Iterator[Event]:
-    """The term is one that never was written."""
+    """Acknowledgements carry a term that was never persisted."""
     for event in events:
-        yield replace(event, term=event.term + 1) if isinstance(event, Answer) else event
+        yield replace(event, term=event.term + 1) if isinstance(event, Ack) else event
 
 
 def _vote_forgotten(events: Sequence[Event]) -> Iterator[Event]:
-    """The leader is one that this node did not write its vote for."""
+    """Acknowledgements name a leader for which no vote was persisted."""
     for event in events:
-        yield replace(event, leader=event.leader + 1) if isinstance(event, Answer) else event
+        yield replace(event, leader=event.leader + 1) if isinstance(event, Ack) else event
 
 
 def _new_segment(names: Names, event: Event) -> bool:
@@ -136,18 +137,16 @@ def _new_segment(names: Names, event: Event) -> bool:
 MUTANTS = (
     Mutant("records are written without a sync", "one node", _without(_record), LOST),
     Mutant("records and votes are written without a sync", "two nodes, node 1", _without(_record), LOST),
-    Mutant("answers leave before the sync ends", "one node", _answers_early, LOST),
+    Mutant("acknowledgements are sent before the sync ends", "one node", _acks_early, LOST),
     Mutant("a term is not written", "one node", _term_forgotten, LOST),
     Mutant("a vote is not written", "one node", _vote_forgotten, LOST),
     Mutant("a segment's name is not synced", "one node", _without(_file_sync("/log")), LOST),
-    Mutant("a segment has its name before it is synced", "one node", _without(_new_segment), REFUSED),
+    Mutant("a segment is renamed before it is synced", "one node", _without(_new_segment), REFUSED),
     Mutant("a segment is reused before its name is gone", "one node", _without(_reused_name), REFUSED),
     Mutant("the state's pages are not synced", "one node", _without(_file_sync("/data.mdb")), REFUSED),
     Mutant("the state's root is not synced", "one node", _without(_state_root), REFUSED),
     Mutant("the history is not synced", "one node", _without(_file_sync(".blocks")), REFUSED),
-    Mutant(
-        "the name of a file of history is not synced", "one node", _without(_file_sync("/history")), REFUSED
-    ),
+    Mutant("a history file's name is not synced", "one node", _without(_file_sync("/history")), REFUSED),
     Mutant("the first state's name is not synced", "one node", _without(_file_sync("/state")), REFUSED),
     Mutant("a received state is not synced", "snapshot, node 3", _without(_file_sync("2/data.mdb")), REFUSED),
     Mutant(

@@ -1,4 +1,4 @@
-"""Real nodes under one strace, and a load of which every write is known."""
+"""Real nodes under one strace, and a workload that records every write."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ FLAGS = (
     "--flush-interval-ms=100",
     "--log-level=info",
 )
-"""So small that segments are begun, dropped and used again, and states flushed, all the time."""
+"""Small limits, so that segments are constantly created, dropped and reused, and the state flushed."""
 ELECTION_TIMEOUT = "--election-timeout-ms=1500"
-"""Where there is somebody to be elected: a busy machine should not be a reason."""
+"""For clusters of several nodes, so that a busy machine does not cause elections."""
 PATIENCE_S = 60.0
 _VALUE_BYTES = (10, 10, 300, 300, 2_000, 3_500, 9_000)
 _KEYS = 24
 _HAS_LEADER = re.compile(r"leader=\d")
-_STOPPED_LOOKS = 20
-"""A thread that is being traced looks stopped for a moment at each of its calls."""
+_STOPPED_POLLS = 20
+"""A traced thread briefly appears stopped at each of its system calls."""
 
 
 class TracedNodes:
@@ -66,11 +66,11 @@ class TracedNodes:
         self._template.close()
 
     def data_directory(self, node_id: int) -> Path:
-        """Alone in a directory of its own, so that what happens to that is this node's doing."""
+        """Each has its own parent directory, so that changes to the parent can be attributed to the node."""
         return self.directory / str(node_id) / "data"
 
     def client(self, *node_ids: int) -> UnaryClient:
-        """A client of these nodes, or of all that run."""
+        """A client of these nodes, or of all running nodes."""
         chosen = node_ids or tuple(self._processes)
         addresses = ",".join(self.members[each].client_address for each in chosen)
         return UnaryClient(addresses, timeout_s=PATIENCE_S)
@@ -90,24 +90,24 @@ class TracedNodes:
             )
 
     def log(self, node_id: int) -> str:
-        """What the node has written to stderr since it was started last."""
+        """The node's output since its last start."""
         return self._log(node_id).read_text(errors="replace")
 
     def stop(self, node_id: int) -> None:
-        """SIGTERM, and an orderly end."""
+        """Sends SIGTERM, and expects a clean exit."""
         process = self._processes.pop(node_id)
         process.terminate()
         code = process.wait()
-        assert code == 0, f"node {node_id} ended with {code}: {self.log(node_id)[-2_000:]}"
+        assert code == 0, f"node {node_id} exited with {code}: {self.log(node_id)[-2_000:]}"
 
     def kill(self, node_id: int) -> None:
-        """SIGKILL between system calls: SIGSTOP comes first, so that each is whole in the recording."""
+        """Sends SIGKILL between system calls. SIGSTOP comes first, so that each recorded call is whole."""
         process = self._processes.pop(node_id)
         process.send_signal(signal.SIGSTOP)
         deadline = time.monotonic() + PATIENCE_S
-        looks = 0
-        while looks < _STOPPED_LOOKS:
-            looks = looks + 1 if _is_stopped(process.pid) else 0
+        polls = 0
+        while polls < _STOPPED_POLLS:
+            polls = polls + 1 if _is_stopped(process.pid) else 0
             assert time.monotonic() < deadline, f"node {node_id} does not stop"
         process.kill()
         process.wait()
@@ -117,38 +117,36 @@ class TracedNodes:
 
 
 class Load:
-    """Puts of seeded values, and what they were answered: the model of the state at every revision."""
+    """Puts of seeded values and their responses, which model the state at every revision."""
 
     def __init__(self, seed: int, history: Sequence[tuple[bytes, bytes]] = ()) -> None:
-        """`history`: what was put before."""
+        """`history` holds the earlier puts."""
         self.leader = 0
-        """That of the last answer."""
-        self._chance = random.Random(seed)
+        """The leader in the last response."""
+        self._rng = random.Random(seed)
         self._puts = dict(enumerate(history, 1))
         """Revision -> key and value."""
         self._acknowledged: list[int] = []
 
     @property
     def revision(self) -> int:
-        """The last one."""
+        """The latest revision."""
         return len(self._puts)
 
     async def put(self, client: UnaryClient, count: int, *, writers: int = 3, large_bytes: int = 0) -> None:
-        """Acknowledged writes; closes the client after them. The last value has `large_bytes`, unless 0."""
-        sizes = [self._chance.choice(_VALUE_BYTES) for _ in range(count - 1)]
+        """Makes `count` acknowledged writes, and closes the client. `large_bytes` sets the last size."""
+        sizes = [self._rng.choice(_VALUE_BYTES) for _ in range(count - 1)]
         sizes.append(large_bytes or _VALUE_BYTES[0])
-        values = [
-            (b"key%02d" % self._chance.randrange(_KEYS), self._chance.randbytes(size)) for size in sizes
-        ]
+        values = [(b"key%02d" % self._rng.randrange(_KEYS), self._rng.randbytes(size)) for size in sizes]
         waiting = iter(values)
 
         async def write() -> None:
             for key, value in waiting:
-                answer = await client.put(key, value)
-                self.leader = answer.header.leader_id
-                assert answer.header.revision not in self._puts, answer
-                self._acknowledged.append(answer.header.revision)
-                self._puts[answer.header.revision] = key, value
+                response = await client.put(key, value)
+                self.leader = response.header.leader_id
+                assert response.header.revision not in self._puts, response
+                self._acknowledged.append(response.header.revision)
+                self._puts[response.header.revision] = key, value
 
         async with client:
             await asyncio.gather(*(write() for _ in range(writers)))
@@ -166,13 +164,13 @@ class Load:
         return "" if found == expected else f"the keys differ at revision {revision}"
 
     def history(self) -> list[tuple[bytes, bytes]]:
-        """(key, value) by revision, from 1 on. Nobody else wrote, and every write was acknowledged."""
-        assert sorted(self._puts) == list(range(1, self.revision + 1)), "a write was made twice, or got lost"
+        """(key, value) by revision, from 1 on. Requires that there were no other or unacknowledged writes."""
+        assert sorted(self._puts) == list(range(1, self.revision + 1)), "a write was duplicated or lost"
         return [self._puts[revision] for revision in range(1, self.revision + 1)]
 
 
 def rows_at(history: Sequence[tuple[bytes, bytes]], revision: int) -> dict[bytes, KvRecord]:
-    """The key-value space after so many puts."""
+    """The key-value space after `revision` puts."""
     rows: dict[bytes, KvRecord] = {}
     for number, (key, value) in enumerate(history[:revision], 1):
         before = rows.get(key)
@@ -182,17 +180,17 @@ def rows_at(history: Sequence[tuple[bytes, bytes]], revision: int) -> dict[bytes
 
 
 async def logged(nodes: TracedNodes, node_id: int, text: str) -> None:
-    """Waits until the node has said it."""
-    await _until(lambda: text in nodes.log(node_id), f"node {node_id} says {text!r}")
+    """Waits until the node has logged the text."""
+    await _until(lambda: text in nodes.log(node_id), f"node {node_id} logs {text!r}")
 
 
-async def led(nodes: TracedNodes, node_id: int) -> None:
+async def leader_known(nodes: TracedNodes, node_id: int) -> None:
     """Waits until the node follows a leader, or leads."""
     await _until(lambda: _HAS_LEADER.search(nodes.log(node_id)) is not None, f"node {node_id} has a leader")
 
 
-async def tidied(nodes: TracedNodes, node_id: int) -> None:
-    """Waits until the node has flushed its state and let go of all segments but the last."""
+async def compacted(nodes: TracedNodes, node_id: int) -> None:
+    """Waits until the node has flushed its state and dropped all segments but the last."""
     log = nodes.data_directory(node_id) / "log"
     await _until(lambda: len(list(log.glob("*.log"))) == 1, f"node {node_id} drops its old segments")
 

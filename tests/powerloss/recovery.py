@@ -1,5 +1,6 @@
-"""What a node makes of a disk: the parts are opened as `kvraft.server.main` opens them, and a real `Replica`
-starts on them and applies its log."""
+"""Recovers a node from a disk image. Its storage is opened as in `kvraft.server.main`, and a real `Replica`
+starts on it and applies the log.
+"""
 
 from __future__ import annotations
 
@@ -39,24 +40,24 @@ class Recovered:
     """A node that started."""
 
     hard_state: HardState
-    """As the log held it, before the node did anything."""
+    """As recovered from the log, before the node ran."""
     last_index: Index
     flushed_index: Index
-    """Of the state as it was opened."""
+    """The state's applied index when it was opened."""
     revision: int
     rows: Rows
     torn_bytes: int
-    digest_holds: bool
-    """Whether the digest of the state is that of its rows."""
+    digest_matches: bool
+    """Whether the state's digest matches its rows."""
     puts: list[tuple[int, bytes, bytes]]
-    """Revision, key and value of what the history has, all from its oldest revision on."""
+    """Revision, key and value of each put in the history, from its oldest revision on."""
     problem: str
-    """What the `Model` has found."""
+    """The problem that the `Model` reported, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A node that did not want to start."""
+    """A node that refused to start."""
 
     error: str
 
@@ -64,7 +65,7 @@ class Refused:
 def recover(
     data_directory: Path, identity: Identity, segment_bytes: int, model: Model | None = None
 ) -> Recovered | Refused:
-    """Starts the node that lives there, applies all that its log holds, and stops it."""
+    """Starts a node on the directory, applies its whole log, and stops it."""
     try:
         with contextlib.ExitStack() as stack:
             directory = stack.enter_context(contextlib.closing(DataDirectory.open(data_directory)))
@@ -95,7 +96,7 @@ def _start(log: SegmentedLog, state: LayeredState, model: Model | None) -> Recov
         raft_settings=Settings(),
         log=log,
         state=state,
-        peers=_Nobody(),
+        peers=_UnreachablePeers(),
         disk=disk,
         on_role_change=lambda _: None,
         rng=random.Random(0),
@@ -103,12 +104,12 @@ def _start(log: SegmentedLog, state: LayeredState, model: Model | None) -> Recov
     )
     now_ms = 0
     if len(log.identity.founders.voters) == 1:
-        now_ms = 10 * Settings().election_timeout_ms  # it elects itself, and commits what it holds
+        now_ms = 10 * Settings().election_timeout_ms  # it elects itself, and commits its log
     else:
         _commit_all(replica, recovered)
     while True:
         replica.turn(now_ms, 0)
-        disk.tell(replica)
+        disk.report_completions(replica)
         if not replica.has_work and replica.state.applied.index >= recovered.last_index:
             break
     rows = dict(kv.scan(state, b"", b""))
@@ -120,7 +121,7 @@ def _start(log: SegmentedLog, state: LayeredState, model: Model | None) -> Recov
         revision=replica.machine.revision,
         rows=rows,
         torn_bytes=recovered.torn_bytes,
-        digest_holds=digest == state.applied.digest,
+        digest_matches=digest == state.applied.digest,
         puts=[] if model else list(_puts(state)),
         problem=model(state, replica.machine.revision) if model else "",
     )
@@ -137,7 +138,7 @@ def _puts(state: LayeredState) -> Iterator[tuple[int, bytes, bytes]]:
 
 
 def _commit_all(replica: Replica, recovered: RecoveredLog) -> None:
-    """A leader of a new term that holds what the node holds, and says that all of it is committed."""
+    """Simulates a leader of a new term that has the same log, and commits all of it."""
     last_term = recovered.term_starts[-1][1] if recovered.term_starts else recovered.base_term
     leader = next(each for each in replica.raft.configuration.voters if each != replica.node_id)
     replica.enqueue(
@@ -156,39 +157,39 @@ def _commit_all(replica: Replica, recovered: RecoveredLog) -> None:
 
 
 class _Disk:
-    """Implements `kvraft.node.ports.Disk` at once; the end of each job is told between two turns."""
+    """A synchronous `kvraft.node.ports.Disk`. It reports completions between turns."""
 
     def __init__(self, log: SegmentedLog) -> None:
         self._log = log
-        self._ended: deque[Callable[[Replica], None]] = deque()
+        self._completions: deque[Callable[[Replica], None]] = deque()
 
-    def tell(self, replica: Replica) -> None:
-        while self._ended:
-            self._ended.popleft()(replica)
+    def report_completions(self, replica: Replica) -> None:
+        while self._completions:
+            self._completions.popleft()(replica)
 
     log_is_stalled = False
 
     def write_log(self, write: LogWrite) -> None:
         self._log.append(write)
-        self._ended.append(Replica.log_written)
+        self._completions.append(Replica.log_written)
 
     def flush_state(self, state: StateStore) -> None:
         state.flush()
-        self._ended.append(lambda replica: replica.maintenance.state_flushed())
+        self._completions.append(lambda replica: replica.maintenance.state_flushed())
 
     def compact_log(self, base_index: Index) -> None:
         self._log.compact(base_index)
-        self._ended.append(lambda replica: replica.maintenance.log_compacted())
+        self._completions.append(lambda replica: replica.maintenance.log_compacted())
 
     def open_state(self, generation: int) -> StateStore:
-        raise AssertionError(f"nobody sent snapshot {generation}")
+        raise AssertionError(f"unexpected snapshot {generation}")
 
     def discard_snapshot(self, generation: int) -> None:
-        raise AssertionError(f"nobody sent snapshot {generation}")
+        raise AssertionError(f"unexpected snapshot {generation}")
 
 
-class _Nobody:
-    """Implements `kvraft.node.ports.Peers`: all others are away."""
+class _UnreachablePeers:
+    """A `kvraft.node.ports.Peers` for which all peers are unreachable."""
 
     def send(self, message: Message) -> None:
         pass

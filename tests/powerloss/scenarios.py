@@ -19,12 +19,20 @@ from tests.cluster.support.absence import AbsenceLoad
 from tests.cluster.support.harness import eventually
 from tests.cluster.support.paused_backup import paused_backup
 from tests.powerloss import strace
-from tests.powerloss.checker import Recording, interrupted, lay_out
+from tests.powerloss.checker import Recording, interrupted, write_image
 from tests.powerloss.disk import Chosen, Disk, Image
-from tests.powerloss.events import Answer, Event, Sync
-from tests.powerloss.nodes import PATIENCE_S, SEGMENT_BYTES, Load, TracedNodes, led, logged, tidied
+from tests.powerloss.events import Ack, Event, Sync
+from tests.powerloss.nodes import (
+    PATIENCE_S,
+    SEGMENT_BYTES,
+    Load,
+    TracedNodes,
+    compacted,
+    leader_known,
+    logged,
+)
 from tests.powerloss.recovery import Model
-from tests.powerloss.translation import answers_of, events_of
+from tests.powerloss.translation import acks_of, events_of
 
 SEED = 1
 ATTEMPTS = 3
@@ -33,14 +41,15 @@ T = TypeVar("T")
 
 
 def recorded(scenario: Callable[[Path], T], directory: Path) -> T:
-    """Of a run in which the outcome of every write is known. On a very busy machine a leader may be held up
-    so long that it is deposed in the middle of one; then the run is made anew."""
+    """Returns the recording of a run in which every write's outcome is known. On a very busy machine, a
+    leader may stall long enough to be deposed during a write; the run is then repeated.
+    """
     attempt = 1
     while True:
-        place = directory / str(attempt)
-        place.mkdir(parents=True)
+        attempt_directory = directory / str(attempt)
+        attempt_directory.mkdir(parents=True)
         try:
-            return scenario(place)
+            return scenario(attempt_directory)
         except OutcomeUnknown:
             if attempt == ATTEMPTS:
                 raise
@@ -48,13 +57,13 @@ def recorded(scenario: Callable[[Path], T], directory: Path) -> T:
 
 
 def one_node(directory: Path, puts: int) -> Recording:
-    """Created, written to, killed while it flushes and tidies up, started again, stopped in order."""
+    """One node is created, written to, killed while it flushes and compacts, restarted and stopped."""
     load = Load(SEED)
     with TracedNodes(directory, 1) as nodes:
         # However slow the machine is, some writes in two segments are acknowledged before the first flush.
         nodes.start(1, "--flush-interval-ms=600000")
 
-        async def story() -> None:
+        async def run() -> None:
             await load.put(nodes.client(), 3, writers=1, large_bytes=70_000)
             nodes.kill(1)
             nodes.start(1)
@@ -62,56 +71,58 @@ def one_node(directory: Path, puts: int) -> Recording:
             nodes.kill(1)
             nodes.start(1)
             await load.put(nodes.client(), puts)
-            # Two of these fill a segment; one is too little for a spare to be made ready, so that the
-            # segment before it, when it is dropped, is used again.
+            # Two of these fill a segment. One is too small to trigger the preallocation of a spare, so the
+            # previous segment is reused when it is dropped.
             for _ in range(3):
                 await load.put(nodes.client(), 1, large_bytes=SEGMENT_BYTES * 4 // 9)
-                await tidied(nodes, 1)
+                await compacted(nodes, 1)
             nodes.stop(1)
 
-        asyncio.run(story())
+        asyncio.run(run())
     return _recordings(nodes, load, "one node", [1])[0]
 
 
 def two_nodes(directory: Path, puts: int) -> list[Recording]:
-    """Both are needed for everything. The leader is killed, comes back, and is killed again: terms, votes,
-    and a follower's log."""
+    """Every quorum needs both nodes. The leader is killed and restarted twice, which covers terms, votes and
+    a follower's log.
+    """
     load = Load(SEED)
     with TracedNodes(directory, 2) as nodes:
         nodes.start(1)
         nodes.start(2)
 
-        async def story() -> None:
+        async def run() -> None:
             for _ in range(2):
                 await load.put(nodes.client(), puts)
                 nodes.kill(load.leader)
                 nodes.start(load.leader)
-                await led(nodes, load.leader)
+                await leader_known(nodes, load.leader)
             await load.put(nodes.client(), puts)
             nodes.stop(1)
             nodes.stop(2)
 
-        asyncio.run(story())
+        asyncio.run(run())
     return _recordings(nodes, load, "two nodes", [1, 2])
 
 
 def snapshot(directory: Path, puts: int) -> Recording:
-    """A third node is away for long and is sent a snapshot, since the log is gone. Then one of the first two
-    stops, and from there on the third is needed for everything."""
+    """A third node is down until the log is compacted, and receives a snapshot. Then one of the other two
+    stops, so that every quorum needs the third.
+    """
     load = Load(SEED)
     needed_after = 0
     with TracedNodes(directory, 3) as nodes:
         for node_id in (1, 2, 3):
             nodes.start(node_id)
 
-        async def story() -> None:
+        async def run() -> None:
             nonlocal needed_after
             await load.put(nodes.client(), 1)
             nodes.stop(3)
             await load.put(nodes.client(), 2 * puts, large_bytes=2 * SEGMENT_BYTES)
             await load.put(nodes.client(), puts)
-            await tidied(nodes, 1)
-            await tidied(nodes, 2)
+            await compacted(nodes, 1)
+            await compacted(nodes, 2)
             nodes.start(3)
             await logged(nodes, 3, "snapshot received")
             await load.put(nodes.client(), puts // 2)
@@ -120,11 +131,11 @@ def snapshot(directory: Path, puts: int) -> Recording:
             await load.put(nodes.client(), puts)
             nodes.kill(3)
             nodes.start(3)
-            await led(nodes, 3)
+            await leader_known(nodes, 3)
             await load.put(nodes.client(), puts // 2)
             nodes.stop(3)
 
-        asyncio.run(story())
+        asyncio.run(run())
     return _recordings(nodes, load, "snapshot", [3], needed_after=needed_after, votes=False)[0]
 
 
@@ -136,7 +147,7 @@ def absent_device(directory: Path) -> Recording:
         nodes.start(1, f"--local-socket={short_path}/socket")
         address = f"unix:{short_path}/socket"
 
-        async def story() -> None:
+        async def run() -> None:
             await load.put(nodes.client(), 1)
             async with Client(address, timeout_s=PATIENCE_S) as client:
 
@@ -152,44 +163,45 @@ def absent_device(directory: Path) -> Recording:
                     await load.put(nodes.client(), 1)
             nodes.stop(1)
 
-        asyncio.run(story())
+        asyncio.run(run())
     return _recordings(nodes, load, "absent device", [1], model=chat.problem)[0]
 
 
 def long_read(directory: Path) -> Recording:
-    """Flushes pass under a backup. Its undo file is never synced, and neither is its unlinking."""
+    """Flushes run during a backup. Neither its undo file nor that file's removal is ever synced."""
     load = Load(SEED)
     with TracedNodes(directory, 1) as nodes, tempfile.TemporaryDirectory() as short_path:
         nodes.start(1, f"--local-socket={short_path}/socket")
 
-        async def story() -> None:
+        async def run() -> None:
             for _ in range(4):  # more than the flow-control window
                 await load.put(nodes.client(), 1, large_bytes=300_000)
             async with paused_backup(f"unix:{short_path}/socket"):
                 for _ in range(3):
                     await load.put(nodes.client(), 6, large_bytes=SEGMENT_BYTES)
-                    await tidied(nodes, 1)
+                    await compacted(nodes, 1)
             nodes.stop(1)
 
-        asyncio.run(story())
+        asyncio.run(run())
     return _recordings(nodes, load, "long read", [1], model=load.problem)[0]  # a backup is audited
 
 
 def one_node_again(directory: Path, first: Recording, scratch: Path, puts: int) -> Recording:
-    """Starts on what a power cut left of another recording of one node, so that the power can fail again
-    while it recovers."""
+    """Starts on an image from a power cut in another single-node recording, to test a second power cut during
+    recovery.
+    """
     image, promise, revision = interrupted(first, scratch, seed=SEED)
     load = Load(SEED + 1, first.history[:revision])
     with TracedNodes(directory, 1) as nodes:
-        lay_out(image, nodes.data_directory(1).parent)
+        write_image(image, nodes.data_directory(1).parent)
         nodes.start(1)
 
-        async def story() -> None:
+        async def run() -> None:
             await load.put(nodes.client(), puts)
             nodes.stop(1)
 
-        asyncio.run(story())
-    promised = Answer(moment=-1, revision=promise.revision, term=promise.term, leader=promise.leader)
+        asyncio.run(run())
+    promised = Ack(moment=-1, revision=promise.revision, term=promise.term, leader=promise.leader)
     (recording,) = _recordings(nodes, load, "one node again", [1], initial=image)
     return replace(recording, before=[*recording.before, promised])
 
@@ -207,9 +219,9 @@ def _recordings(
 ) -> list[Recording]:
     with nodes.trace.open(encoding="ascii") as lines:
         calls = list(strace.read(lines))
-    answers = answers_of(calls, {_port(member) for member in nodes.members.values()})
-    assert sorted(answer.revision for answer in answers) == load.acknowledged, (
-        "the answers in the recording are not those that arrived"
+    acks = acks_of(calls, {_port(member) for member in nodes.members.values()})
+    assert sorted(ack.revision for ack in acks) == load.acknowledged, (
+        "the recorded acknowledgements differ from those that the client received"
     )
     recordings = []
     for node_id in node_ids:
@@ -221,7 +233,7 @@ def _recordings(
                 name=name if len(nodes.members) == 1 else f"{name}, node {node_id}",
                 identity=_identity(directory),
                 before=before,
-                events=sorted([*events, *answers], key=lambda event: event.moment),
+                events=sorted([*events, *acks], key=lambda event: event.moment),
                 history=[] if model else load.history(),
                 model=model,
                 needed_after=needed_after,
@@ -232,16 +244,17 @@ def _recordings(
 
 
 def _assert_complete(events: list[Event], data_directory: Path) -> None:
-    """The model of the disk with every effect in it is the real directory, byte by byte; but for LMDB's lock
-    file, which is written through memory and means nothing after a restart."""
+    """Checks that the disk model, with every effect applied, equals the real directory byte for byte. LMDB's
+    lock file is exempt: it is written through mmap, and is meaningless after a restart.
+    """
     disk = Disk()
     for event in events:
         if not isinstance(event, Sync):
-            disk.take(event)
+            disk.apply(event)
     for number in list(disk.directories):
-        disk.take(Sync(moment=0, began=events[-1].moment + 2, inode=number))
+        disk.apply(Sync(moment=0, began=events[-1].moment + 2, inode=number))
     for number in list(disk.files):
-        disk.take(Sync(moment=0, began=events[-1].moment + 2, inode=number))
+        disk.apply(Sync(moment=0, began=events[-1].moment + 2, inode=number))
     rebuilt = disk.image(Chosen())
     top = data_directory.parent
     found = {
@@ -249,7 +262,7 @@ def _assert_complete(events: list[Event], data_directory: Path) -> None:
     }
     assert rebuilt.keys() == found.keys(), (sorted(rebuilt), sorted(found))
     for path, contents in found.items():
-        assert path.endswith("lock.mdb") or rebuilt[path] == contents, f"{path} is not as it was recorded"
+        assert path.endswith("lock.mdb") or rebuilt[path] == contents, f"{path} differs from the recording"
 
 
 def _identity(data_directory: Path) -> Identity:

@@ -1,8 +1,8 @@
-"""Recording system calls with strace, and reading its output back.
+"""Records system calls with strace, and parses its output.
 
-One strace follows all processes. It sees a call begin and end in the order in which causes precede effects:
-a thread goes on only after its stop was written down. So what a node answers after an fdatasync stands
-behind that fdatasync in the file, whichever thread or process did what.
+One strace follows all processes. Its output is in causal order, because a thread continues only after its
+stop has been logged. A response that a node sends after an fdatasync therefore follows that fdatasync in the
+file, regardless of which threads or processes were involved.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TRACED = (
     "rename,renameat,renameat2,unlink,unlinkat,rmdir,truncate,ftruncate,fallocate,link,linkat,symlink,"
     "mkdir,mkdirat,copy_file_range,sendfile,sendmsg,sendto"
 )
-"""All that can change a file system, and what carries answers to clients."""
+"""The system calls that can change a file system, and those that send responses to clients."""
 
 _STRING = re.compile(r'"((?:\\x[0-9a-f]{2})*)"(\.\.\.)?')
 _PATH = re.compile(r"<((?:\\x[0-9a-f]{2})+)>")
@@ -32,12 +32,12 @@ _RESUMED = re.compile(r"^<\.\.\. (\w+) resumed>(.*)$", re.DOTALL)
 
 
 class RecordingError(Exception):
-    """The recording does not tell what happened."""
+    """The recording is incomplete or cannot be interpreted."""
 
 
 @dataclass(frozen=True)
 class Call:
-    """A system call that ended. Moments are positions in the recording; no two are equal."""
+    """A completed system call. Moments are unique positions in the recording."""
 
     began: int
     ended: int
@@ -50,7 +50,7 @@ class Call:
 
     @cached_property
     def descriptor(self) -> tuple[int, str]:
-        """The first argument as a file descriptor, and what it is open on: a path or `TCP:[...]`."""
+        """The first argument as a file descriptor, and its target: a path or `TCP:[...]`."""
         found = _DESCRIPTOR.match(self.arguments)
         if found is None:
             raise RecordingError(f"no descriptor in {self.name}({self.arguments[:200]})")
@@ -62,12 +62,12 @@ class Call:
         """Every string argument."""
         found = list(_STRING.finditer(self.arguments))
         if any(each[2] for each in found):
-            raise RecordingError(f"{self.name} with more than {DATA_BYTES_MAX} bytes was cut short by strace")
+            raise RecordingError(f"{self.name} with more than {DATA_BYTES_MAX} bytes was truncated by strace")
         return [_unescape(each[1]) for each in found]
 
     @property
     def data(self) -> bytes:
-        """What a write wrote: its buffers in order, as far as it came."""
+        """The bytes written: the call's buffers in order, truncated to its result."""
         data = b"".join(self.strings)[: self.result]
         if len(data) != self.result:
             raise RecordingError(f"{self.name} wrote {self.result} bytes, {len(data)} are recorded")
@@ -87,7 +87,7 @@ class Call:
 
 
 def command(output: Path) -> list[str]:
-    """What to put in front of a command so that it and its children are recorded."""
+    """The prefix that records a command and its children."""
     return [
         *("strace", "--follow-forks", "--seccomp-bpf", "--quiet=all", "-yy", "-xx"),
         *(f"--string-limit={DATA_BYTES_MAX}", f"--trace={TRACED}", f"--output={output}"),
@@ -103,7 +103,7 @@ def why_not() -> str | None:
 
 
 def read(lines: Iterable[str]) -> Iterator[Call]:
-    """The calls in the order of their ends."""
+    """Yields the calls in the order in which they ended."""
     unfinished: dict[str, tuple[int, str]] = {}
     for number, line in enumerate(lines):
         thread, _, text = line.rstrip("\n").partition(" ")
@@ -121,7 +121,7 @@ def read(lines: Iterable[str]) -> Iterator[Call]:
             text = head + resumed[2]
         whole = _WHOLE.match(text)
         if whole is None:
-            raise RecordingError(f"line {number + 1} is not understood: {text[:200]}")
+            raise RecordingError(f"cannot parse line {number + 1}: {text[:200]}")
         name, arguments, result, rest = whole.groups()
         yield Call(began, 2 * number + 1, name, arguments, None if result == "?" else int(result), rest)
     for began, text in unfinished.values():

@@ -1,4 +1,4 @@
-"""The model of the disk: after a few events, exactly which disks are possible."""
+"""Tests exactly which images the disk model allows after a few events."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.powerloss.disk import PAGE_BYTES, SECTOR_BYTES, Chosen, Disk, TornPag
 from tests.powerloss.events import ROOT, Event, Link, Rename, Resize, Sync, Unlink, Write, WriteSync
 
 FILE = 1
-ALL = Effort(few=64, random=0, torn=0)
+ALL = Effort(exhaustive=64, random=0, torn=0)
 CREATED: list[Event] = [
     Link(moment=0, ended=1, directory=ROOT, name="file", inode=FILE, is_directory=False),
     Sync(moment=3, began=2, inode=ROOT),
@@ -24,7 +24,7 @@ def _write(moment: int, offset: int, data: bytes, *, ended: int | None = None) -
 def _disk(*events: Event) -> Disk:
     disk = Disk()
     for event in events:
-        disk.take(event)
+        disk.apply(event)
     return disk
 
 
@@ -34,7 +34,7 @@ def _possible(disk: Disk) -> set[tuple[tuple[str, bytes | None], ...]]:
 
 
 def _contents(*events: Event) -> set[bytes | None]:
-    """What the file may hold."""
+    """The possible contents of the file."""
     return {dict(image)["file"] for image in _possible(_disk(*CREATED, *events))}
 
 
@@ -101,7 +101,7 @@ def test_directory_entry_needs_an_fsync_of_its_directory() -> None:
     created = Link(moment=0, ended=1, directory=ROOT, name="file", inode=FILE, is_directory=False)
     disk = _disk(created, Sync(moment=3, began=2, inode=FILE))
     assert _possible(disk) == {(), (("file", b""),)}
-    disk.take(Sync(moment=5, began=4, inode=ROOT))
+    disk.apply(Sync(moment=5, began=4, inode=ROOT))
     assert _possible(disk) == {(("file", b""),)}
 
 

@@ -1,5 +1,6 @@
-"""The power is cut at every moment of real runs, in a few of the possible ways each; `make powerloss` tries
-many, with more runs. And careless nodes are found out."""
+"""Simulates a power cut at every relevant moment of real runs, with a few images each, and checks that the
+mutants are detected. `make powerloss` tries more images and more runs.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +27,7 @@ pytestmark = pytest.mark.needs("strace")
 
 @pytest.fixture
 def scratch() -> Iterator[Path]:
-    """Where disks are laid out, thousands of them."""
+    """A directory for thousands of disk images."""
     with tempfile.TemporaryDirectory(dir=MEMORY) as directory:
         yield Path(directory)
 
@@ -45,7 +46,7 @@ def test_a_power_cut_loses_nothing(recordings: dict[str, Recording], scratch: Pa
     report = check(recordings[name], scratch, seed=SEED, effort=QUICK)
     assert not report.findings, report.findings
     assert report.verdicts.keys() == {RECOVERED}
-    # What did not happen proves nothing.
+    # The run must have exercised each kind of loss and recovery.
     assert report.acknowledged >= PUTS // 2
     assert report.torn_tails > 0
     assert report.replayed > 0
@@ -81,6 +82,6 @@ def test_an_absent_device_loses_nothing(
 )
 def test_durability_mutant_is_caught(recordings: dict[str, Recording], scratch: Path, mutant: Mutant) -> None:
     assert mutant.verdict in BAD
-    careless = mutated(recordings[mutant.recording], mutant)
-    report = check(careless, scratch, seed=SEED, effort=QUICK, stop_at=frozenset({mutant.verdict}))
+    faulty = mutated(recordings[mutant.recording], mutant)
+    report = check(faulty, scratch, seed=SEED, effort=QUICK, stop_at=frozenset({mutant.verdict}))
     assert report.verdicts[mutant.verdict] > 0, report

@@ -1,4 +1,4 @@
-"""What strace prints is read as it was meant, and what cannot be understood is refused."""
+"""Tests the parsing of strace output, and the rejection of unsupported input."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import pytest
 
 from kvraft.v1 import common_pb2, kv_pb2
 from tests.powerloss import strace
-from tests.powerloss.events import Answer, Event, Link, Rename, Sync, Write, WriteSync
+from tests.powerloss.events import Ack, Event, Link, Rename, Sync, Write, WriteSync
 from tests.powerloss.strace import RecordingError
-from tests.powerloss.translation import answers_of, events_of
+from tests.powerloss.translation import acks_of, events_of
 
 DATA = Path("/run/data")
 
@@ -81,7 +81,7 @@ def test_failed_syscalls_are_ignored() -> None:
         f'7 pwrite64({FILE}, "{_hex("abc")}", 3, 5) = ?',
         f'7 pwrite64({FILE}, "{_hex("abc")}"..., 9, 5) = 9',
         f"7 copy_file_range({FILE}, NULL, {FILE}, NULL, 1, 0) = 1",
-        "7 something that strace never said",
+        "7 not a line of strace output",
     ],
 )
 def test_unknown_syscall_fails_the_recording(line: str) -> None:
@@ -103,5 +103,5 @@ def test_responses_are_found_in_arbitrarily_split_http2_frames() -> None:
         for part in (sent[:15], sent[15:])
     ]
     calls = list(strace.read(lines))
-    assert answers_of(calls, {7001}) == [Answer(moment=2, revision=9, term=3, leader=2)]
-    assert answers_of(calls, {7002}) == []
+    assert acks_of(calls, {7001}) == [Ack(moment=2, revision=9, term=3, leader=2)]
+    assert acks_of(calls, {7002}) == []

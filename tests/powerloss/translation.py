@@ -1,5 +1,6 @@
-"""From system calls to events: which file a descriptor is, where a write without an offset goes, what a name
-stood for. One node at a time; its directory tells its calls from the others'."""
+"""Translates system calls into events by resolving descriptors, implicit write offsets and paths. It handles
+one node at a time, whose calls it identifies by the data directory.
+"""
 
 from __future__ import annotations
 
@@ -7,11 +8,10 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.powerloss.answers import AnswerStream
 from tests.powerloss.disk import Image
 from tests.powerloss.events import (
     ROOT,
-    Answer,
+    Ack,
     Event,
     Link,
     Rename,
@@ -21,6 +21,7 @@ from tests.powerloss.events import (
     Write,
     WriteSync,
 )
+from tests.powerloss.responses import ResponseStream
 from tests.powerloss.strace import Call, RecordingError
 
 _WRITES = {"pwrite64", "pwritev", "pwritev2", "write", "writev"}
@@ -35,20 +36,21 @@ _LOCAL_PORT = re.compile(r"^TCP(?:v6)?:\[.*?:(\d+)->")
 def events_of(
     calls: Iterable[Call], data_directory: Path, initial: Image | None = None
 ) -> tuple[list[Event], list[Event]]:
-    """How the initial contents of `data_directory` came there, durably (paths begin with its name), and what
-    the calls did to it, both in order."""
+    """Returns two ordered lists of events: those that durably create `initial`, whose paths begin with the
+    name of `data_directory`, and those of the calls.
+    """
     translator = _Translator(data_directory)
-    before = [] if initial is None else translator.put_there(initial)
-    # By their beginnings, when an effect may begin to show; a descriptor is there at the end of its openat.
+    before = [] if initial is None else translator.create_initial(initial)
+    # Order by start, when an effect may first persist. A descriptor exists only once its openat has ended.
     for call in sorted(calls, key=lambda call: call.ended if call.name == "openat" else call.began):
-        translator.take(call)
+        translator.apply(call)
     return before, sorted(translator.events, key=lambda event: event.moment)
 
 
-def answers_of(calls: Iterable[Call], client_ports: set[int]) -> list[Answer]:
-    """The acknowledgements that left through these ports, in order."""
-    streams: dict[tuple[int, str], AnswerStream] = {}
-    answers = []
+def acks_of(calls: Iterable[Call], client_ports: set[int]) -> list[Ack]:
+    """Returns the acknowledgements sent from these ports, in order."""
+    streams: dict[tuple[int, str], ResponseStream] = {}
+    acks = []
     for call in sorted(calls, key=lambda call: call.began):
         if call.name not in _SENDS or not call.result or call.result < 0:
             continue
@@ -56,12 +58,12 @@ def answers_of(calls: Iterable[Call], client_ports: set[int]) -> list[Answer]:
         port = _LOCAL_PORT.match(connection[1])
         if port is None or int(port[1]) not in client_ports:
             continue
-        for response in streams.setdefault(connection, AnswerStream()).feed(call.data):
+        for response in streams.setdefault(connection, ResponseStream()).feed(call.data):
             header = response.header
-            answers.append(
-                Answer(moment=call.began, revision=header.revision, term=header.term, leader=header.leader_id)
+            acks.append(
+                Ack(moment=call.began, revision=header.revision, term=header.term, leader=header.leader_id)
             )
-    return answers
+    return acks
 
 
 class _OpenFile:
@@ -81,21 +83,21 @@ class _Translator:
         self._inodes: dict[Path, int] = {data_directory.parent: ROOT}
         self._sizes: dict[int, int] = {}
         self._open: dict[int, _OpenFile] = {}
-        """By descriptor. Never removed: a number that is used again is opened again first."""
+        """By descriptor. Entries are never removed: an openat replaces one before its number is reused."""
 
-    def put_there(self, image: Image) -> list[Event]:
-        """The events that make `image`, all before the first call."""
+    def create_initial(self, image: Image) -> list[Event]:
+        """Returns the events that create `image`, all before the first call."""
         events: list[Event] = []
         for path, contents in sorted(image.items()):
-            place = self._directory.parent / path
-            events.append(self._link(-3, -2, place, is_directory=contents is None))
+            full_path = self._directory.parent / path
+            events.append(self._link(-3, -2, full_path, is_directory=contents is None))
             if contents:
-                inode = self._inodes[place]
+                inode = self._inodes[full_path]
                 self._sizes[inode] = len(contents)
                 events.append(Write(moment=-3, ended=-2, file=inode, offset=0, data=contents))
         return events + [Sync(moment=-1, began=-1, inode=inode) for inode in self._inodes.values()]
 
-    def take(self, call: Call) -> None:
+    def apply(self, call: Call) -> None:
         if call.result is not None and call.result < 0:
             return
         if call.name in _ON_DESCRIPTORS:
@@ -111,7 +113,7 @@ class _Translator:
             raise RecordingError(f"{call.name} is not modelled")
 
     def _is_ours(self, path: Path) -> bool:
-        # The directory above is synced once its new name in it is to last.
+        # The parent is synced to make the data directory's entry durable.
         return path == self._directory.parent or path.is_relative_to(self._directory)
 
     def _on_descriptor(self, call: Call, number: int) -> None:
@@ -206,4 +208,4 @@ class _Translator:
 
 def _check_ended(call: Call) -> None:
     if call.result is None:
-        raise RecordingError(f"killed in the middle of {call.name}: what it did is not known")
+        raise RecordingError(f"killed in the middle of {call.name}: its effect is unknown")

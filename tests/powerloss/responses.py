@@ -1,5 +1,6 @@
-"""The acknowledgements in what a node sends to its clients: HTTP/2 frames (RFC 9113, 4.1), in their DATA
-frames gRPC messages, in them the answers to puts."""
+"""Extracts acknowledgements from the bytes that a node sends to its clients: HTTP/2 frames (RFC 9113, 4.1),
+the gRPC messages in their DATA frames, and the put responses among those.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +12,16 @@ _DATA = 0
 _PADDED = 0x8
 
 
-class AnswerStream:
-    """What one connection carried to the client."""
+class ResponseStream:
+    """Decodes the server-to-client bytes of one connection."""
 
     def __init__(self) -> None:
         self._bytes = b""
         self._messages: dict[int, bytes] = {}
 
     def feed(self, data: bytes) -> list[kv_pb2.PutResponse]:
-        """The answers that are whole with these bytes."""
-        answers = []
+        """Returns the responses that these bytes complete."""
+        responses = []
         self._bytes += data
         while len(self._bytes) >= _FRAME_HEADER_BYTES:
             length = int.from_bytes(self._bytes[:3], "big")
@@ -34,9 +35,9 @@ class AnswerStream:
                 assert not flags & _PADDED, "gRPC does not pad"
                 message = self._messages.pop(stream, b"") + payload
                 if len(message) >= _MESSAGE_HEADER_BYTES + int.from_bytes(message[1:5], "big"):
-                    answer = kv_pb2.PutResponse.FromString(message[_MESSAGE_HEADER_BYTES:])
-                    if answer.HasField("header"):  # and not that the node is healthy
-                        answers.append(answer)
+                    response = kv_pb2.PutResponse.FromString(message[_MESSAGE_HEADER_BYTES:])
+                    if response.HasField("header"):  # skips health check responses
+                        responses.append(response)
                 else:
                     self._messages[stream] = message
-        return answers
+        return responses
