@@ -81,6 +81,7 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
             }
         }
         if (!isFirst) {
+            newcomer.onSubscribe(new NoDemand()); // Flow requires this signal before any other
             newcomer.onError(new IllegalStateException("the feed is closed or already has a subscriber"));
             return;
         }
@@ -184,6 +185,15 @@ public abstract class Feed<T> implements Flow.Publisher<T>, AutoCloseable {
         }
         isDraining = false;
         return null;
+    }
+
+    /** The subscription of a rejected subscriber, which must not affect the feed. */
+    private static final class NoDemand implements Flow.Subscription {
+        @Override
+        public void request(long count) {}
+
+        @Override
+        public void cancel() {}
     }
 
     private final class Demand implements Flow.Subscription {

@@ -111,6 +111,16 @@ class FeedTest {
     }
 
     @Test
+    void rejectedSubscriberGetsASubscriptionThatAffectsNoOther() {
+        Recorder rejected = new Recorder();
+        numbers.subscribe(recorder);
+        numbers.subscribe(rejected);
+        rejected.subscription.request(0);
+        rejected.subscription.cancel();
+        assertEquals(List.of(), recorder.signals);
+    }
+
+    @Test
     void failsWithTheHandlersException() {
         CompletableFuture<Void> consumed = numbers.consume(number -> {
             throw new ArithmeticException(number.toString());
