@@ -97,14 +97,21 @@ OF_INTERNALS: dict[str, str] = {
     "unit/config/test_settings.py::test_every_setting_but_the_node_identity_has_a_default": (
         "ServerConfig without `recommendations`"
     ),
-} | {
-    f"unit/gateway/test_hook.py::{test}": "Webhook.ask without `place`"
-    for test in (
-        "test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage",
-        "test_recovered_back_end_is_obeyed_without_a_request_to_notice_it",
-        "test_content_that_stalls_the_handler_lets_no_other_content_pass",
-        "test_released_fail_open_waits_for_every_timeout_and_sends_no_probe",
-    )
+    **{
+        f"unit/gateway/test_hook.py::{test}": "Webhook.ask without `place`"
+        for test in (
+            "test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage",
+            "test_recovered_back_end_is_obeyed_without_a_request_to_notice_it",
+            "test_content_that_stalls_the_handler_lets_no_other_content_pass",
+            "test_released_fail_open_waits_for_every_timeout_and_sends_no_probe",
+        )
+    },
+    # Go compiles a package's tests together.
+    **{
+        f"{file}_test.go": "`nodes.given` and `inbox.take`"
+        for file in ("connecting", "example", "kvraft", "long_polls", "pipeline")
+    },
+    "FeedTest.java": "`Feed.give`",
 }
 """Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
 is gone."""
