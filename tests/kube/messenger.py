@@ -42,7 +42,7 @@ def revision() -> int:
 
 
 def configure_ingress() -> None:
-    """Follows load-balancers.md. By default, Traefik waits for a lost gateway longer than the SDK does."""
+    """Follows load-balancers.md. By default, Traefik waits 30 s for a lost gateway, and tries no other."""
     (ingress,) = get("ingress")
     service = ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"]
     kubectl("annotate", "service", service, f"{TRAEFIK}/service.serverstransport=connect-timeout@file")

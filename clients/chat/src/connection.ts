@@ -1,10 +1,11 @@
 // Keeps a device connected: the hello, reconnection with backoff, and token refresh.
-import { Alarm, backoff, randomId } from "./async.js";
+import { Alarm, backoff, randomId, startTimer, type Timer } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
 import { setServerTime } from "./clock.js";
 import { ChatError } from "./errors.js";
 import { asChatError, closedError } from "./failures.js";
 import type { ConnectDeviceResponse } from "./gen/kvraft/v1/device_pb.js";
+import { Handshakes } from "./handshakes.js";
 import { DEVICE_ID, EPOCH, ISSUER, QUEUE_CURSOR, REGISTRATION } from "./records.js";
 import { Retries } from "./retries.js";
 import { Socket } from "./socket.js";
@@ -29,6 +30,7 @@ const PATIENCES = [1, 1, 4];
 const FENCED_MAX = 3;
 const REFRESH_RETRY_MIN_MS = 500;
 const RESTART = new ChatError("OFFLINE", "The attempt was replaced.");
+const OVERDUE = new ChatError("OFFLINE", "The handshake was overdue.");
 const NEW_NETWORK = new ChatError("OFFLINE", "The network has changed.");
 const HELLO_OPTIONS = {
   ephemeralReadReceipts: true,
@@ -65,13 +67,14 @@ export class Connection {
   readonly #host: ConnectionHost;
   readonly #alarm = new Alarm();
   readonly #closed = new Alarm();
+  readonly #handshakes = new Handshakes();
   #socket: Socket | undefined;
   #isClosed = false;
   #isStopped = false;
   #failures = 0;
   #timeouts = 0;
   #isBackground = false;
-  /** Whether this attempt has replaced a handshake. It is not replaced in turn, so a slow one can complete. */
+  /** Whether `retryNow` has started this attempt in place of another. It does so only once, so a slow one can complete. */
   #isRestarted = false;
   /** The cursor that is durable. The hello acknowledges everything up to it. */
   cursor: { deviceRevision: number; seq: number };
@@ -94,7 +97,7 @@ export class Connection {
       if (this.#isClosed) break;
       fenced = error.reason === "SESSION_OPEN" ? fenced + 1 : 0;
       this.#isRestarted = error === RESTART;
-      if (this.#isRestarted || (fenced && fenced <= FENCED_MAX)) continue;
+      if (this.#isRestarted || error === OVERDUE || (fenced && fenced <= FENCED_MAX)) continue;
       this.#isStopped = FINAL_REASONS.includes(error.reason) && !error.retryAfterMs;
       if (this.#isStopped || error.reason.startsWith("CREDENTIALS_")) this.#options.tokens.invalidate();
       this.#host.onDisconnect(error, this.#isStopped);
@@ -106,8 +109,10 @@ export class Connection {
   /** Ends the backoff, or a handshake that may have begun without a network, because the network is back. */
   retryNow(isNewNetwork = false): void {
     this.#failures = 0;
-    if (isNewNetwork) this.#socket?.close(NEW_NETWORK);
-    else if (this.#socket?.isHandshaking && !this.#isRestarted) this.#socket.close(RESTART);
+    if (isNewNetwork) {
+      this.#handshakes.noteNewNetwork();
+      this.#socket?.close(NEW_NETWORK);
+    } else if (this.#socket?.isHandshaking && !this.#isRestarted) this.#socket.close(RESTART);
     this.#alarm.ring();
   }
 
@@ -170,6 +175,7 @@ export class Connection {
     let readyTime = Infinity;
     const socket: Socket = new Socket(WebSocket, url, PATIENCES[this.#timeouts % PATIENCES.length]!, {
       retries: new Retries(store),
+      onOpen: (handshakeMs) => this.#handshakes.noteCompleted(handshakeMs),
       hello: () => ({
         hello: { ...hello, ...HELLO_OPTIONS, ...receipts, background: pushWhenUnreachable && this.#isBackground },
       }),
@@ -187,10 +193,22 @@ export class Connection {
       },
     });
     this.#socket = socket;
+    const timer = this.#replaceWhenOverdue(socket);
     const error = await socket.closed;
+    clearTimeout(timer);
     if (socket.hasTimedOut) this.#timeouts++;
     if (Date.now() - readyTime >= STABLE_MS) this.#failures = 0;
     return error;
+  }
+
+  #replaceWhenOverdue(socket: Socket): Timer | undefined {
+    const { limitMs } = this.#handshakes;
+    if (limitMs === undefined) return undefined;
+    return startTimer(() => {
+      if (!socket.isHandshaking) return;
+      this.#handshakes.noteReplaced();
+      socket.close(OVERDUE);
+    }, limitMs);
   }
 
   async #storedDeviceId(): Promise<string> {

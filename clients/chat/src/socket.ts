@@ -42,6 +42,8 @@ export function errorOf({ reason, message, retryAfterMs, applied, metadata }: De
 
 export interface SocketHost {
   readonly retries: Retries;
+  /** The handshake has completed, after this time. */
+  onOpen(handshakeMs: number): void;
   /** Returns the first frame. */
   hello(): Frame;
   onFrame(frame: ConnectDeviceResponse): void;
@@ -90,6 +92,7 @@ export class Socket {
     socket.onopen = () => {
       this.#helloTime = Date.now();
       this.#roundTripMs = (this.#helloTime - startTime) / 2;
+      host.onOpen(this.#helloTime - startTime);
       this.noteActivity();
       this.send(host.hello());
     };

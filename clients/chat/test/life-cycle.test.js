@@ -134,6 +134,67 @@ for (const [handshakeMs, attempts] of [
   });
 }
 
+/** Connects, and then loses the gateway. Returns the chat, and the start of each later handshake after the first one's. */
+async function loseGateway(gateway, afterwards) {
+  const chat = await gateway.open();
+  await gateway.advance(gateway.handshakeMs);
+  Object.assign(gateway, afterwards);
+  await gateway.disconnect();
+  return { chat, starts: () => gateway.sockets.slice(1).map(({ time }) => time - gateway.sockets[1].time) };
+}
+
+for (const lostHandshakes of [1, 2]) {
+  test(`a device is back within 5 s if a proxy sends ${lostHandshakes} of its handshakes to a crashed gateway`, async (t) => {
+    const gateway = new Gateway(t);
+    gateway.handshakeMs = 100;
+    const { chat } = await loseGateway(gateway, { lostHandshakes });
+    for (let crashes = 1; crashes <= 3; crashes++) {
+      await gateway.advance(5_000);
+      const unclosed = gateway.sockets.filter(({ readyState }) => readyState !== 3);
+      assert.deepEqual([chat.status.get().state, gateway.hellos.length, unclosed.length], ["online", 1 + crashes, 1]);
+      await gateway.advance(5_000);
+      gateway.lostHandshakes = lostHandshakes;
+      await gateway.disconnect();
+    }
+  });
+}
+
+for (const [before, after, expected] of [
+  [100, 900, [0]],
+  [100, 1_900, [0, 1_000]],
+  [100, 11_000, [0, 1_000, 3_000]],
+  [1_000, 2_500, [0]],
+  [5_000, 11_000, [0]],
+]) {
+  test(`after a handshake of ${before} ms, one of ${after} ms completes at attempt ${expected.length}`, async (t) => {
+    const gateway = new Gateway(t);
+    gateway.handshakeMs = before;
+    const { chat, starts } = await loseGateway(gateway, { handshakeMs: after });
+    await gateway.advance(15_000);
+    assert.deepEqual([chat.status.get().state, starts(), gateway.hellos.length], ["online", expected, 2]);
+  });
+}
+
+test("an outage of any length replaces only two handshakes", async (t) => {
+  const gateway = new Gateway(t);
+  const { starts } = await loseGateway(gateway, { network: "silent" });
+  await gateway.advance(300_000, 250);
+  const gaps = starts().map((start, index, all) => all[index + 1] - start);
+  assert.deepEqual(
+    gaps.filter((gap) => gap < 12_000),
+    [1_000, 2_000],
+  );
+});
+
+test("a handshake on a new network is not compared with those on the last one", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  gateway.handshakeMs = 4_000;
+  chat.retryNow({ newNetwork: true });
+  await gateway.advance(4_000);
+  assert.deepEqual([chat.status.get().state, gateway.sockets.length], ["online", 2]);
+});
+
 test("a return of the network replaces a handshake that hangs", async (t) => {
   const gateway = new Gateway(t);
   gateway.network = "silent";
