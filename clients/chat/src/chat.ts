@@ -320,7 +320,10 @@ export async function assemble(
     download: async (file, { signal } = {}) => download(file, signal),
     call: (method, request) => tabs.run("call", method, request) as Promise<never>,
     reconnect: () => void tabs.run("reconnect").catch(() => {}),
-    retryNow: (options) => void tabs.run("retryNow", Boolean(options?.newNetwork)).catch(() => {}),
+    retryNow(options) {
+      if (options?.newNetwork) files.restartDownloads();
+      tabs.run("retryNow", Boolean(options?.newNetwork)).catch(() => {});
+    },
     close: closeOrLogOut,
     async logout() {
       if (!isLoggingOut) checkOpen();

@@ -6,7 +6,7 @@ import type { EncryptionModule } from "./cipher.js";
 import { serverNow } from "./clock.js";
 import { closedError } from "./failures.js";
 import type { LocalFiles } from "./files.js";
-import { type Draft, FILES, idOf, OUTBOX } from "./records.js";
+import { type Draft, FILES, idOf, OUTBOX, PREPARING } from "./records.js";
 import { nextOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Tabs } from "./tabs.js";
@@ -69,11 +69,12 @@ export function createConversation(
       const isForHook = cipher && given && !("close" in given);
       const file = isForHook ? given : given && retained(given);
       if (cipher || local || !sendUnstored) {
+        if (local) store.set(PREPARING, id, true);
         const enqueued = lastEnqueued.then(async () => {
           if (local && file) await local.add(id, { body, file }, Boolean(cipher), (draft) => enqueue(id, draft));
           else await enqueue(id, cipher ? await cipher.conceal(body, file) : { body, file });
         });
-        lastEnqueued = enqueued.catch(() => {});
+        lastEnqueued = enqueued.catch(() => {}).then(() => store.set(PREPARING, id, undefined));
         await enqueued;
         if (sendUnstored) await store.flush();
       } else await Promise.all([enqueue(id, { body, file }), store.flush()]);

@@ -63,6 +63,8 @@ export class Files {
   readonly #store: Store;
   readonly #refusal: () => ChatError | undefined;
   readonly #blobUrls = new Map<Blob, string>();
+  /** Each ends the request of a download, which then makes another. */
+  readonly #downloads = new Set<AbortController>();
   #renewalTimer: Timer | undefined;
   #ticket: { token: string; name: Promise<string> } | undefined;
 
@@ -147,9 +149,30 @@ export class Files {
     await this.#transfer({ method: "POST", url: url + query, headers, body, signal, onSent, stallMs: WHOLE_STALL_MS });
   }
 
-  async download({ uri }: Attachment, signal?: AbortSignal, transport?: Transport): Promise<Blob> {
-    const url = this.#contentUrl(uri);
-    return (await this.#transfer({ method: "GET", url, signal, stallMs: STALL_MS, transport })).blob();
+  /** It calls `createTransport` again after each `restartDownloads`. */
+  async download({ uri }: Attachment, signal?: AbortSignal, createTransport?: () => Transport): Promise<Blob> {
+    const request = { method: "GET", url: this.#contentUrl(uri), stallMs: STALL_MS };
+    for (;;) {
+      const attempt = new AbortController();
+      const cancel = () => attempt.abort(signal?.reason);
+      if (signal?.aborted) cancel();
+      signal?.addEventListener("abort", cancel);
+      this.#downloads.add(attempt);
+      try {
+        const reply = await this.#transfer({ ...request, signal: attempt.signal, transport: createTransport?.() });
+        return await reply.blob();
+      } catch (error) {
+        if (signal?.aborted || !attempt.signal.aborted) throw error;
+      } finally {
+        this.#downloads.delete(attempt);
+        signal?.removeEventListener("abort", cancel);
+      }
+    }
+  }
+
+  /** A request on a network that has gone would only end after `STALL_MS`. */
+  restartDownloads(): void {
+    for (const attempt of this.#downloads) attempt.abort();
   }
 
   /** Returns the URL of a blob, or one of a stored file that a cookie authenticates. */

@@ -171,7 +171,7 @@ export class Model {
     for (const entry of change.updatedEntries) {
       const isHeld = this.store.get(messagesOf(key), String(entry.revision));
       if (isHeld || entry.revision >= (this.conversation(key).from ?? Infinity)) this.#insert(key, rowOf(entry));
-      else if (entry.deleted) this.plaintexts.remove(key, Number(entry.revision));
+      else if (entry.deleted) this.delete(key, Number(entry.revision));
     }
     if (conversation) this.summarize(key, conversation);
     this.addMarkers(key, change.readMarkers);
@@ -268,6 +268,9 @@ export class Model {
   delete(key: string, revision: number): void {
     this.plaintexts.remove(key, revision);
     this.#change(key, revision, (row) => ({ ...row, body: undefined, editTime: undefined, reactions: undefined }));
+    const isHeld = this.store.get(messagesOf(key), String(revision));
+    if (!isHeld && revision < (this.conversation(key).from ?? Infinity))
+      this.store.set(GONE, entryId(key, revision), true);
   }
 
   /** Returns whether the device has the message. `own` is the user's value, if the source tells. */

@@ -262,6 +262,8 @@ export const GONE: Table<true> = "~gone";
 // By message ID.
 export const OUTBOX: Table<OutboxRow> = "outbox";
 export const FILES: Table<Blob> = "files";
+/** With `kvraft-chat/expo`, the messages whose `send` is still copying, encrypting or storing them. */
+export const PREPARING: Table<true> = "~preparing";
 export const PROGRESS: Table<number> = "~progress";
 
 // By a random ID.

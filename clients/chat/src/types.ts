@@ -175,7 +175,8 @@ export interface Chat {
   reconnect(): void;
   /**
    * Reports that the network is back, which ends the backoff but never resumes after `stopped`. With `newNetwork`, the
-   * connection and the uploads also start again. Browsers and `kvraft-chat/expo` do this automatically.
+   * connection, the uploads and this tab's downloads also start again. Browsers report a return of the network
+   * automatically, and `kvraft-chat/expo` also a new one.
    *
    * Every chat of the SDK has it, as `(options?: { newNetwork?: boolean }) => void`. Your own `Chat` may omit it.
    */

@@ -14,7 +14,20 @@ import { hooksWith } from "./expo/hooks.js";
 import { fileSystem } from "./expo/native/file-system.js";
 import { Phone, Run } from "./expo/native/phone.js";
 import { execute } from "./expo/native/sqlite.js";
-import { entry, event, Gateway, observed, refusal, START, settle, statuses, timestamp } from "./gateway.js";
+import {
+  BOB,
+  entry,
+  event,
+  Gateway,
+  numbered,
+  observed,
+  range,
+  refusal,
+  START,
+  settle,
+  statuses,
+  timestamp,
+} from "./gateway.js";
 
 const MIB = 2 ** 20;
 const contentOf = (size, seed = 1) =>
@@ -104,7 +117,7 @@ class World {
   async open(options) {
     this.chat = await this.app.connect({ ...this.options, ...options });
     this.bob = this.chat.conversation({ peerId: "bob" });
-    this.bob.timeline.subscribe(() => {});
+    this.leaveTimeline = this.bob.timeline.subscribe(() => {});
     return this;
   }
 
@@ -150,6 +163,23 @@ class World {
     await this.gateway.deliver(received);
     await this.until(() => messagesOf(this.bob).at(-1)?.revision === revision);
     return messagesOf(this.bob).at(-1).file;
+  }
+
+  /** Lets bob send so many messages that the device drops the earlier ones. */
+  async trim() {
+    this.leaveTimeline();
+    await this.idle();
+    const newer = numbered(11, 220);
+    this.gateway.history.push(...newer);
+    await this.synchronize({ entries: newer });
+    assert.equal(messagesOf(this.bob)[0].revision, 21);
+  }
+
+  async synchronize(...changes) {
+    this.gateway.changes.push(...changes.map((change) => ({ target: BOB, ...change })));
+    await this.gateway.reconnect(this.chat);
+    await this.until(() => this.chat.status.get().state === "online");
+    await this.idle();
   }
 
   async #serve(url, { method = "GET", headers = {}, body, signal }) {
@@ -382,6 +412,84 @@ test("deletion and disappearance remove a file, also during its download or whil
   await world.until(() => !phone.files("cache").length);
 });
 
+const DISAPPEAR_MS = 2_000;
+const deletion = (revision) => event(300 + revision, "deleted", { revision: BigInt(revision) });
+const tombstone = (revision) => ({ ...entry(revision, ""), deleted: true });
+
+for (const [name, end] of Object.entries({
+  "is deleted": ({ gateway }) => gateway.deliver(deletion(1)),
+  "was deleted while the device was offline": (world) => world.synchronize({ updatedEntries: [tombstone(1)] }),
+  "is cleared": ({ gateway }) => gateway.deliver(event(300, "cleared", { throughRevision: 1n })),
+  disappears: ({ gateway }) => gateway.advance(DISAPPEAR_MS),
+  async "is missing from the page that the user loads"({ gateway, bob }) {
+    gateway.history.shift();
+    await bob.loadOlder();
+  },
+})) {
+  test(`the file of a trimmed message is removed when that ${name}`, async (t) => {
+    const world = await new World(t).online();
+    const file = await world.receive(1, PHOTO, { disappearTime: timestamp(START + DISAPPEAR_MS) });
+    const other = await world.receive(2, PHOTO);
+    await world.trim();
+    const [uri, otherUri] = [await world.chat.fileUrl(file), await world.chat.fileUrl(other)];
+    assert.ok(contentAt(uri).equals(PHOTO));
+    await end(world);
+    await world.idle();
+    assert.deepEqual(world.phone.files("cache"), [fileURLToPath(otherUri)]);
+    assert.deepEqual([await world.chat.fileUrl(other), world.downloads], [otherUri, 2]);
+  });
+}
+
+test("the deletion of a trimmed message cancels only its own download", async (t) => {
+  const world = await new World(t).online();
+  const files = [await world.receive(1, PHOTO), await world.receive(2, PHOTO)];
+  await world.trim();
+  const waiting = [];
+  world.intercept = () => new Promise((resolve) => waiting.push(resolve));
+  const refused = assert.rejects(world.chat.fileUrl(files[0]), failing("CANCELED"));
+  const other = world.chat.fileUrl(files[1]);
+  await world.until(() => waiting.length === 2);
+  await world.gateway.deliver(deletion(1));
+  await world.idle();
+  for (const resolve of waiting) resolve();
+  await refused;
+  assert.deepEqual([fileURLToPath(await other)], world.phone.files("cache"));
+});
+
+test("the file of a trimmed message does not outlast a point after which its deletion would go unnoticed", async (t) => {
+  const world = await new World(t).online();
+  const { phone, gateway } = world;
+  const file = await world.receive(1, PHOTO);
+  await world.trim();
+  await world.chat.fileUrl(file);
+  await world.synchronize({ resetTimeline: true, conversation: gateway.summary(), entries: numbered(220, 220) });
+  assert.deepEqual(phone.files("cache"), [], "after a reset");
+
+  await world.chat.fileUrl(file);
+  await world.online();
+  assert.deepEqual(phone.files("cache"), [], "after a start");
+
+  await world.chat.fileUrl(file);
+  await gateway.deliver(deletion(1));
+  await world.idle();
+  assert.deepEqual(
+    phone.files("cache"),
+    [],
+    "after a deletion, if the app has kept the attachment from an earlier run",
+  );
+});
+
+test("the file of a conversation's last message stays cached although its entries have not been read", async (t) => {
+  const world = await new World(t).online();
+  const file = await world.receive(1, PHOTO);
+  await world.gateway.deliver(...range(2, 102).map((n) => entry(n, "newer", { senderId: `user${n}` })));
+  await world.idle();
+  await world.chat.close();
+  const fileUrl = async () => (await world.start().app.connect(world.options)).fileUrl(file);
+  const uris = [await fileUrl(), await fileUrl()];
+  assert.deepEqual([uris[1], world.downloads], [uris[0], 1]);
+});
+
 test("deletion removes a decrypted file that only the plaintext names, and a bad key spares the cache", async (t) => {
   const world = await new World(t).online({ encryption });
   const { phone, chat, bob, gateway } = world;
@@ -491,6 +599,64 @@ test("a returning or changed network resumes sending without a timer, but not af
     [chat.status.get().state, gateway.sockets.length, pending, error.reason],
     ["stopped", length, 1, "DEVICE_NOT_FOUND"],
   );
+});
+
+for (const os of ["android", "ios"]) {
+  test(`a switch of network restarts a download without a timer on ${os}`, async (t) => {
+    const world = await new World(t, os).online();
+    await world.setNetwork("WIFI");
+    const file = await world.receive(1, PHOTO);
+    world.intercept = () => new Promise(() => {});
+    const uris = Promise.all([world.chat.fileUrl(file), world.chat.fileUrl(file)]);
+    await world.until(() => world.downloads === 1);
+    await world.setNetwork("WIFI");
+    await world.idle();
+    assert.equal(world.downloads, 1, "the network is the same");
+    world.intercept = () => {};
+    await world.setNetwork("CELLULAR");
+    await world.until(() => world.downloads === 2);
+    const [uri, second] = await uris;
+    await world.idle();
+    assert.ok(contentAt(uri).equals(PHOTO));
+    assert.deepEqual([second, world.phone.files("cache")], [uri, [fileURLToPath(uri)]]);
+  });
+}
+
+test("a restarted download can be canceled", async (t) => {
+  const world = await new World(t).online();
+  const [file, controller] = [await world.receive(1, PHOTO), new AbortController()];
+  world.intercept = () => new Promise(() => {});
+  const refused = assert.rejects(world.chat.download(file, controller), failing("CANCELED"));
+  await world.until(() => world.downloads === 1);
+  world.chat.retryNow({ newNetwork: true });
+  await world.until(() => world.downloads === 2);
+  world.chat.retryNow({ newNetwork: true });
+  controller.abort();
+  await Promise.all([refused, world.idle()]);
+  assert.deepEqual([world.downloads, world.phone.files("cache")], [2, []]);
+});
+
+for (const options of [{}, { encryption }]) {
+  const step = options.encryption ? "encrypted" : "copied";
+
+  test(`a background task counts and sends a message whose file is still being ${step}`, async (t) => {
+    const world = await new World(t).online(options);
+    const { app, bob, gateway } = world;
+    const sends = [bob.send({ file: { uri: world.phone.pick("a.jpg", PHOTO) } }), bob.send("behind it")];
+    const report = (timeoutMs) => app.sendOutbox({ ...world.options, ...options, timeoutMs });
+    const [atOnce, later] = [report(0), report()];
+    assert.equal((await atOnce).pending, 2);
+    assert.deepEqual(await later, { pending: 0, failed: 0, error: undefined });
+    const arrived = gateway.history.map(({ message }) => message.messageId);
+    assert.deepEqual(arrived, await Promise.all(sends));
+  });
+}
+
+test("a background task does not wait for a send that is refused", async (t) => {
+  const { app, bob, options } = await new World(t).online();
+  const refused = assert.rejects(bob.send({ file: { uri: "file:///gone.jpg" } }), failing("FILE_UNAVAILABLE"));
+  const [{ pending, failed }] = await Promise.all([app.sendOutbox(options), refused]);
+  assert.deepEqual([pending, failed], [0, 0]);
 });
 
 test("a background task sends the outbox, and reports what remains", async (t) => {

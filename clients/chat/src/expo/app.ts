@@ -7,7 +7,7 @@ import { databasesOf } from "../databases.js";
 import type { ChatError } from "../errors.js";
 import { storageError } from "../failures.js";
 import { identify } from "../identity.js";
-import { OUTBOX, STATUS, UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS } from "../records.js";
+import { OUTBOX, PREPARING, STATUS, UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS } from "../records.js";
 import { sqliteStorage } from "../sqlite.js";
 import type { Store } from "../store.js";
 import { Tokens } from "../tokens.js";
@@ -28,7 +28,7 @@ export interface ExpoOptions extends Omit<ConnectOptions, "storage" | "appState"
 
 /** What `sendOutbox` has left in the outbox. */
 export interface OutboxReport {
-  /** The messages, reactions and read markers that are still waiting. */
+  /** The messages, reactions and read markers that are still waiting, including messages whose `send` has not resolved. */
   readonly pending: number;
   /** The messages that have `failed`. */
   readonly failed: number;
@@ -164,8 +164,9 @@ async function release(shared: Shared): Promise<void> {
 
 function reportOf(store: Store): OutboxReport {
   const failed = [...store.rows(OUTBOX).values()].filter(({ error }) => error).length;
-  const tables = [OUTBOX, UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
-  return { pending: tables.reduce((sum, table) => sum + store.rows<unknown>(table).size, -failed), failed };
+  const messages = new Set([...store.rows(PREPARING).keys(), ...store.rows(OUTBOX).keys()]).size - failed;
+  const others = [UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
+  return { pending: others.reduce((sum, table) => sum + store.rows<unknown>(table).size, messages), failed };
 }
 
 function watchNetwork(modules: Modules, chat: AssembledChat): void {

@@ -11,6 +11,8 @@ const EXTENSIONS = new Map([
   ["video/quicktime", "mov"],
 ]);
 
+const STRAY = ".stray.";
+
 /** iOS chooses a decoder by the extension. The sender chooses all of these fields, so none is used as it is. */
 export function nameOf({ uri, key = "", mimeType = "", name = "" }: Attachment): string {
   const type = mimeType.split(";")[0]!.trim().toLowerCase();
@@ -21,6 +23,9 @@ export function nameOf({ uri, key = "", mimeType = "", name = "" }: Attachment):
     "bin";
   return `${digestOf(uri)}${key && `-${digestOf(key)}`}.${extension}`;
 }
+
+/** Returns the name of a file whose message has no row. */
+export const strayNameOf = (attachment: Attachment) => nameOf(attachment).replace(".", STRAY);
 
 export class Cache {
   readonly #folder: Folder;
@@ -75,6 +80,12 @@ export class Cache {
     for (const name of this.#sizes.keys()) if (name.startsWith(prefix)) this.#delete(name);
   }
 
+  /** Deletes the copies with a `strayNameOf`, of one attachment or of all. */
+  removeStrays(uri?: string): void {
+    const [prefix, names] = [uri ? digestOf(uri) : "", this.#loaded?.keys() ?? this.#folder.names()];
+    for (const name of names) if (name.startsWith(prefix) && name.includes(STRAY)) this.#delete(name);
+  }
+
   clear(): void {
     this.#folder.remove();
     this.#loaded = undefined;
@@ -82,6 +93,6 @@ export class Cache {
 
   #delete(name: string): void {
     remove(this.#folder.file(name));
-    this.#sizes.delete(name);
+    this.#loaded?.delete(name);
   }
 }

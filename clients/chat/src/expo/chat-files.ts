@@ -12,6 +12,7 @@ import { closedError, storageError } from "../failures.js";
 import { type Files, type LocalFiles, type Source, unreadable } from "../files.js";
 import {
   type Body,
+  CONVERSATIONS,
   conversationOf,
   type Draft,
   FILES,
@@ -25,10 +26,11 @@ import {
 import type { Store } from "../store.js";
 import { bytesOf } from "../transfer.js";
 import type { Attachment, FileUri } from "../types.js";
-import { Cache, nameOf } from "./cache.js";
+import { Cache, nameOf, strayNameOf } from "./cache.js";
 import { convert } from "./ciphers.js";
 import { digestOf, Folder, PIECE_BYTES, remove, write } from "./disk.js";
 import type { DiskFile, Modules } from "./modules.js";
+import { Strays } from "./strays.js";
 import { downloadTo, sourceOf } from "./transports.js";
 
 const UNTYPED = "application/octet-stream";
@@ -55,6 +57,7 @@ export class ChatFiles implements LocalFiles {
   readonly #outbox: Folder;
   readonly #temporary: Folder;
   readonly #cache: Cache;
+  readonly #strays: Strays;
   /** By URI, the number of rows in memory that have the file. A row is always read before it is removed. */
   readonly #references = new Map<string, number>();
   /** By name in the cache. */
@@ -77,6 +80,11 @@ export class ChatFiles implements LocalFiles {
     this.#outbox = new Folder(modules, document, account);
     this.#temporary = new Folder(modules, cache, `${account}-temporary`);
     this.#cache = new Cache(new Folder(modules, cache, account), cacheBytes);
+    this.#strays = new Strays(store, {
+      isHeld: (uri) => this.#isHeld(uri),
+      onGone: (uri) => this.#forget(uri),
+      onDoubt: (uri) => this.#cache.removeStrays(uri),
+    });
     store.listen((table, id, row, previous) => {
       if (table === OUTBOX || conversationOf(table)) this.#onChange(table, id, row as never, previous as never);
       else if (isPlaintexts(table)) this.#onPlaintext(row as never, previous as never);
@@ -89,6 +97,7 @@ export class ChatFiles implements LocalFiles {
     this.#temporary.remove();
     // The messages were evicted, so the deletion of one would go unnoticed.
     if (!store.get(SYNC_CURSOR)) this.#cache.clear();
+    this.#cache.removeStrays();
     this.#adoptStored();
   }
 
@@ -140,9 +149,11 @@ export class ChatFiles implements LocalFiles {
     this.#checkOpen();
     check(!file.key || this.#encryption, "The file needs the option `encryption`.");
     if (signal?.aborted) throw canceled();
-    const name = nameOf(attachment);
-    const cached = this.#cache.get(name);
+    const cached = this.#cache.get(nameOf(attachment)) ?? this.#cache.get(strayNameOf(attachment));
     if (cached) return cached;
+    const isStray = !this.#isHeld(attachment.uri);
+    if (isStray) this.#strays.add(attachment.uri);
+    const name = isStray ? strayNameOf(attachment) : nameOf(attachment);
     const running = this.#jobs.get(name);
     const job = running && !running.controller.signal.aborted ? running : this.#startJob(name, attachment);
     job.waiters++;
@@ -158,6 +169,7 @@ export class ChatFiles implements LocalFiles {
 
   close(isLogout: boolean): void {
     this.#closing.abort();
+    this.#strays.close();
     for (const { controller } of this.#jobs.values()) controller.abort();
     if (!isLogout) return;
     this.#outbox.remove();
@@ -172,6 +184,14 @@ export class ChatFiles implements LocalFiles {
   /** A file keeps its place in the cache when it is uploaded. */
   #canonical(uri: string): string {
     return uri.startsWith(LOCAL_FILE) ? this.#files.uriOf(uri.slice(LOCAL_FILE.length)) : uri;
+  }
+
+  /** Of a conversation whose entries have not been read, memory has only the last one. */
+  #isHeld(uri: string): boolean {
+    if (this.#references.has(uri)) return true;
+    return [...this.#store.rows(CONVERSATIONS)].some(
+      ([key, { preview }]) => !this.#store.isOpen(key) && preview?.last?.body?.media?.uri === uri,
+    );
   }
 
   #onChange(table: string, id: string, row?: { body?: Body }, previous?: { body?: Body }): void {
@@ -298,14 +318,24 @@ export class ChatFiles implements LocalFiles {
     const isUnsent = uri === this.#files.uriOf(id) && this.#store.get(OUTBOX, id);
     const stored = isUnsent && this.#store.get(FILES, id);
     const unsent = isUnsent && !stored ? this.#outbox.file(id) : undefined;
-    const names = [randomId(), randomId()];
+    const names: string[] = [];
+    const vacant = () => {
+      names.push(randomId());
+      return this.#temporary.vacant(names.at(-1)!);
+    };
     try {
-      const [fetched, decrypted] = names.map((each) => this.#temporary.vacant(each)) as [DiskFile, DiskFile];
-      const source = unsent?.exists ? unsent : fetched;
+      let fetched = vacant();
+      const decrypted = vacant();
+      // A request that was aborted may still write or delete its file, so each has its own.
+      const createTransport = () => {
+        fetched = vacant();
+        return downloadTo(this.#modules, fetched, size);
+      };
+      const original = unsent?.exists ? unsent : undefined;
       if (stored) await this.#copy(stored, fetched);
-      else if (source === fetched)
-        await this.#files.download(attachment, signal, downloadTo(this.#modules, fetched, size));
-      else if (!key) await source.copy(fetched);
+      else if (!original) await this.#files.download(attachment, signal, createTransport);
+      else if (!key) await original.copy(fetched);
+      const source = original ?? fetched;
       if (key) await this.#convert(source, decrypted, await runHook(async () => base64Decode(key)), false, signal);
       if (signal.aborted) throw canceled();
       this.#cache.add(name, key ? decrypted : fetched);
