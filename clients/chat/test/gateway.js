@@ -71,8 +71,6 @@ export class Gateway {
   /** The time that a handshake takes, and how far the server's clock is ahead of the device's. */
   handshakeMs = 0;
   clockOffsetMs = 0;
-  /** This many of the next handshakes get no response. */
-  lostHandshakes = 0;
   epoch = 0n;
   deviceRevision = 1n;
   /** If set, `ready` has it instead of the hello's. */
@@ -247,10 +245,6 @@ class FakeSocket {
   constructor(gateway) {
     this.#gateway = gateway;
     gateway.sockets.push(this);
-    if (gateway.lostHandshakes) {
-      gateway.lostHandshakes--;
-      return;
-    }
     const later = gateway.handshakeMs ? (open) => setTimeout(open, gateway.handshakeMs) : queueMicrotask;
     later(() => {
       if (gateway.network === "down") this.close();

@@ -5,7 +5,7 @@ import { create, toBinary } from "@bufbuild/protobuf";
 import { ConnectDeviceResponseSchema } from "../dist/gen/kvraft/v1/device_pb.js";
 import { connect, memoryStorage, resumeLogouts } from "../dist/index.js";
 import { installBrowser } from "./browser.js";
-import { bytes, entry, Gateway, jwt, refusal, START, settle, texts, timestamp } from "./gateway.js";
+import { bytes, DAY, entry, Gateway, jwt, refusal, START, settle, texts, timestamp } from "./gateway.js";
 
 const backgrounds = ({ frames }) => frames.flatMap(({ hello, background }) => hello?.background ?? background ?? []);
 const reason = (chat) => chat.status.get().error?.reason;
@@ -146,15 +146,19 @@ async function loseGateway(gateway, afterwards) {
 for (const lostHandshakes of [1, 2]) {
   test(`a device is back within 5 s if a proxy sends ${lostHandshakes} of its handshakes to a crashed gateway`, async (t) => {
     const gateway = new Gateway(t);
-    gateway.handshakeMs = 100;
-    const { chat } = await loseGateway(gateway, { lostHandshakes });
+    let toLose = 0;
+    function WebSocket() {
+      gateway.handshakeMs = toLose-- > 0 ? DAY : 100;
+      return new gateway.WebSocket();
+    }
+    const chat = await gateway.open({ WebSocket });
     for (let crashes = 1; crashes <= 3; crashes++) {
+      await gateway.advance(6_000);
+      toLose = lostHandshakes;
+      await gateway.disconnect();
       await gateway.advance(5_000);
       const unclosed = gateway.sockets.filter(({ readyState }) => readyState !== 3);
       assert.deepEqual([chat.status.get().state, gateway.hellos.length, unclosed.length], ["online", 1 + crashes, 1]);
-      await gateway.advance(5_000);
-      gateway.lostHandshakes = lostHandshakes;
-      await gateway.disconnect();
     }
   });
 }
