@@ -31,7 +31,6 @@ OMISSIONS = (
     Omission(DEPLOYING, "One machine", "", "It uses no systemd; tests/docs/test_deploying.py runs it"),
     Omission(DEPLOYING, "Your application", "", "It needs a browser; tests/docs/test_deploying.py runs it"),
     Omission(DEPLOYING, "Production checklist", "audit export", "The sentence only names the command"),
-    Omission(UPGRADES, "From 0.5.0", "kvraft dev", "The sentence only names the command"),
     Omission(RECOVERY, "Lost tokens", "token rm", "The sentence only names the command"),
     Omission(RECOVERY, "Restore to a point in time", "scp ", "The site has no back end"),
     Omission(RECOVERY, "Quorum loss", "--endpoints 10.0.0.2:7001", _WITHOUT_INIT),
