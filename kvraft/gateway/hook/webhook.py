@@ -13,7 +13,7 @@ from contextlib import suppress
 from copy import copy
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlsplit
 
 import structlog
@@ -27,6 +27,9 @@ from kvraft.gateway.writing import text_of
 from kvraft.proxy.parsing import invalid
 from kvraft.v1.common_pb2 import RequestId
 from kvraft.version import __version__
+
+if TYPE_CHECKING:
+    from pyreqwest.client import Client
 
 RELOAD_S = 5.0
 """How often the secrets are read again. Kubernetes replaces a mounted file without a signal."""
@@ -74,9 +77,13 @@ class Webhook:
         self._settings = settings
         self._secrets, self._read_s = _read_secrets(self._secret_file), time.monotonic()
         self._transport_error = PyreqwestError
-        builder = ClientBuilder().follow_redirects(False).no_proxy().user_agent(f"kvraft/{__version__}")
+
+        def builder() -> ClientBuilder:
+            return ClientBuilder().follow_redirects(False).no_proxy().user_agent(f"kvraft/{__version__}")
+
         try:
-            self._client = builder.build()
+            self._client = builder().build()
+            self._unpooled_client = builder().pool_max_idle_per_host(0).build()
         except PyreqwestError:
             raise ValueError("--hook-url needs CA certificates; install them, or set SSL_CERT_FILE") from None
 
@@ -99,9 +106,11 @@ class Webhook:
         headers = self._sign(event_id, body)
         try:
             async with asyncio.timeout(self._settings.hook_timeout_s):
-                with suppress(self._transport_error):  # the back end may just have closed an idle connection
-                    return await self._post(headers, body)
-                return await self._post(headers, body)
+                with suppress(self._transport_error):
+                    return await self._post(self._client, headers, body)
+                # The back end may just have closed any number of idle connections, as uvicorn does after each
+                # crash of a handler. Only the failure of a new one shows that it is down.
+                return await self._post(self._unpooled_client, headers, body)
         except TimeoutError:
             raise TimedOut(f"no response within {self._settings.hook_timeout_s:g} s") from None
         except self._transport_error as error:
@@ -122,8 +131,8 @@ class Webhook:
             "webhook-signature": " ".join(f"v1,{base64.b64encode(digest).decode()}" for digest in digests),
         }
 
-    async def _post(self, headers: dict[str, str], body: bytes) -> Decision:
-        request = self._client.post(self._url).headers(headers).body_bytes(body)
+    async def _post(self, client: Client, headers: dict[str, str], body: bytes) -> Decision:
+        request = client.post(self._url).headers(headers).body_bytes(body)
         async with request.streamed_read_buffer_limit(_RESPONSE_BYTES_MAX).build_streamed() as response:
             if not 200 <= response.status < 300:
                 is_unavailable = response.status >= 500 or response.status == 429
@@ -133,6 +142,7 @@ class Webhook:
     async def close(self) -> None:
         """Closes the connections."""
         await self._client.close()
+        await self._unpooled_client.close()
 
 
 def identity_of(request_id: RequestId) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import sys
+import threading
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -33,6 +34,8 @@ from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
 from kvraft.wire.rate_limit import Pace
 from tests.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
 from tests.fakes.skipping_loop import SkippingLoop
+
+PATIENCE_S = 60.0
 
 
 @pytest.fixture
@@ -376,6 +379,29 @@ def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: B
             back_end.always(failure)
             assert await outcome(hook) == "OK", failure
 
+    asyncio.run(story())
+
+
+@FAIL_OPEN_MODES
+def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd, mode: str) -> None:
+    """Like uvicorn, the back end responds to a crash with 500, and then drops that connection unannounced."""
+    connection, together = threading.local(), threading.Barrier(4)
+
+    def respond(event: Any) -> Any:
+        if getattr(connection, "has_crashed", False):
+            return None
+        if event["userId"] != "eve":
+            return REFUSE
+        connection.has_crashed = True
+        together.wait(PATIENCE_S)
+        return 500
+
+    async def story() -> None:
+        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        results = await asyncio.gather(*(outcome(hook, user="eve") for _ in range(together.parties)))
+        assert (set(results), await outcome(hook)) == ({"HOOK_UNAVAILABLE"}, "HOOK_REFUSED")
+
+    back_end.decide = respond
     asyncio.run(story())
 
 
