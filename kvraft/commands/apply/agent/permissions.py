@@ -24,7 +24,7 @@ class Permissions(TypedDict):
 
 def find_wrong(system: System, files: dict[str, Permissions]) -> dict[str, Permissions]:
     """Returns the files and their directories in /etc/kvraft that need a repair, with the permissions that
-    they should have. Links are left out."""
+    they should have. Links are left out, because other programs may share their targets."""
     wrong = {}
     for name, wanted in files.items():
         path = system.path(name)
@@ -34,7 +34,8 @@ def find_wrong(system: System, files: dict[str, Permissions]) -> dict[str, Permi
         if is_open or not _allows(system, path, wanted, os.R_OK):
             wrong[name] = wanted
         for directory in (str(each) for each in Path(name).parents if each.is_relative_to(ETC)):
-            if not _allows(system, system.path(directory), wanted, os.X_OK):
+            parent = system.path(directory)
+            if not parent.is_symlink() and not _allows(system, parent, wanted, os.X_OK):
                 private = Permissions(owner=wanted["owner"], mode=0o700)
                 wrong[directory] = Permissions(owner="root", mode=0o755) if directory == ETC else private
     return wrong

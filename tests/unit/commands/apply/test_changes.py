@@ -240,6 +240,16 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
     assert installed.apply() == "Nothing to change.\n"
 
 
+def test_a_linked_directory_keeps_its_owner_and_mode(installed: Workstation, network: Network) -> None:
+    node = network[NODES[0]]
+    link, shared = node.path("/etc/kvraft/tls"), node.path("/etc/certificates")
+    link.symlink_to(link.rename(shared))
+    shared.chmod(0o750)
+    node.other_owners = {link: "certbot", shared: "certbot"}
+    assert installed.apply() == "Nothing to change.\n"
+    assert stat.S_IMODE(shared.stat().st_mode) == 0o750
+
+
 @pytest.mark.parametrize("endpoints", ["10.0.0.3:7001", '"$OTHERS,10.0.0.1:7001,10.0.0.3:7001"'])
 def test_an_env_file_that_keeps_a_former_node_is_no_success(
     installed: Workstation, network: Network, endpoints: str
