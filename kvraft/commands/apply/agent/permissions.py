@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TypedDict
 
 from kvraft.commands.apply.agent.files import ETC
+from kvraft.commands.apply.agent.service import UNITS
 from kvraft.commands.apply.agent.system import System
 
 
@@ -31,7 +32,8 @@ def find_wrong(system: System, files: dict[str, Permissions]) -> dict[str, Permi
         if path.is_symlink() or not path.exists():
             continue
         is_open = path.stat().st_mode & stat.S_IRWXO & ~wanted["mode"]
-        if is_open or not _allows(system, path, wanted, os.R_OK):
+        # Only systemd reads a unit, as root.
+        if is_open or not (name.startswith(UNITS) or _allows(system, path, wanted, os.R_OK)):
             wrong[name] = wanted
         for directory in (str(each) for each in Path(name).parents if each.is_relative_to(ETC)):
             parent = system.path(directory)

@@ -240,6 +240,11 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
     assert installed.apply() == "Nothing to change.\n"
 
 
+def test_a_unit_that_only_root_can_read_stays_so(installed: Workstation, network: Network) -> None:
+    network[NODES[0]].path("/etc/systemd/system/kvraft.service").chmod(0o600)
+    assert installed.apply() == "Nothing to change.\n"
+
+
 def test_a_linked_directory_keeps_its_owner_and_mode(installed: Workstation, network: Network) -> None:
     node = network[NODES[0]]
     link, shared = node.path("/etc/kvraft/tls"), node.path("/etc/certificates")
