@@ -337,9 +337,10 @@ class ScheduledBackups:
             # One that is not as it was left may lack what this node has noted: another disk, or another node.
             after = self._noted if before == self._noted_in else 0
             entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
-            noted = read_revision(view)
+            noted, is_complete = read_revision(view), audit.is_complete(view)
         # A restore needs the list of every cell, even an empty one, so that a missing one is noticed.
-        creates = self._is_sharded or follows_backup
+        # A trimmed log does not show that nobody was erased, and an empty list could replace a true copy.
+        creates = self._is_sharded or (follows_backup and is_complete)
         damaged = await blocking.call(
             self._erasures.note, entries, origin.deployment_id if origin else 0, creates=creates
         )

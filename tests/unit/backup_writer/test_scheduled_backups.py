@@ -20,6 +20,7 @@ from kvraft.backup.schedule import DONE
 from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import leases
+from kvraft.machine.users.auth import audit
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import Identity
 from tests.unit.node.disk.test_space import room
@@ -327,6 +328,20 @@ def test_a_backup_gets_an_erasure_list_although_nobody_was_erased(tmp_path: Path
         assert not listed.exists()
 
     asyncio.run(story())
+
+
+def test_no_empty_list_follows_an_erasure_that_the_audit_log_has_dropped(tmp_path: Path) -> None:
+    async def story() -> None:
+        at = Story(tmp_path)
+        await at.erase("ann")
+        await at.write(command_pb2.Command(user_data={"record_operation": {"subject": "Backup"}}))
+        assert list(audit.erasures_after(at.node.state, 0)) == []
+        await at.backups.run_once()
+        assert at.files == ["chat-20261220T000000Z.kvraft"]
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(audit, "ENTRIES_MAX", 1)
+        asyncio.run(story())
 
 
 def test_a_follower_keeps_the_list_of_erased_users_and_hands_it_on(tmp_path: Path) -> None:

@@ -79,6 +79,12 @@ def erasures_after(state: StateReader, revision: int) -> Iterator[admin_pb2.Audi
             yield entry
 
 
+def is_complete(state: StateReader) -> bool:
+    """Returns whether the log still has its first entry."""
+    oldest = next(state.scan(*keys.AUDIT), None)
+    return oldest is None or _number(oldest[1]) == 1
+
+
 def erasure_at(state: StateReader, revision: int) -> admin_pb2.AuditEntry | None:
     """Returns the entry of a revision, if it is an erasure."""
     entry = decode(row) if (row := state.get(keys.audit_key(revision))) is not None else None
