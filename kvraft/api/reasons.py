@@ -508,7 +508,7 @@ class Reason(ReasonRow):
     CONVERSATION_NOT_FOUND = _row("NOT_FOUND", "the user has no history in this conversation", number=56)
     IMPORT_REFUSED = _row(
         "FAILED_PRECONDITION",
-        "the conversation was changed outside the import, or a user was erased",
+        "the conversation was changed outside the import, a user was erased, or messages would be lost",
         number=57,
     )
 

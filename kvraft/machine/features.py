@@ -162,3 +162,6 @@ REMOVED_DEVICES = 7
 """Removals and the login times of devices are recorded, so a removed or stolen device can be kept out."""
 DELETION_RECORDS = 8
 """A direct message without a deduplication record counts as deleted before its sender's history shows it."""
+COMPARED_IMPORTS = 8
+"""An import compares known messages and groups with the stored ones, and can update them and avoid eviction.
+A deleted message no longer ends it."""

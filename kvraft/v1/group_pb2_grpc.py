@@ -144,7 +144,8 @@ class GroupServiceServicer:
         devices. Erased users are left out. There is no membership event and no change feed entry.
 
         To change a group that has a message that was not imported, or that no import has written, returns
-        FAILED_PRECONDITION with reason IMPORT_REFUSED.
+        FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
+        to the group after its last import.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -193,9 +193,11 @@ class HistoryServiceServicer:
         to a send at this time. The caller needs write access to all users, and cannot be an end user.
 
         Messages that were imported before are skipped, until 90 days after the conversation's last import,
-        even if they have been deleted since. Make the calls for one conversation one at a time.
+        even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
+        one conversation one at a time.
 
-        A conversation with a message that was not imported does not change any more. If a message is
+        A conversation with a message that was not imported changes only with `update`, and takes no new message.
+        From feature level 8, a message that was deleted for everyone does not count. If a message is
         missing there, or if its author or a user of a direct conversation has been erased, the call returns
         FAILED_PRECONDITION with reason IMPORT_REFUSED.
         """

@@ -985,7 +985,7 @@ class MarkReadResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
 
 class ImportHistoryRequest(_message.Message):
-    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id")
+    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id", "update", "prevent_eviction", "validate_only", "deleted_message_ids", "list_after_revision")
     class Item(_message.Message):
         __slots__ = ("message", "reply_to_message_id", "reactions")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -1015,27 +1015,90 @@ class ImportHistoryRequest(_message.Message):
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
     READ_TIMES_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_FIELD_NUMBER: _ClassVar[int]
+    PREVENT_EVICTION_FIELD_NUMBER: _ClassVar[int]
+    VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    DELETED_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
+    LIST_AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     peer_id: str
     group_id: str
     messages: _containers.RepeatedCompositeFieldContainer[ImportHistoryRequest.Item]
     read_times: _containers.RepeatedCompositeFieldContainer[ImportHistoryRequest.ReadTime]
     request_id: _common_pb2.RequestId
-    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ...) -> None: ...
+    update: bool
+    prevent_eviction: bool
+    validate_only: bool
+    deleted_message_ids: _containers.RepeatedScalarFieldContainer[str]
+    list_after_revision: int
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., validate_only: _Optional[bool] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., list_after_revision: _Optional[int] = ...) -> None: ...
 
 class ImportHistoryResponse(_message.Message):
-    __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted")
+    __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted", "outcomes", "is_sharded", "limits", "listed_message_ids", "next_revision")
+    class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        OUTCOME_UNSPECIFIED: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_IMPORTED: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_PRESENT: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_UPDATED: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_CHANGED_BY_USER: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_OUTDATED: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_CONFLICT: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_MISSING: _ClassVar[ImportHistoryResponse.Outcome]
+        OUTCOME_OUT_OF_ORDER: _ClassVar[ImportHistoryResponse.Outcome]
+    OUTCOME_UNSPECIFIED: ImportHistoryResponse.Outcome
+    OUTCOME_IMPORTED: ImportHistoryResponse.Outcome
+    OUTCOME_PRESENT: ImportHistoryResponse.Outcome
+    OUTCOME_UPDATED: ImportHistoryResponse.Outcome
+    OUTCOME_CHANGED_BY_USER: ImportHistoryResponse.Outcome
+    OUTCOME_OUTDATED: ImportHistoryResponse.Outcome
+    OUTCOME_CONFLICT: ImportHistoryResponse.Outcome
+    OUTCOME_MISSING: ImportHistoryResponse.Outcome
+    OUTCOME_OUT_OF_ORDER: ImportHistoryResponse.Outcome
+    class Limit(_message.Message):
+        __slots__ = ("kind", "is_peer", "free", "needed")
+        class Kind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+            __slots__ = ()
+            KIND_UNSPECIFIED: _ClassVar[ImportHistoryResponse.Limit.Kind]
+            KIND_MESSAGES: _ClassVar[ImportHistoryResponse.Limit.Kind]
+            KIND_USER_BYTES: _ClassVar[ImportHistoryResponse.Limit.Kind]
+            KIND_GROUP_BYTES: _ClassVar[ImportHistoryResponse.Limit.Kind]
+            KIND_REACTION_BYTES: _ClassVar[ImportHistoryResponse.Limit.Kind]
+        KIND_UNSPECIFIED: ImportHistoryResponse.Limit.Kind
+        KIND_MESSAGES: ImportHistoryResponse.Limit.Kind
+        KIND_USER_BYTES: ImportHistoryResponse.Limit.Kind
+        KIND_GROUP_BYTES: ImportHistoryResponse.Limit.Kind
+        KIND_REACTION_BYTES: ImportHistoryResponse.Limit.Kind
+        KIND_FIELD_NUMBER: _ClassVar[int]
+        IS_PEER_FIELD_NUMBER: _ClassVar[int]
+        FREE_FIELD_NUMBER: _ClassVar[int]
+        NEEDED_FIELD_NUMBER: _ClassVar[int]
+        kind: ImportHistoryResponse.Limit.Kind
+        is_peer: bool
+        free: int
+        needed: int
+        def __init__(self, kind: _Optional[_Union[ImportHistoryResponse.Limit.Kind, str]] = ..., is_peer: _Optional[bool] = ..., free: _Optional[int] = ..., needed: _Optional[int] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     IMPORTED_FIELD_NUMBER: _ClassVar[int]
     OUT_OF_ORDER_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
     UNLINKED_REPLIES_FIELD_NUMBER: _ClassVar[int]
     EVICTED_FIELD_NUMBER: _ClassVar[int]
+    OUTCOMES_FIELD_NUMBER: _ClassVar[int]
+    IS_SHARDED_FIELD_NUMBER: _ClassVar[int]
+    LIMITS_FIELD_NUMBER: _ClassVar[int]
+    LISTED_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_REVISION_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     imported: int
     out_of_order_message_ids: _containers.RepeatedScalarFieldContainer[str]
     unlinked_replies: int
     evicted: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., imported: _Optional[int] = ..., out_of_order_message_ids: _Optional[_Iterable[str]] = ..., unlinked_replies: _Optional[int] = ..., evicted: _Optional[int] = ...) -> None: ...
+    outcomes: _containers.RepeatedScalarFieldContainer[ImportHistoryResponse.Outcome]
+    is_sharded: bool
+    limits: _containers.RepeatedCompositeFieldContainer[ImportHistoryResponse.Limit]
+    listed_message_ids: _containers.RepeatedScalarFieldContainer[str]
+    next_revision: int
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., imported: _Optional[int] = ..., out_of_order_message_ids: _Optional[_Iterable[str]] = ..., unlinked_replies: _Optional[int] = ..., evicted: _Optional[int] = ..., outcomes: _Optional[_Iterable[_Union[ImportHistoryResponse.Outcome, str]]] = ..., is_sharded: _Optional[bool] = ..., limits: _Optional[_Iterable[_Union[ImportHistoryResponse.Limit, _Mapping]]] = ..., listed_message_ids: _Optional[_Iterable[str]] = ..., next_revision: _Optional[int] = ...) -> None: ...
 
 class ClearConversationRequest(_message.Message):
     __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "request_id")

@@ -305,7 +305,7 @@ const DeviceListStale Reason = "DEVICE_LIST_STALE"
 // ConversationNotFound: the user has no history in this conversation.
 const ConversationNotFound Reason = "CONVERSATION_NOT_FOUND"
 
-// ImportRefused: the conversation was changed outside the import, or a user was erased.
+// ImportRefused: the conversation was changed outside the import, a user was erased, or messages would be lost.
 const ImportRefused Reason = "IMPORT_REFUSED"
 
 // SubscriptionNotFound: the subscription does not exist.

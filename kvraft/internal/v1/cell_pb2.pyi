@@ -434,30 +434,49 @@ class Effect(_message.Message):
         number: int
         floor_revision: int
         def __init__(self, revision: _Optional[int] = ..., sender_id: _Optional[str] = ..., message_id: _Optional[str] = ..., encoded: _Optional[bytes] = ..., number: _Optional[int] = ..., floor_revision: _Optional[int] = ...) -> None: ...
+    class ImportedEdit(_message.Message):
+        __slots__ = ("message", "is_needed")
+        MESSAGE_FIELD_NUMBER: _ClassVar[int]
+        IS_NEEDED_FIELD_NUMBER: _ClassVar[int]
+        message: _message_pb2.Message
+        is_needed: bool
+        def __init__(self, message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., is_needed: _Optional[bool] = ...) -> None: ...
     class DirectImport(_message.Message):
-        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us", "through_revision")
+        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us", "through_revision", "edits", "deleted_message_ids", "update", "prevent_eviction")
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         ENTRIES_FIELD_NUMBER: _ClassVar[int]
         REACTED_FIELD_NUMBER: _ClassVar[int]
         READ_TIMES_FIELD_NUMBER: _ClassVar[int]
         LAST_TIME_US_FIELD_NUMBER: _ClassVar[int]
         THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+        EDITS_FIELD_NUMBER: _ClassVar[int]
+        DELETED_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
+        UPDATE_FIELD_NUMBER: _ClassVar[int]
+        PREVENT_EVICTION_FIELD_NUMBER: _ClassVar[int]
         user_id: str
         entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
         reacted: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.Item]
         read_times: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.ReadTime]
         last_time_us: int
         through_revision: int
-        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ..., through_revision: _Optional[int] = ...) -> None: ...
+        edits: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEdit]
+        deleted_message_ids: _containers.RepeatedScalarFieldContainer[str]
+        update: bool
+        prevent_eviction: bool
+        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ..., through_revision: _Optional[int] = ..., edits: _Optional[_Iterable[_Union[Effect.ImportedEdit, _Mapping]]] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ...) -> None: ...
     class GroupImport(_message.Message):
-        __slots__ = ("group_id", "entries", "read")
+        __slots__ = ("group_id", "entries", "read", "changed_revision", "fills_view")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]
         ENTRIES_FIELD_NUMBER: _ClassVar[int]
         READ_FIELD_NUMBER: _ClassVar[int]
+        CHANGED_REVISION_FIELD_NUMBER: _ClassVar[int]
+        FILLS_VIEW_FIELD_NUMBER: _ClassVar[int]
         group_id: str
         entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
         read: Effect.Membership.Position
-        def __init__(self, group_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., read: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ...) -> None: ...
+        changed_revision: int
+        fills_view: bool
+        def __init__(self, group_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., read: _Optional[_Union[Effect.Membership.Position, _Mapping]] = ..., changed_revision: _Optional[int] = ..., fills_view: _Optional[bool] = ...) -> None: ...
     class Membership(_message.Message):
         __slots__ = ("group_id", "join_revision", "joined", "last", "read", "floor_revision")
         class Position(_message.Message):

@@ -18,8 +18,8 @@ from kvraft.storage.interfaces import StateReader
 
 
 def without_content(row_key: bytes, row: bytes) -> bytes:
-    """Returns a row as it is attached. Of a history entry, commands read only the header, the IDs and the
-    disappear time."""
+    """Returns a row as it is attached. Of a history entry, commands read only the header, the IDs and some
+    times."""
     return entries.without_content(row_key, row)
 
 

@@ -256,7 +256,12 @@ class Model:
 
     def _is_live(self, step: steps.Import) -> bool:
         """Returns whether a conversation has a message that was not imported."""
-        sends = [each.send for each in self.messages.values() if each.send.history and not each.is_imported]
+        counts_deleted = self.level < features.COMPARED_IMPORTS
+        sends = [
+            each.send
+            for each in self.messages.values()
+            if each.send.history and not each.is_imported and (counts_deleted or not each.deleted)
+        ]
         return any(
             {each.user, each.to} == {step.to, step.peer} if step.peer else each.to == step.to
             for each in sends

@@ -8,7 +8,15 @@ from kvraft.machine.users.core import pending_effects, user_incarnations
 from kvraft.machine.users.groups import memberships, schedules
 from kvraft.machine.users.history import conversations, history, reaction_reads, retention
 from kvraft.machine.users.media import media_grants
-from kvraft.machine.users.messages import edits, imported_views, imports, reactions, scheduled, sends
+from kvraft.machine.users.messages import (
+    edits,
+    import_plan,
+    imported_views,
+    imports,
+    reactions,
+    scheduled,
+    sends,
+)
 from kvraft.node.cells import urgent
 from tests.sim.cells.mutants import _edit, _mutant
 
@@ -101,9 +109,12 @@ MUTANTS = (
     ),
     _mutant(
         "an import is applied twice",
-        _edit(imports, "import_history", "not record.row or", "True or"),
+        _edit(import_plan, "make", "if all(each.status", "if True or all(each.status"),
     ),
-    _mutant("an import ignores live messages", _edit(imports, "import_history", "in sides)", "in ())")),
+    _mutant(
+        "an import ignores live messages",
+        _edit(imports, "import_history", "space.level) for each in sides)", "0) for each in ())"),
+    ),
     _mutant(
         "an import leaves a group's messages unread",
         _edit(imported_views, "send_to_group", "if added else", "if False else"),

@@ -34,6 +34,7 @@ _INCOMPARABLE = (
     "revision",
     "_time",
     "header",
+    "is_sharded",
     "etag",
     "version",
     "seq",

@@ -1501,7 +1501,12 @@ type ImportGroupRequest struct {
 	// Its 1 to 1,000 members with their roles (default MEMBER). Without an owner, the first becomes one.
 	Members []*GroupMember `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Applies only the differences from the previous import, and keeps the fields, members and roles that were
+	// changed since. A group that was deleted since is refused instead of created again.
+	Update bool `protobuf:"varint,4,opt,name=update,proto3" json:"update,omitempty"`
+	// Changes nothing, and only returns the error that the request would have.
+	ValidateOnly  bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1555,6 +1560,20 @@ func (x *ImportGroupRequest) GetRequestId() *RequestId {
 		return x.RequestId
 	}
 	return nil
+}
+
+func (x *ImportGroupRequest) GetUpdate() bool {
+	if x != nil {
+		return x.Update
+	}
+	return false
+}
+
+func (x *ImportGroupRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
 }
 
 // Response from ImportGroup.
@@ -1800,12 +1819,14 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
 	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\x12 \n" +
-	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xa3\x01\n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xec\x01\n" +
 	"\x12ImportGroupRequest\x12&\n" +
 	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.kvraft.v1.GroupMemberR\amembers\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"p\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
+	"\x06update\x18\x04 \x01(\bB\x04л\x18\bR\x06update\x12)\n" +
+	"\rvalidate_only\x18\x05 \x01(\bB\x04л\x18\bR\fvalidateOnly\"p\n" +
 	"\x13ImportGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
 	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group*j\n" +

@@ -75,7 +75,8 @@ type GroupServiceClient interface {
 	// devices. Erased users are left out. There is no membership event and no change feed entry.
 	//
 	// To change a group that has a message that was not imported, or that no import has written, returns
-	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
+	// to the group after its last import.
 	ImportGroup(ctx context.Context, in *ImportGroupRequest, opts ...grpc.CallOption) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.
@@ -231,7 +232,8 @@ type GroupServiceServer interface {
 	// devices. Erased users are left out. There is no membership event and no change feed entry.
 	//
 	// To change a group that has a message that was not imported, or that no import has written, returns
-	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	// FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
+	// to the group after its last import.
 	ImportGroup(context.Context, *ImportGroupRequest) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.

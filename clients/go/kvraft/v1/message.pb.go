@@ -549,6 +549,147 @@ func (MessageEvent_Membership_GroupRole) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 9, 0}
 }
 
+// What has become of a message. It covers both users of a direct conversation.
+type ImportHistoryResponse_Outcome int32
+
+const (
+	// Not used.
+	ImportHistoryResponse_OUTCOME_UNSPECIFIED ImportHistoryResponse_Outcome = 0
+	// It was added.
+	ImportHistoryResponse_OUTCOME_IMPORTED ImportHistoryResponse_Outcome = 1
+	// The same message is in the history.
+	ImportHistoryResponse_OUTCOME_PRESENT ImportHistoryResponse_Outcome = 2
+	// `update` has changed or restored it.
+	ImportHistoryResponse_OUTCOME_UPDATED ImportHistoryResponse_Outcome = 3
+	// A user has edited, deleted or cleared it, or blocked its sender. If only a peer in another cell has
+	// it, its content is compared only by a request with the two users exchanged.
+	ImportHistoryResponse_OUTCOME_CHANGED_BY_USER ImportHistoryResponse_Outcome = 4
+	// It is stored with other content or reactions, or one user lacks it. `update` corrects that.
+	ImportHistoryResponse_OUTCOME_OUTDATED ImportHistoryResponse_Outcome = 5
+	// Its ID belongs to a message with another sender, time or stored file, which was not changed.
+	ImportHistoryResponse_OUTCOME_CONFLICT ImportHistoryResponse_Outcome = 6
+	// It was imported, but is gone and cannot be added again: a limit or retention has removed it, or its
+	// stored file was lost with it.
+	ImportHistoryResponse_OUTCOME_MISSING ImportHistoryResponse_Outcome = 7
+	// It is in `out_of_order_message_ids`.
+	ImportHistoryResponse_OUTCOME_OUT_OF_ORDER ImportHistoryResponse_Outcome = 8
+)
+
+// Enum value maps for ImportHistoryResponse_Outcome.
+var (
+	ImportHistoryResponse_Outcome_name = map[int32]string{
+		0: "OUTCOME_UNSPECIFIED",
+		1: "OUTCOME_IMPORTED",
+		2: "OUTCOME_PRESENT",
+		3: "OUTCOME_UPDATED",
+		4: "OUTCOME_CHANGED_BY_USER",
+		5: "OUTCOME_OUTDATED",
+		6: "OUTCOME_CONFLICT",
+		7: "OUTCOME_MISSING",
+		8: "OUTCOME_OUT_OF_ORDER",
+	}
+	ImportHistoryResponse_Outcome_value = map[string]int32{
+		"OUTCOME_UNSPECIFIED":     0,
+		"OUTCOME_IMPORTED":        1,
+		"OUTCOME_PRESENT":         2,
+		"OUTCOME_UPDATED":         3,
+		"OUTCOME_CHANGED_BY_USER": 4,
+		"OUTCOME_OUTDATED":        5,
+		"OUTCOME_CONFLICT":        6,
+		"OUTCOME_MISSING":         7,
+		"OUTCOME_OUT_OF_ORDER":    8,
+	}
+)
+
+func (x ImportHistoryResponse_Outcome) Enum() *ImportHistoryResponse_Outcome {
+	p := new(ImportHistoryResponse_Outcome)
+	*p = x
+	return p
+}
+
+func (x ImportHistoryResponse_Outcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ImportHistoryResponse_Outcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_message_proto_enumTypes[8].Descriptor()
+}
+
+func (ImportHistoryResponse_Outcome) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_message_proto_enumTypes[8]
+}
+
+func (x ImportHistoryResponse_Outcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ImportHistoryResponse_Outcome.Descriptor instead.
+func (ImportHistoryResponse_Outcome) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0}
+}
+
+// A kind of limit.
+type ImportHistoryResponse_Limit_Kind int32
+
+const (
+	// Not used.
+	ImportHistoryResponse_Limit_KIND_UNSPECIFIED ImportHistoryResponse_Limit_Kind = 0
+	// `max_messages` of the conversation.
+	ImportHistoryResponse_Limit_KIND_MESSAGES ImportHistoryResponse_Limit_Kind = 1
+	// `Quotas.user_history_bytes`, less the 1/16 for strangers. It is shared by all direct conversations
+	// of the user, each rounded up to 1 KiB.
+	ImportHistoryResponse_Limit_KIND_USER_BYTES ImportHistoryResponse_Limit_Kind = 2
+	// `Quotas.group_history_bytes`.
+	ImportHistoryResponse_Limit_KIND_GROUP_BYTES ImportHistoryResponse_Limit_Kind = 3
+	// The part of that quota that a group's reactions can use.
+	ImportHistoryResponse_Limit_KIND_REACTION_BYTES ImportHistoryResponse_Limit_Kind = 4
+)
+
+// Enum value maps for ImportHistoryResponse_Limit_Kind.
+var (
+	ImportHistoryResponse_Limit_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_MESSAGES",
+		2: "KIND_USER_BYTES",
+		3: "KIND_GROUP_BYTES",
+		4: "KIND_REACTION_BYTES",
+	}
+	ImportHistoryResponse_Limit_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED":    0,
+		"KIND_MESSAGES":       1,
+		"KIND_USER_BYTES":     2,
+		"KIND_GROUP_BYTES":    3,
+		"KIND_REACTION_BYTES": 4,
+	}
+)
+
+func (x ImportHistoryResponse_Limit_Kind) Enum() *ImportHistoryResponse_Limit_Kind {
+	p := new(ImportHistoryResponse_Limit_Kind)
+	*p = x
+	return p
+}
+
+func (x ImportHistoryResponse_Limit_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (ImportHistoryResponse_Limit_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_kvraft_v1_message_proto_enumTypes[9].Descriptor()
+}
+
+func (ImportHistoryResponse_Limit_Kind) Type() protoreflect.EnumType {
+	return &file_kvraft_v1_message_proto_enumTypes[9]
+}
+
+func (x ImportHistoryResponse_Limit_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use ImportHistoryResponse_Limit_Kind.Descriptor instead.
+func (ImportHistoryResponse_Limit_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0, 0}
+}
+
 // A change to a reservation.
 type UpdateUploadCommand_Step int32
 
@@ -602,11 +743,11 @@ func (x UpdateUploadCommand_Step) String() string {
 }
 
 func (UpdateUploadCommand_Step) Descriptor() protoreflect.EnumDescriptor {
-	return file_kvraft_v1_message_proto_enumTypes[8].Descriptor()
+	return file_kvraft_v1_message_proto_enumTypes[10].Descriptor()
 }
 
 func (UpdateUploadCommand_Step) Type() protoreflect.EnumType {
-	return &file_kvraft_v1_message_proto_enumTypes[8]
+	return &file_kvraft_v1_message_proto_enumTypes[10]
 }
 
 func (x UpdateUploadCommand_Step) Number() protoreflect.EnumNumber {
@@ -5175,9 +5316,28 @@ type ImportHistoryRequest struct {
 	// listed has read all of its new messages. A read marker never moves back.
 	ReadTimes []*ImportHistoryRequest_ReadTime `protobuf:"bytes,5,rep,name=read_times,json=readTimes,proto3" json:"read_times,omitempty"`
 	// Optional request ID. Messages are already deduplicated by `message_id`.
-	RequestId     *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RequestId *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Gives the messages that were imported before their new content and reactions, and adds those that one
+	// user of a direct conversation lacks. What users have edited, deleted, cleared or reacted stays as it is.
+	// Devices reload the conversation. There is no event, and `edit_time` is not set.
+	//
+	// If a message has a known ID and is later than all imported ones, the request is refused, so that the
+	// message can still be added under another ID. `validate_only` reports it as a conflict instead.
+	Update bool `protobuf:"varint,7,opt,name=update,proto3" json:"update,omitempty"`
+	// If the request would exceed `max_messages` or a quota, returns FAILED_PRECONDITION with reason
+	// IMPORT_REFUSED instead of evicting. A peer's cell checks again when the messages arrive, and drops them
+	// if they no longer fit; see `is_sharded`.
+	PreventEviction bool `protobuf:"varint,8,opt,name=prevent_eviction,json=preventEviction,proto3" json:"prevent_eviction,omitempty"`
+	// Changes nothing, and returns the outcomes that the request would have, with its `limits`. The group and
+	// the files need not exist yet, and either user can be `user_id`.
+	ValidateOnly bool `protobuf:"varint,9,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	// Up to 100 imported messages to delete for everyone, unless a user has edited them. It needs `update`.
+	DeletedMessageIds []string `protobuf:"bytes,10,rep,name=deleted_message_ids,json=deletedMessageIds,proto3" json:"deleted_message_ids,omitempty"`
+	// If set, the response lists imported messages after this revision, from the history of the group or of
+	// `user_id`. Begin with 0. It needs `validate_only`.
+	ListAfterRevision *uint64 `protobuf:"varint,11,opt,name=list_after_revision,json=listAfterRevision,proto3,oneof" json:"list_after_revision,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ImportHistoryRequest) Reset() {
@@ -5252,12 +5412,47 @@ func (x *ImportHistoryRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+func (x *ImportHistoryRequest) GetUpdate() bool {
+	if x != nil {
+		return x.Update
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetPreventEviction() bool {
+	if x != nil {
+		return x.PreventEviction
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetDeletedMessageIds() []string {
+	if x != nil {
+		return x.DeletedMessageIds
+	}
+	return nil
+}
+
+func (x *ImportHistoryRequest) GetListAfterRevision() uint64 {
+	if x != nil && x.ListAfterRevision != nil {
+		return *x.ListAfterRevision
+	}
+	return 0
+}
+
 // Response from ImportHistory.
 type ImportHistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Contains the revision of the change, or the current revision if nothing changed.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Number of messages added. The others were imported before, or are in `out_of_order_message_ids`.
+	// Number of messages added. `outcomes` describes the others.
 	Imported uint32 `protobuf:"varint,2,opt,name=imported,proto3" json:"imported,omitempty"`
 	// Messages that were not added, because they are older than the conversation's last imported one.
 	OutOfOrderMessageIds []string `protobuf:"bytes,3,rep,name=out_of_order_message_ids,json=outOfOrderMessageIds,proto3" json:"out_of_order_message_ids,omitempty"`
@@ -5265,7 +5460,18 @@ type ImportHistoryResponse struct {
 	UnlinkedReplies uint32 `protobuf:"varint,4,opt,name=unlinked_replies,json=unlinkedReplies,proto3" json:"unlinked_replies,omitempty"`
 	// Number of messages and reactions that a quota or `max_messages` has removed or kept out, counted for each
 	// user of a direct conversation. For a peer in another cell, it is an estimate.
-	Evicted       uint32 `protobuf:"varint,5,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	Evicted uint32 `protobuf:"varint,5,opt,name=evicted,proto3" json:"evicted,omitempty"`
+	// The outcome of each of the request's messages, in the same order.
+	Outcomes []ImportHistoryResponse_Outcome `protobuf:"varint,6,rep,packed,name=outcomes,proto3,enum=kvraft.v1.ImportHistoryResponse_Outcome" json:"outcomes,omitempty"`
+	// Whether the cluster is sharded. Another cell may then apply its part later. To be sure that nothing was
+	// dropped or evicted there, repeat the requests with `validate_only` after the whole import.
+	IsSharded bool `protobuf:"varint,7,opt,name=is_sharded,json=isSharded,proto3" json:"is_sharded,omitempty"`
+	// With `validate_only`: the limits toward which the request counts.
+	Limits []*ImportHistoryResponse_Limit `protobuf:"bytes,8,rep,name=limits,proto3" json:"limits,omitempty"`
+	// With `list_after_revision`: the next imported messages that nobody has edited or deleted.
+	ListedMessageIds []string `protobuf:"bytes,9,rep,name=listed_message_ids,json=listedMessageIds,proto3" json:"listed_message_ids,omitempty"`
+	// The `list_after_revision` for the next page, or 0 after the last one.
+	NextRevision  uint64 `protobuf:"varint,10,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5331,6 +5537,41 @@ func (x *ImportHistoryResponse) GetUnlinkedReplies() uint32 {
 func (x *ImportHistoryResponse) GetEvicted() uint32 {
 	if x != nil {
 		return x.Evicted
+	}
+	return 0
+}
+
+func (x *ImportHistoryResponse) GetOutcomes() []ImportHistoryResponse_Outcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
+}
+
+func (x *ImportHistoryResponse) GetIsSharded() bool {
+	if x != nil {
+		return x.IsSharded
+	}
+	return false
+}
+
+func (x *ImportHistoryResponse) GetLimits() []*ImportHistoryResponse_Limit {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *ImportHistoryResponse) GetListedMessageIds() []string {
+	if x != nil {
+		return x.ListedMessageIds
+	}
+	return nil
+}
+
+func (x *ImportHistoryResponse) GetNextRevision() uint64 {
+	if x != nil {
+		return x.NextRevision
 	}
 	return 0
 }
@@ -9268,7 +9509,8 @@ type ImportHistoryRequest_Item struct {
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// ID of the earlier imported message that it replies to, if any.
 	ReplyToMessageId string `protobuf:"bytes,2,opt,name=reply_to_message_id,json=replyToMessageId,proto3" json:"reply_to_message_id,omitempty"`
-	// The reactions to it. They are also set if the message has been imported before.
+	// The reactions to it. They are also set if the message has been imported before. With `update`, only
+	// their differences from the previous import are applied.
 	Reactions     []*ImportHistoryRequest_Reaction `protobuf:"bytes,3,rep,name=reactions,proto3" json:"reactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9435,6 +9677,79 @@ func (x *ImportHistoryRequest_ReadTime) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
+// The free and needed space under one limit. Sizes err on the safe side.
+type ImportHistoryResponse_Limit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Which limit it is.
+	Kind ImportHistoryResponse_Limit_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=kvraft.v1.ImportHistoryResponse_Limit_Kind" json:"kind,omitempty"`
+	// Whether it is the limit of `peer_id`, and not of `user_id` or the group.
+	IsPeer bool `protobuf:"varint,2,opt,name=is_peer,json=isPeer,proto3" json:"is_peer,omitempty"`
+	// The messages or bytes that can still be added.
+	Free uint64 `protobuf:"varint,3,opt,name=free,proto3" json:"free,omitempty"`
+	// The messages or bytes that the request adds.
+	Needed        uint64 `protobuf:"varint,4,opt,name=needed,proto3" json:"needed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ImportHistoryResponse_Limit) Reset() {
+	*x = ImportHistoryResponse_Limit{}
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ImportHistoryResponse_Limit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ImportHistoryResponse_Limit) ProtoMessage() {}
+
+func (x *ImportHistoryResponse_Limit) ProtoReflect() protoreflect.Message {
+	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ImportHistoryResponse_Limit.ProtoReflect.Descriptor instead.
+func (*ImportHistoryResponse_Limit) Descriptor() ([]byte, []int) {
+	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{49, 0}
+}
+
+func (x *ImportHistoryResponse_Limit) GetKind() ImportHistoryResponse_Limit_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return ImportHistoryResponse_Limit_KIND_UNSPECIFIED
+}
+
+func (x *ImportHistoryResponse_Limit) GetIsPeer() bool {
+	if x != nil {
+		return x.IsPeer
+	}
+	return false
+}
+
+func (x *ImportHistoryResponse_Limit) GetFree() uint64 {
+	if x != nil {
+		return x.Free
+	}
+	return 0
+}
+
+func (x *ImportHistoryResponse_Limit) GetNeeded() uint64 {
+	if x != nil {
+		return x.Needed
+	}
+	return 0
+}
+
 // The message to announce.
 type PushEntry_Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -9458,7 +9773,7 @@ type PushEntry_Alert struct {
 
 func (x *PushEntry_Alert) Reset() {
 	*x = PushEntry_Alert{}
-	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	mi := &file_kvraft_v1_message_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9785,7 @@ func (x *PushEntry_Alert) String() string {
 func (*PushEntry_Alert) ProtoMessage() {}
 
 func (x *PushEntry_Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_kvraft_v1_message_proto_msgTypes[110]
+	mi := &file_kvraft_v1_message_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9971,7 +10286,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xe1\x04\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xe4\x06\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
@@ -9980,7 +10295,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeR\treadTimes\x123\n" +
 	"\n" +
-	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x1a\xab\x01\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
+	"\x06update\x18\a \x01(\bB\x04л\x18\bR\x06update\x12/\n" +
+	"\x10prevent_eviction\x18\b \x01(\bB\x04л\x18\bR\x0fpreventEviction\x12)\n" +
+	"\rvalidate_only\x18\t \x01(\bB\x04л\x18\bR\fvalidateOnly\x124\n" +
+	"\x13deleted_message_ids\x18\n" +
+	" \x03(\tB\x04л\x18\bR\x11deletedMessageIds\x129\n" +
+	"\x13list_after_revision\x18\v \x01(\x04B\x04л\x18\bH\x00R\x11listAfterRevision\x88\x01\x01\x1a\xab\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
 	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +
@@ -9990,13 +10311,42 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x1aS\n" +
 	"\bReadTime\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12.\n" +
-	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xe3\x01\n" +
+	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04timeB\x16\n" +
+	"\x14_list_after_revision\"\xc9\a\n" +
 	"\x15ImportHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
 	"\bimported\x18\x02 \x01(\rR\bimported\x126\n" +
 	"\x18out_of_order_message_ids\x18\x03 \x03(\tR\x14outOfOrderMessageIds\x12)\n" +
 	"\x10unlinked_replies\x18\x04 \x01(\rR\x0funlinkedReplies\x12\x18\n" +
-	"\aevicted\x18\x05 \x01(\rR\aevicted\"\xfe\x01\n" +
+	"\aevicted\x18\x05 \x01(\rR\aevicted\x12J\n" +
+	"\boutcomes\x18\x06 \x03(\x0e2(.kvraft.v1.ImportHistoryResponse.OutcomeB\x04ػ\x18\bR\boutcomes\x12#\n" +
+	"\n" +
+	"is_sharded\x18\a \x01(\bB\x04ػ\x18\bR\tisSharded\x12>\n" +
+	"\x06limits\x18\b \x03(\v2&.kvraft.v1.ImportHistoryResponse.LimitR\x06limits\x12,\n" +
+	"\x12listed_message_ids\x18\t \x03(\tR\x10listedMessageIds\x12#\n" +
+	"\rnext_revision\x18\n" +
+	" \x01(\x04R\fnextRevision\x1a\x82\x02\n" +
+	"\x05Limit\x12?\n" +
+	"\x04kind\x18\x01 \x01(\x0e2+.kvraft.v1.ImportHistoryResponse.Limit.KindR\x04kind\x12\x17\n" +
+	"\ais_peer\x18\x02 \x01(\bR\x06isPeer\x12\x12\n" +
+	"\x04free\x18\x03 \x01(\x04R\x04free\x12\x16\n" +
+	"\x06needed\x18\x04 \x01(\x04R\x06needed\"s\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\x11\n" +
+	"\rKIND_MESSAGES\x10\x01\x12\x13\n" +
+	"\x0fKIND_USER_BYTES\x10\x02\x12\x14\n" +
+	"\x10KIND_GROUP_BYTES\x10\x03\x12\x17\n" +
+	"\x13KIND_REACTION_BYTES\x10\x04\"\xda\x01\n" +
+	"\aOutcome\x12\x17\n" +
+	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10OUTCOME_IMPORTED\x10\x01\x12\x13\n" +
+	"\x0fOUTCOME_PRESENT\x10\x02\x12\x13\n" +
+	"\x0fOUTCOME_UPDATED\x10\x03\x12\x1b\n" +
+	"\x17OUTCOME_CHANGED_BY_USER\x10\x04\x12\x14\n" +
+	"\x10OUTCOME_OUTDATED\x10\x05\x12\x14\n" +
+	"\x10OUTCOME_CONFLICT\x10\x06\x12\x13\n" +
+	"\x0fOUTCOME_MISSING\x10\a\x12\x18\n" +
+	"\x14OUTCOME_OUT_OF_ORDER\x10\b\"\xfe\x01\n" +
 	"\x18ClearConversationRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\apeer_id\x18\x02 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
@@ -10313,8 +10663,8 @@ func file_kvraft_v1_message_proto_rawDescGZIP() []byte {
 	return file_kvraft_v1_message_proto_rawDescData
 }
 
-var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 9)
-var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 111)
+var file_kvraft_v1_message_proto_enumTypes = make([]protoimpl.EnumInfo, 11)
+var file_kvraft_v1_message_proto_msgTypes = make([]protoimpl.MessageInfo, 112)
 var file_kvraft_v1_message_proto_goTypes = []any{
 	(ContentType)(0),                           // 0: kvraft.v1.ContentType
 	(MembershipChange)(0),                      // 1: kvraft.v1.MembershipChange
@@ -10324,312 +10674,318 @@ var file_kvraft_v1_message_proto_goTypes = []any{
 	(PushOutcome)(0),                           // 5: kvraft.v1.PushOutcome
 	(ChangeKind)(0),                            // 6: kvraft.v1.ChangeKind
 	(MessageEvent_Membership_GroupRole)(0),     // 7: kvraft.v1.MessageEvent.Membership.GroupRole
-	(UpdateUploadCommand_Step)(0),              // 8: kvraft.v1.UpdateUploadCommand.Step
-	(*MediaRef)(nil),                           // 9: kvraft.v1.MediaRef
-	(*Message)(nil),                            // 10: kvraft.v1.Message
-	(*MessageEvent)(nil),                       // 11: kvraft.v1.MessageEvent
-	(*Reactions)(nil),                          // 12: kvraft.v1.Reactions
-	(*SetReactionRequest)(nil),                 // 13: kvraft.v1.SetReactionRequest
-	(*SetReactionResponse)(nil),                // 14: kvraft.v1.SetReactionResponse
-	(*ConversationSettings)(nil),               // 15: kvraft.v1.ConversationSettings
-	(*UpdateConversationSettingsRequest)(nil),  // 16: kvraft.v1.UpdateConversationSettingsRequest
-	(*UpdateConversationSettingsResponse)(nil), // 17: kvraft.v1.UpdateConversationSettingsResponse
-	(*DevicePayload)(nil),                      // 18: kvraft.v1.DevicePayload
-	(*Receipt)(nil),                            // 19: kvraft.v1.Receipt
-	(*DeviceResult)(nil),                       // 20: kvraft.v1.DeviceResult
-	(*SendMessageRequest)(nil),                 // 21: kvraft.v1.SendMessageRequest
-	(*SendMessageResponse)(nil),                // 22: kvraft.v1.SendMessageResponse
-	(*BatchSendMessagesRequest)(nil),           // 23: kvraft.v1.BatchSendMessagesRequest
-	(*BatchSendMessagesResponse)(nil),          // 24: kvraft.v1.BatchSendMessagesResponse
-	(*SendError)(nil),                          // 25: kvraft.v1.SendError
-	(*EditMessageRequest)(nil),                 // 26: kvraft.v1.EditMessageRequest
-	(*EditMessageResponse)(nil),                // 27: kvraft.v1.EditMessageResponse
-	(*DeleteMessageRequest)(nil),               // 28: kvraft.v1.DeleteMessageRequest
-	(*DeleteMessageResponse)(nil),              // 29: kvraft.v1.DeleteMessageResponse
-	(*ReceiveMessagesRequest)(nil),             // 30: kvraft.v1.ReceiveMessagesRequest
-	(*ReceiveCommand)(nil),                     // 31: kvraft.v1.ReceiveCommand
-	(*Nack)(nil),                               // 32: kvraft.v1.Nack
-	(*ReceiveMessagesResponse)(nil),            // 33: kvraft.v1.ReceiveMessagesResponse
-	(*ReceiveEvent)(nil),                       // 34: kvraft.v1.ReceiveEvent
-	(*Delivery)(nil),                           // 35: kvraft.v1.Delivery
-	(*Unread)(nil),                             // 36: kvraft.v1.Unread
-	(*PullMessagesRequest)(nil),                // 37: kvraft.v1.PullMessagesRequest
-	(*PullMessagesResponse)(nil),               // 38: kvraft.v1.PullMessagesResponse
-	(*AcknowledgeMessagesRequest)(nil),         // 39: kvraft.v1.AcknowledgeMessagesRequest
-	(*AcknowledgeMessagesResponse)(nil),        // 40: kvraft.v1.AcknowledgeMessagesResponse
-	(*Queue)(nil),                              // 41: kvraft.v1.Queue
-	(*GetQueueRequest)(nil),                    // 42: kvraft.v1.GetQueueRequest
-	(*GetQueueResponse)(nil),                   // 43: kvraft.v1.GetQueueResponse
-	(*ListQueuesRequest)(nil),                  // 44: kvraft.v1.ListQueuesRequest
-	(*ListQueuesResponse)(nil),                 // 45: kvraft.v1.ListQueuesResponse
-	(*PurgeQueueRequest)(nil),                  // 46: kvraft.v1.PurgeQueueRequest
-	(*PurgeQueueResponse)(nil),                 // 47: kvraft.v1.PurgeQueueResponse
-	(*DeadLetter)(nil),                         // 48: kvraft.v1.DeadLetter
-	(*ListDeadLettersRequest)(nil),             // 49: kvraft.v1.ListDeadLettersRequest
-	(*ListDeadLettersResponse)(nil),            // 50: kvraft.v1.ListDeadLettersResponse
-	(*RedriveDeadLettersRequest)(nil),          // 51: kvraft.v1.RedriveDeadLettersRequest
-	(*RedriveDeadLettersResponse)(nil),         // 52: kvraft.v1.RedriveDeadLettersResponse
-	(*DeleteDeadLettersRequest)(nil),           // 53: kvraft.v1.DeleteDeadLettersRequest
-	(*DeleteDeadLettersResponse)(nil),          // 54: kvraft.v1.DeleteDeadLettersResponse
-	(*MarkReadRequest)(nil),                    // 55: kvraft.v1.MarkReadRequest
-	(*MarkReadResponse)(nil),                   // 56: kvraft.v1.MarkReadResponse
-	(*ImportHistoryRequest)(nil),               // 57: kvraft.v1.ImportHistoryRequest
-	(*ImportHistoryResponse)(nil),              // 58: kvraft.v1.ImportHistoryResponse
-	(*ClearConversationRequest)(nil),           // 59: kvraft.v1.ClearConversationRequest
-	(*ClearConversationResponse)(nil),          // 60: kvraft.v1.ClearConversationResponse
-	(*PushToken)(nil),                          // 61: kvraft.v1.PushToken
-	(*SetPushTokenRequest)(nil),                // 62: kvraft.v1.SetPushTokenRequest
-	(*SetPushTokenResponse)(nil),               // 63: kvraft.v1.SetPushTokenResponse
-	(*DeletePushTokenRequest)(nil),             // 64: kvraft.v1.DeletePushTokenRequest
-	(*DeletePushTokenResponse)(nil),            // 65: kvraft.v1.DeletePushTokenResponse
-	(*PushEntry)(nil),                          // 66: kvraft.v1.PushEntry
-	(*LeasePushEntriesRequest)(nil),            // 67: kvraft.v1.LeasePushEntriesRequest
-	(*LeasePushEntriesResponse)(nil),           // 68: kvraft.v1.LeasePushEntriesResponse
-	(*PushResult)(nil),                         // 69: kvraft.v1.PushResult
-	(*AcknowledgePushEntriesRequest)(nil),      // 70: kvraft.v1.AcknowledgePushEntriesRequest
-	(*AcknowledgePushEntriesResponse)(nil),     // 71: kvraft.v1.AcknowledgePushEntriesResponse
-	(*Media)(nil),                              // 72: kvraft.v1.Media
-	(*DeleteMediaRequest)(nil),                 // 73: kvraft.v1.DeleteMediaRequest
-	(*DeleteMediaResponse)(nil),                // 74: kvraft.v1.DeleteMediaResponse
-	(*ReserveMediaCommand)(nil),                // 75: kvraft.v1.ReserveMediaCommand
-	(*ReserveMediaResponse)(nil),               // 76: kvraft.v1.ReserveMediaResponse
-	(*UpdateUploadCommand)(nil),                // 77: kvraft.v1.UpdateUploadCommand
-	(*UpdateUploadResponse)(nil),               // 78: kvraft.v1.UpdateUploadResponse
-	(*BindMediaStoreCommand)(nil),              // 79: kvraft.v1.BindMediaStoreCommand
-	(*BindMediaStoreResponse)(nil),             // 80: kvraft.v1.BindMediaStoreResponse
-	(*ForgetMediaCommand)(nil),                 // 81: kvraft.v1.ForgetMediaCommand
-	(*ForgetMediaResponse)(nil),                // 82: kvraft.v1.ForgetMediaResponse
-	(*Subscription)(nil),                       // 83: kvraft.v1.Subscription
-	(*ChangeEvent)(nil),                        // 84: kvraft.v1.ChangeEvent
-	(*ChangeBatch)(nil),                        // 85: kvraft.v1.ChangeBatch
-	(*AcknowledgeChangesRequest)(nil),          // 86: kvraft.v1.AcknowledgeChangesRequest
-	(*ChangeResult)(nil),                       // 87: kvraft.v1.ChangeResult
-	(*AcknowledgeChangesResponse)(nil),         // 88: kvraft.v1.AcknowledgeChangesResponse
-	(*UpdateSubscriptionCommand)(nil),          // 89: kvraft.v1.UpdateSubscriptionCommand
-	(*UpdateSubscriptionResult)(nil),           // 90: kvraft.v1.UpdateSubscriptionResult
-	(*DeleteSubscriptionCommand)(nil),          // 91: kvraft.v1.DeleteSubscriptionCommand
-	(*DeleteSubscriptionResult)(nil),           // 92: kvraft.v1.DeleteSubscriptionResult
-	(*LeaseChangesCommand)(nil),                // 93: kvraft.v1.LeaseChangesCommand
-	(*LeaseChangesResult)(nil),                 // 94: kvraft.v1.LeaseChangesResult
-	(*MessageEvent_Reacted)(nil),               // 95: kvraft.v1.MessageEvent.Reacted
-	(*MessageEvent_LowPrekeys)(nil),            // 96: kvraft.v1.MessageEvent.LowPrekeys
-	(*MessageEvent_DirectoryChanged)(nil),      // 97: kvraft.v1.MessageEvent.DirectoryChanged
-	(*MessageEvent_Synchronize)(nil),           // 98: kvraft.v1.MessageEvent.Synchronize
-	(*MessageEvent_GroupUpdate)(nil),           // 99: kvraft.v1.MessageEvent.GroupUpdate
-	(*MessageEvent_Cleared)(nil),               // 100: kvraft.v1.MessageEvent.Cleared
-	(*MessageEvent_Target)(nil),                // 101: kvraft.v1.MessageEvent.Target
-	(*MessageEvent_Read)(nil),                  // 102: kvraft.v1.MessageEvent.Read
-	(*MessageEvent_Delivered)(nil),             // 103: kvraft.v1.MessageEvent.Delivered
-	(*MessageEvent_Membership)(nil),            // 104: kvraft.v1.MessageEvent.Membership
-	(*Reactions_Count)(nil),                    // 105: kvraft.v1.Reactions.Count
-	(*BatchSendMessagesResponse_Result)(nil),   // 106: kvraft.v1.BatchSendMessagesResponse.Result
-	nil,                                        // 107: kvraft.v1.SendError.MetadataEntry
-	(*ReceiveCommand_Attach)(nil),              // 108: kvraft.v1.ReceiveCommand.Attach
-	(*ReceiveCommand_Acknowledge)(nil),         // 109: kvraft.v1.ReceiveCommand.Acknowledge
-	(*ReceiveCommand_Detach)(nil),              // 110: kvraft.v1.ReceiveCommand.Detach
-	(*ReceiveEvent_Attached)(nil),              // 111: kvraft.v1.ReceiveEvent.Attached
-	(*ReceiveEvent_AckConfirmed)(nil),          // 112: kvraft.v1.ReceiveEvent.AckConfirmed
-	(*ReceiveEvent_QueueEmpty)(nil),            // 113: kvraft.v1.ReceiveEvent.QueueEmpty
-	(*ReceiveEvent_CommandRefused)(nil),        // 114: kvraft.v1.ReceiveEvent.CommandRefused
-	(*ReceiveEvent_Closed)(nil),                // 115: kvraft.v1.ReceiveEvent.Closed
-	(*ImportHistoryRequest_Item)(nil),          // 116: kvraft.v1.ImportHistoryRequest.Item
-	(*ImportHistoryRequest_Reaction)(nil),      // 117: kvraft.v1.ImportHistoryRequest.Reaction
-	(*ImportHistoryRequest_ReadTime)(nil),      // 118: kvraft.v1.ImportHistoryRequest.ReadTime
-	(*PushEntry_Alert)(nil),                    // 119: kvraft.v1.PushEntry.Alert
-	(*timestamppb.Timestamp)(nil),              // 120: google.protobuf.Timestamp
-	(*RequestId)(nil),                          // 121: kvraft.v1.RequestId
-	(*ResponseHeader)(nil),                     // 122: kvraft.v1.ResponseHeader
-	(*durationpb.Duration)(nil),                // 123: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),              // 124: google.protobuf.FieldMask
-	(Consistency)(0),                           // 125: kvraft.v1.Consistency
+	(ImportHistoryResponse_Outcome)(0),         // 8: kvraft.v1.ImportHistoryResponse.Outcome
+	(ImportHistoryResponse_Limit_Kind)(0),      // 9: kvraft.v1.ImportHistoryResponse.Limit.Kind
+	(UpdateUploadCommand_Step)(0),              // 10: kvraft.v1.UpdateUploadCommand.Step
+	(*MediaRef)(nil),                           // 11: kvraft.v1.MediaRef
+	(*Message)(nil),                            // 12: kvraft.v1.Message
+	(*MessageEvent)(nil),                       // 13: kvraft.v1.MessageEvent
+	(*Reactions)(nil),                          // 14: kvraft.v1.Reactions
+	(*SetReactionRequest)(nil),                 // 15: kvraft.v1.SetReactionRequest
+	(*SetReactionResponse)(nil),                // 16: kvraft.v1.SetReactionResponse
+	(*ConversationSettings)(nil),               // 17: kvraft.v1.ConversationSettings
+	(*UpdateConversationSettingsRequest)(nil),  // 18: kvraft.v1.UpdateConversationSettingsRequest
+	(*UpdateConversationSettingsResponse)(nil), // 19: kvraft.v1.UpdateConversationSettingsResponse
+	(*DevicePayload)(nil),                      // 20: kvraft.v1.DevicePayload
+	(*Receipt)(nil),                            // 21: kvraft.v1.Receipt
+	(*DeviceResult)(nil),                       // 22: kvraft.v1.DeviceResult
+	(*SendMessageRequest)(nil),                 // 23: kvraft.v1.SendMessageRequest
+	(*SendMessageResponse)(nil),                // 24: kvraft.v1.SendMessageResponse
+	(*BatchSendMessagesRequest)(nil),           // 25: kvraft.v1.BatchSendMessagesRequest
+	(*BatchSendMessagesResponse)(nil),          // 26: kvraft.v1.BatchSendMessagesResponse
+	(*SendError)(nil),                          // 27: kvraft.v1.SendError
+	(*EditMessageRequest)(nil),                 // 28: kvraft.v1.EditMessageRequest
+	(*EditMessageResponse)(nil),                // 29: kvraft.v1.EditMessageResponse
+	(*DeleteMessageRequest)(nil),               // 30: kvraft.v1.DeleteMessageRequest
+	(*DeleteMessageResponse)(nil),              // 31: kvraft.v1.DeleteMessageResponse
+	(*ReceiveMessagesRequest)(nil),             // 32: kvraft.v1.ReceiveMessagesRequest
+	(*ReceiveCommand)(nil),                     // 33: kvraft.v1.ReceiveCommand
+	(*Nack)(nil),                               // 34: kvraft.v1.Nack
+	(*ReceiveMessagesResponse)(nil),            // 35: kvraft.v1.ReceiveMessagesResponse
+	(*ReceiveEvent)(nil),                       // 36: kvraft.v1.ReceiveEvent
+	(*Delivery)(nil),                           // 37: kvraft.v1.Delivery
+	(*Unread)(nil),                             // 38: kvraft.v1.Unread
+	(*PullMessagesRequest)(nil),                // 39: kvraft.v1.PullMessagesRequest
+	(*PullMessagesResponse)(nil),               // 40: kvraft.v1.PullMessagesResponse
+	(*AcknowledgeMessagesRequest)(nil),         // 41: kvraft.v1.AcknowledgeMessagesRequest
+	(*AcknowledgeMessagesResponse)(nil),        // 42: kvraft.v1.AcknowledgeMessagesResponse
+	(*Queue)(nil),                              // 43: kvraft.v1.Queue
+	(*GetQueueRequest)(nil),                    // 44: kvraft.v1.GetQueueRequest
+	(*GetQueueResponse)(nil),                   // 45: kvraft.v1.GetQueueResponse
+	(*ListQueuesRequest)(nil),                  // 46: kvraft.v1.ListQueuesRequest
+	(*ListQueuesResponse)(nil),                 // 47: kvraft.v1.ListQueuesResponse
+	(*PurgeQueueRequest)(nil),                  // 48: kvraft.v1.PurgeQueueRequest
+	(*PurgeQueueResponse)(nil),                 // 49: kvraft.v1.PurgeQueueResponse
+	(*DeadLetter)(nil),                         // 50: kvraft.v1.DeadLetter
+	(*ListDeadLettersRequest)(nil),             // 51: kvraft.v1.ListDeadLettersRequest
+	(*ListDeadLettersResponse)(nil),            // 52: kvraft.v1.ListDeadLettersResponse
+	(*RedriveDeadLettersRequest)(nil),          // 53: kvraft.v1.RedriveDeadLettersRequest
+	(*RedriveDeadLettersResponse)(nil),         // 54: kvraft.v1.RedriveDeadLettersResponse
+	(*DeleteDeadLettersRequest)(nil),           // 55: kvraft.v1.DeleteDeadLettersRequest
+	(*DeleteDeadLettersResponse)(nil),          // 56: kvraft.v1.DeleteDeadLettersResponse
+	(*MarkReadRequest)(nil),                    // 57: kvraft.v1.MarkReadRequest
+	(*MarkReadResponse)(nil),                   // 58: kvraft.v1.MarkReadResponse
+	(*ImportHistoryRequest)(nil),               // 59: kvraft.v1.ImportHistoryRequest
+	(*ImportHistoryResponse)(nil),              // 60: kvraft.v1.ImportHistoryResponse
+	(*ClearConversationRequest)(nil),           // 61: kvraft.v1.ClearConversationRequest
+	(*ClearConversationResponse)(nil),          // 62: kvraft.v1.ClearConversationResponse
+	(*PushToken)(nil),                          // 63: kvraft.v1.PushToken
+	(*SetPushTokenRequest)(nil),                // 64: kvraft.v1.SetPushTokenRequest
+	(*SetPushTokenResponse)(nil),               // 65: kvraft.v1.SetPushTokenResponse
+	(*DeletePushTokenRequest)(nil),             // 66: kvraft.v1.DeletePushTokenRequest
+	(*DeletePushTokenResponse)(nil),            // 67: kvraft.v1.DeletePushTokenResponse
+	(*PushEntry)(nil),                          // 68: kvraft.v1.PushEntry
+	(*LeasePushEntriesRequest)(nil),            // 69: kvraft.v1.LeasePushEntriesRequest
+	(*LeasePushEntriesResponse)(nil),           // 70: kvraft.v1.LeasePushEntriesResponse
+	(*PushResult)(nil),                         // 71: kvraft.v1.PushResult
+	(*AcknowledgePushEntriesRequest)(nil),      // 72: kvraft.v1.AcknowledgePushEntriesRequest
+	(*AcknowledgePushEntriesResponse)(nil),     // 73: kvraft.v1.AcknowledgePushEntriesResponse
+	(*Media)(nil),                              // 74: kvraft.v1.Media
+	(*DeleteMediaRequest)(nil),                 // 75: kvraft.v1.DeleteMediaRequest
+	(*DeleteMediaResponse)(nil),                // 76: kvraft.v1.DeleteMediaResponse
+	(*ReserveMediaCommand)(nil),                // 77: kvraft.v1.ReserveMediaCommand
+	(*ReserveMediaResponse)(nil),               // 78: kvraft.v1.ReserveMediaResponse
+	(*UpdateUploadCommand)(nil),                // 79: kvraft.v1.UpdateUploadCommand
+	(*UpdateUploadResponse)(nil),               // 80: kvraft.v1.UpdateUploadResponse
+	(*BindMediaStoreCommand)(nil),              // 81: kvraft.v1.BindMediaStoreCommand
+	(*BindMediaStoreResponse)(nil),             // 82: kvraft.v1.BindMediaStoreResponse
+	(*ForgetMediaCommand)(nil),                 // 83: kvraft.v1.ForgetMediaCommand
+	(*ForgetMediaResponse)(nil),                // 84: kvraft.v1.ForgetMediaResponse
+	(*Subscription)(nil),                       // 85: kvraft.v1.Subscription
+	(*ChangeEvent)(nil),                        // 86: kvraft.v1.ChangeEvent
+	(*ChangeBatch)(nil),                        // 87: kvraft.v1.ChangeBatch
+	(*AcknowledgeChangesRequest)(nil),          // 88: kvraft.v1.AcknowledgeChangesRequest
+	(*ChangeResult)(nil),                       // 89: kvraft.v1.ChangeResult
+	(*AcknowledgeChangesResponse)(nil),         // 90: kvraft.v1.AcknowledgeChangesResponse
+	(*UpdateSubscriptionCommand)(nil),          // 91: kvraft.v1.UpdateSubscriptionCommand
+	(*UpdateSubscriptionResult)(nil),           // 92: kvraft.v1.UpdateSubscriptionResult
+	(*DeleteSubscriptionCommand)(nil),          // 93: kvraft.v1.DeleteSubscriptionCommand
+	(*DeleteSubscriptionResult)(nil),           // 94: kvraft.v1.DeleteSubscriptionResult
+	(*LeaseChangesCommand)(nil),                // 95: kvraft.v1.LeaseChangesCommand
+	(*LeaseChangesResult)(nil),                 // 96: kvraft.v1.LeaseChangesResult
+	(*MessageEvent_Reacted)(nil),               // 97: kvraft.v1.MessageEvent.Reacted
+	(*MessageEvent_LowPrekeys)(nil),            // 98: kvraft.v1.MessageEvent.LowPrekeys
+	(*MessageEvent_DirectoryChanged)(nil),      // 99: kvraft.v1.MessageEvent.DirectoryChanged
+	(*MessageEvent_Synchronize)(nil),           // 100: kvraft.v1.MessageEvent.Synchronize
+	(*MessageEvent_GroupUpdate)(nil),           // 101: kvraft.v1.MessageEvent.GroupUpdate
+	(*MessageEvent_Cleared)(nil),               // 102: kvraft.v1.MessageEvent.Cleared
+	(*MessageEvent_Target)(nil),                // 103: kvraft.v1.MessageEvent.Target
+	(*MessageEvent_Read)(nil),                  // 104: kvraft.v1.MessageEvent.Read
+	(*MessageEvent_Delivered)(nil),             // 105: kvraft.v1.MessageEvent.Delivered
+	(*MessageEvent_Membership)(nil),            // 106: kvraft.v1.MessageEvent.Membership
+	(*Reactions_Count)(nil),                    // 107: kvraft.v1.Reactions.Count
+	(*BatchSendMessagesResponse_Result)(nil),   // 108: kvraft.v1.BatchSendMessagesResponse.Result
+	nil,                                        // 109: kvraft.v1.SendError.MetadataEntry
+	(*ReceiveCommand_Attach)(nil),              // 110: kvraft.v1.ReceiveCommand.Attach
+	(*ReceiveCommand_Acknowledge)(nil),         // 111: kvraft.v1.ReceiveCommand.Acknowledge
+	(*ReceiveCommand_Detach)(nil),              // 112: kvraft.v1.ReceiveCommand.Detach
+	(*ReceiveEvent_Attached)(nil),              // 113: kvraft.v1.ReceiveEvent.Attached
+	(*ReceiveEvent_AckConfirmed)(nil),          // 114: kvraft.v1.ReceiveEvent.AckConfirmed
+	(*ReceiveEvent_QueueEmpty)(nil),            // 115: kvraft.v1.ReceiveEvent.QueueEmpty
+	(*ReceiveEvent_CommandRefused)(nil),        // 116: kvraft.v1.ReceiveEvent.CommandRefused
+	(*ReceiveEvent_Closed)(nil),                // 117: kvraft.v1.ReceiveEvent.Closed
+	(*ImportHistoryRequest_Item)(nil),          // 118: kvraft.v1.ImportHistoryRequest.Item
+	(*ImportHistoryRequest_Reaction)(nil),      // 119: kvraft.v1.ImportHistoryRequest.Reaction
+	(*ImportHistoryRequest_ReadTime)(nil),      // 120: kvraft.v1.ImportHistoryRequest.ReadTime
+	(*ImportHistoryResponse_Limit)(nil),        // 121: kvraft.v1.ImportHistoryResponse.Limit
+	(*PushEntry_Alert)(nil),                    // 122: kvraft.v1.PushEntry.Alert
+	(*timestamppb.Timestamp)(nil),              // 123: google.protobuf.Timestamp
+	(*RequestId)(nil),                          // 124: kvraft.v1.RequestId
+	(*ResponseHeader)(nil),                     // 125: kvraft.v1.ResponseHeader
+	(*durationpb.Duration)(nil),                // 126: google.protobuf.Duration
+	(*fieldmaskpb.FieldMask)(nil),              // 127: google.protobuf.FieldMask
+	(Consistency)(0),                           // 128: kvraft.v1.Consistency
 }
 var file_kvraft_v1_message_proto_depIdxs = []int32{
 	0,   // 0: kvraft.v1.Message.content_type:type_name -> kvraft.v1.ContentType
-	9,   // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
-	120, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
-	11,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
-	120, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
-	120, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
-	19,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
-	120, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
-	120, // 8: kvraft.v1.Message.original_time:type_name -> google.protobuf.Timestamp
-	101, // 9: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
-	101, // 10: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
-	102, // 11: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
-	104, // 12: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
-	98,  // 13: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
-	99,  // 14: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
-	15,  // 15: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
-	100, // 16: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
-	95,  // 17: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
-	96,  // 18: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
-	103, // 19: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
-	97,  // 20: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
-	105, // 21: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
-	121, // 22: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 23: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	12,  // 24: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
-	120, // 25: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
-	123, // 26: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
-	15,  // 27: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
-	124, // 28: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
-	121, // 29: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 30: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	15,  // 31: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
-	120, // 32: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
-	10,  // 33: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
-	120, // 34: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
-	123, // 35: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
-	120, // 36: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
+	11,  // 1: kvraft.v1.Message.media:type_name -> kvraft.v1.MediaRef
+	123, // 2: kvraft.v1.Message.client_time:type_name -> google.protobuf.Timestamp
+	13,  // 3: kvraft.v1.Message.event:type_name -> kvraft.v1.MessageEvent
+	123, // 4: kvraft.v1.Message.edit_time:type_name -> google.protobuf.Timestamp
+	123, // 5: kvraft.v1.Message.disappear_time:type_name -> google.protobuf.Timestamp
+	21,  // 6: kvraft.v1.Message.receipt:type_name -> kvraft.v1.Receipt
+	123, // 7: kvraft.v1.Message.last_receipt_time:type_name -> google.protobuf.Timestamp
+	123, // 8: kvraft.v1.Message.original_time:type_name -> google.protobuf.Timestamp
+	103, // 9: kvraft.v1.MessageEvent.edited:type_name -> kvraft.v1.MessageEvent.Target
+	103, // 10: kvraft.v1.MessageEvent.deleted:type_name -> kvraft.v1.MessageEvent.Target
+	104, // 11: kvraft.v1.MessageEvent.read:type_name -> kvraft.v1.MessageEvent.Read
+	106, // 12: kvraft.v1.MessageEvent.membership:type_name -> kvraft.v1.MessageEvent.Membership
+	100, // 13: kvraft.v1.MessageEvent.synchronize:type_name -> kvraft.v1.MessageEvent.Synchronize
+	101, // 14: kvraft.v1.MessageEvent.group_update:type_name -> kvraft.v1.MessageEvent.GroupUpdate
+	17,  // 15: kvraft.v1.MessageEvent.settings:type_name -> kvraft.v1.ConversationSettings
+	102, // 16: kvraft.v1.MessageEvent.cleared:type_name -> kvraft.v1.MessageEvent.Cleared
+	97,  // 17: kvraft.v1.MessageEvent.reacted:type_name -> kvraft.v1.MessageEvent.Reacted
+	98,  // 18: kvraft.v1.MessageEvent.low_prekeys:type_name -> kvraft.v1.MessageEvent.LowPrekeys
+	105, // 19: kvraft.v1.MessageEvent.delivered:type_name -> kvraft.v1.MessageEvent.Delivered
+	99,  // 20: kvraft.v1.MessageEvent.directory_changed:type_name -> kvraft.v1.MessageEvent.DirectoryChanged
+	107, // 21: kvraft.v1.Reactions.counts:type_name -> kvraft.v1.Reactions.Count
+	124, // 22: kvraft.v1.SetReactionRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 23: kvraft.v1.SetReactionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	14,  // 24: kvraft.v1.SetReactionResponse.reactions:type_name -> kvraft.v1.Reactions
+	123, // 25: kvraft.v1.ConversationSettings.mute_until:type_name -> google.protobuf.Timestamp
+	126, // 26: kvraft.v1.ConversationSettings.disappear_after:type_name -> google.protobuf.Duration
+	17,  // 27: kvraft.v1.UpdateConversationSettingsRequest.settings:type_name -> kvraft.v1.ConversationSettings
+	127, // 28: kvraft.v1.UpdateConversationSettingsRequest.update_mask:type_name -> google.protobuf.FieldMask
+	124, // 29: kvraft.v1.UpdateConversationSettingsRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 30: kvraft.v1.UpdateConversationSettingsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	17,  // 31: kvraft.v1.UpdateConversationSettingsResponse.settings:type_name -> kvraft.v1.ConversationSettings
+	123, // 32: kvraft.v1.Receipt.acknowledge_time:type_name -> google.protobuf.Timestamp
+	12,  // 33: kvraft.v1.SendMessageRequest.message:type_name -> kvraft.v1.Message
+	123, // 34: kvraft.v1.SendMessageRequest.expire_time:type_name -> google.protobuf.Timestamp
+	126, // 35: kvraft.v1.SendMessageRequest.ttl:type_name -> google.protobuf.Duration
+	123, // 36: kvraft.v1.SendMessageRequest.deliver_time:type_name -> google.protobuf.Timestamp
 	2,   // 37: kvraft.v1.SendMessageRequest.view:type_name -> kvraft.v1.SendView
-	121, // 38: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	18,  // 39: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	122, // 40: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	120, // 41: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	124, // 38: kvraft.v1.SendMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	20,  // 39: kvraft.v1.SendMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	125, // 40: kvraft.v1.SendMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	123, // 41: kvraft.v1.SendMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
 	3,   // 42: kvraft.v1.SendMessageResponse.outcome:type_name -> kvraft.v1.SendOutcome
-	20,  // 43: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
-	21,  // 44: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
-	121, // 45: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 46: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	106, // 47: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
-	107, // 48: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
-	18,  // 49: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
-	121, // 50: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 51: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	120, // 52: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
-	121, // 53: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 54: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	31,  // 55: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
-	108, // 56: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
-	109, // 57: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
-	110, // 58: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
-	123, // 59: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
-	34,  // 60: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
-	111, // 61: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
-	35,  // 62: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
-	112, // 63: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
-	113, // 64: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
-	115, // 65: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
-	114, // 66: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
-	10,  // 67: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
-	120, // 68: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
-	120, // 69: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
-	36,  // 70: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
-	123, // 71: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
-	122, // 72: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	35,  // 73: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
-	32,  // 74: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
-	121, // 75: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 76: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	125, // 77: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
-	122, // 78: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 79: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
-	125, // 80: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
-	122, // 81: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41,  // 82: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
-	121, // 83: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 84: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
-	10,  // 85: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
-	120, // 86: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
-	125, // 87: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
-	122, // 88: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	48,  // 89: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
-	121, // 90: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 91: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	121, // 92: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 93: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
-	121, // 94: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 95: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
-	116, // 96: kvraft.v1.ImportHistoryRequest.messages:type_name -> kvraft.v1.ImportHistoryRequest.Item
-	118, // 97: kvraft.v1.ImportHistoryRequest.read_times:type_name -> kvraft.v1.ImportHistoryRequest.ReadTime
-	121, // 98: kvraft.v1.ImportHistoryRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 99: kvraft.v1.ImportHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
-	121, // 100: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 101: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
-	61,  // 102: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
-	121, // 103: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 104: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	122, // 105: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	121, // 106: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
-	4,   // 107: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
-	122, // 108: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
-	61,  // 109: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
-	120, // 110: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
-	119, // 111: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
-	61,  // 112: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
-	123, // 113: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
-	123, // 114: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
-	121, // 115: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 116: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	66,  // 117: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
-	5,   // 118: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
-	123, // 119: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
-	4,   // 120: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
-	69,  // 121: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
-	121, // 122: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 123: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	9,   // 124: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
-	120, // 125: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
-	120, // 126: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
-	121, // 127: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
-	122, // 128: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
-	72,  // 129: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
-	8,   // 130: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
-	72,  // 131: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
-	6,   // 132: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
-	123, // 133: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
-	6,   // 134: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
-	120, // 135: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
-	10,  // 136: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
-	84,  // 137: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
-	87,  // 138: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
-	121, // 139: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
-	123, // 140: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
-	122, // 141: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	83,  // 142: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
-	83,  // 143: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
-	85,  // 144: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
-	12,  // 145: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
-	1,   // 146: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
-	7,   // 147: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
-	22,  // 148: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
-	25,  // 149: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
-	32,  // 150: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
-	10,  // 151: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
-	117, // 152: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
-	120, // 153: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
-	0,   // 154: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
-	21,  // 155: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
-	23,  // 156: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
-	26,  // 157: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
-	28,  // 158: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
-	30,  // 159: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
-	37,  // 160: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
-	39,  // 161: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
-	42,  // 162: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
-	44,  // 163: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
-	46,  // 164: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
-	49,  // 165: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
-	51,  // 166: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
-	53,  // 167: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
-	22,  // 168: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
-	24,  // 169: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
-	27,  // 170: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
-	29,  // 171: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
-	33,  // 172: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
-	38,  // 173: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
-	40,  // 174: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
-	43,  // 175: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
-	45,  // 176: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
-	47,  // 177: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
-	50,  // 178: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
-	52,  // 179: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
-	54,  // 180: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
-	168, // [168:181] is the sub-list for method output_type
-	155, // [155:168] is the sub-list for method input_type
-	155, // [155:155] is the sub-list for extension type_name
-	155, // [155:155] is the sub-list for extension extendee
-	0,   // [0:155] is the sub-list for field type_name
+	22,  // 43: kvraft.v1.SendMessageResponse.device_results:type_name -> kvraft.v1.DeviceResult
+	23,  // 44: kvraft.v1.BatchSendMessagesRequest.requests:type_name -> kvraft.v1.SendMessageRequest
+	124, // 45: kvraft.v1.BatchSendMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 46: kvraft.v1.BatchSendMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	108, // 47: kvraft.v1.BatchSendMessagesResponse.results:type_name -> kvraft.v1.BatchSendMessagesResponse.Result
+	109, // 48: kvraft.v1.SendError.metadata:type_name -> kvraft.v1.SendError.MetadataEntry
+	20,  // 49: kvraft.v1.EditMessageRequest.device_payloads:type_name -> kvraft.v1.DevicePayload
+	124, // 50: kvraft.v1.EditMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 51: kvraft.v1.EditMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	123, // 52: kvraft.v1.EditMessageResponse.edit_time:type_name -> google.protobuf.Timestamp
+	124, // 53: kvraft.v1.DeleteMessageRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 54: kvraft.v1.DeleteMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	33,  // 55: kvraft.v1.ReceiveMessagesRequest.commands:type_name -> kvraft.v1.ReceiveCommand
+	110, // 56: kvraft.v1.ReceiveCommand.attach:type_name -> kvraft.v1.ReceiveCommand.Attach
+	111, // 57: kvraft.v1.ReceiveCommand.acknowledge:type_name -> kvraft.v1.ReceiveCommand.Acknowledge
+	112, // 58: kvraft.v1.ReceiveCommand.detach:type_name -> kvraft.v1.ReceiveCommand.Detach
+	126, // 59: kvraft.v1.Nack.delay:type_name -> google.protobuf.Duration
+	36,  // 60: kvraft.v1.ReceiveMessagesResponse.events:type_name -> kvraft.v1.ReceiveEvent
+	113, // 61: kvraft.v1.ReceiveEvent.attached:type_name -> kvraft.v1.ReceiveEvent.Attached
+	37,  // 62: kvraft.v1.ReceiveEvent.delivery:type_name -> kvraft.v1.Delivery
+	114, // 63: kvraft.v1.ReceiveEvent.ack_confirmed:type_name -> kvraft.v1.ReceiveEvent.AckConfirmed
+	115, // 64: kvraft.v1.ReceiveEvent.queue_empty:type_name -> kvraft.v1.ReceiveEvent.QueueEmpty
+	117, // 65: kvraft.v1.ReceiveEvent.closed:type_name -> kvraft.v1.ReceiveEvent.Closed
+	116, // 66: kvraft.v1.ReceiveEvent.command_refused:type_name -> kvraft.v1.ReceiveEvent.CommandRefused
+	12,  // 67: kvraft.v1.Delivery.message:type_name -> kvraft.v1.Message
+	123, // 68: kvraft.v1.Delivery.accept_time:type_name -> google.protobuf.Timestamp
+	123, // 69: kvraft.v1.Delivery.expire_time:type_name -> google.protobuf.Timestamp
+	38,  // 70: kvraft.v1.Delivery.unread:type_name -> kvraft.v1.Unread
+	126, // 71: kvraft.v1.PullMessagesRequest.wait:type_name -> google.protobuf.Duration
+	125, // 72: kvraft.v1.PullMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37,  // 73: kvraft.v1.PullMessagesResponse.deliveries:type_name -> kvraft.v1.Delivery
+	34,  // 74: kvraft.v1.AcknowledgeMessagesRequest.nacks:type_name -> kvraft.v1.Nack
+	124, // 75: kvraft.v1.AcknowledgeMessagesRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 76: kvraft.v1.AcknowledgeMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	128, // 77: kvraft.v1.GetQueueRequest.consistency:type_name -> kvraft.v1.Consistency
+	125, // 78: kvraft.v1.GetQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	43,  // 79: kvraft.v1.GetQueueResponse.queue:type_name -> kvraft.v1.Queue
+	128, // 80: kvraft.v1.ListQueuesRequest.consistency:type_name -> kvraft.v1.Consistency
+	125, // 81: kvraft.v1.ListQueuesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	43,  // 82: kvraft.v1.ListQueuesResponse.queues:type_name -> kvraft.v1.Queue
+	124, // 83: kvraft.v1.PurgeQueueRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 84: kvraft.v1.PurgeQueueResponse.header:type_name -> kvraft.v1.ResponseHeader
+	12,  // 85: kvraft.v1.DeadLetter.message:type_name -> kvraft.v1.Message
+	123, // 86: kvraft.v1.DeadLetter.dead_time:type_name -> google.protobuf.Timestamp
+	128, // 87: kvraft.v1.ListDeadLettersRequest.consistency:type_name -> kvraft.v1.Consistency
+	125, // 88: kvraft.v1.ListDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	50,  // 89: kvraft.v1.ListDeadLettersResponse.dead_letters:type_name -> kvraft.v1.DeadLetter
+	124, // 90: kvraft.v1.RedriveDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 91: kvraft.v1.RedriveDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	124, // 92: kvraft.v1.DeleteDeadLettersRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 93: kvraft.v1.DeleteDeadLettersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	124, // 94: kvraft.v1.MarkReadRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 95: kvraft.v1.MarkReadResponse.header:type_name -> kvraft.v1.ResponseHeader
+	118, // 96: kvraft.v1.ImportHistoryRequest.messages:type_name -> kvraft.v1.ImportHistoryRequest.Item
+	120, // 97: kvraft.v1.ImportHistoryRequest.read_times:type_name -> kvraft.v1.ImportHistoryRequest.ReadTime
+	124, // 98: kvraft.v1.ImportHistoryRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 99: kvraft.v1.ImportHistoryResponse.header:type_name -> kvraft.v1.ResponseHeader
+	8,   // 100: kvraft.v1.ImportHistoryResponse.outcomes:type_name -> kvraft.v1.ImportHistoryResponse.Outcome
+	121, // 101: kvraft.v1.ImportHistoryResponse.limits:type_name -> kvraft.v1.ImportHistoryResponse.Limit
+	124, // 102: kvraft.v1.ClearConversationRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 103: kvraft.v1.ClearConversationResponse.header:type_name -> kvraft.v1.ResponseHeader
+	63,  // 104: kvraft.v1.SetPushTokenRequest.token:type_name -> kvraft.v1.PushToken
+	124, // 105: kvraft.v1.SetPushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 106: kvraft.v1.SetPushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	125, // 107: kvraft.v1.SetPushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	124, // 108: kvraft.v1.DeletePushTokenRequest.request_id:type_name -> kvraft.v1.RequestId
+	4,   // 109: kvraft.v1.DeletePushTokenRequest.kind:type_name -> kvraft.v1.PushTokenKind
+	125, // 110: kvraft.v1.DeletePushTokenResponse.header:type_name -> kvraft.v1.ResponseHeader
+	63,  // 111: kvraft.v1.PushEntry.token:type_name -> kvraft.v1.PushToken
+	123, // 112: kvraft.v1.PushEntry.create_time:type_name -> google.protobuf.Timestamp
+	122, // 113: kvraft.v1.PushEntry.alert:type_name -> kvraft.v1.PushEntry.Alert
+	63,  // 114: kvraft.v1.PushEntry.voip_token:type_name -> kvraft.v1.PushToken
+	126, // 115: kvraft.v1.LeasePushEntriesRequest.lease_duration:type_name -> google.protobuf.Duration
+	126, // 116: kvraft.v1.LeasePushEntriesRequest.wait:type_name -> google.protobuf.Duration
+	124, // 117: kvraft.v1.LeasePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 118: kvraft.v1.LeasePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	68,  // 119: kvraft.v1.LeasePushEntriesResponse.entries:type_name -> kvraft.v1.PushEntry
+	5,   // 120: kvraft.v1.PushResult.outcome:type_name -> kvraft.v1.PushOutcome
+	126, // 121: kvraft.v1.PushResult.retry_delay:type_name -> google.protobuf.Duration
+	4,   // 122: kvraft.v1.PushResult.token_kind:type_name -> kvraft.v1.PushTokenKind
+	71,  // 123: kvraft.v1.AcknowledgePushEntriesRequest.results:type_name -> kvraft.v1.PushResult
+	124, // 124: kvraft.v1.AcknowledgePushEntriesRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 125: kvraft.v1.AcknowledgePushEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	11,  // 126: kvraft.v1.Media.ref:type_name -> kvraft.v1.MediaRef
+	123, // 127: kvraft.v1.Media.create_time:type_name -> google.protobuf.Timestamp
+	123, // 128: kvraft.v1.Media.expire_time:type_name -> google.protobuf.Timestamp
+	124, // 129: kvraft.v1.DeleteMediaRequest.request_id:type_name -> kvraft.v1.RequestId
+	125, // 130: kvraft.v1.DeleteMediaResponse.header:type_name -> kvraft.v1.ResponseHeader
+	74,  // 131: kvraft.v1.ReserveMediaResponse.media:type_name -> kvraft.v1.Media
+	10,  // 132: kvraft.v1.UpdateUploadCommand.step:type_name -> kvraft.v1.UpdateUploadCommand.Step
+	74,  // 133: kvraft.v1.UpdateUploadResponse.media:type_name -> kvraft.v1.Media
+	6,   // 134: kvraft.v1.Subscription.kinds:type_name -> kvraft.v1.ChangeKind
+	126, // 135: kvraft.v1.Subscription.max_age:type_name -> google.protobuf.Duration
+	6,   // 136: kvraft.v1.ChangeEvent.kind:type_name -> kvraft.v1.ChangeKind
+	123, // 137: kvraft.v1.ChangeEvent.time:type_name -> google.protobuf.Timestamp
+	12,  // 138: kvraft.v1.ChangeEvent.message:type_name -> kvraft.v1.Message
+	86,  // 139: kvraft.v1.ChangeBatch.events:type_name -> kvraft.v1.ChangeEvent
+	89,  // 140: kvraft.v1.AcknowledgeChangesRequest.results:type_name -> kvraft.v1.ChangeResult
+	124, // 141: kvraft.v1.AcknowledgeChangesRequest.request_id:type_name -> kvraft.v1.RequestId
+	126, // 142: kvraft.v1.ChangeResult.retry_delay:type_name -> google.protobuf.Duration
+	125, // 143: kvraft.v1.AcknowledgeChangesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	85,  // 144: kvraft.v1.UpdateSubscriptionCommand.subscription:type_name -> kvraft.v1.Subscription
+	85,  // 145: kvraft.v1.UpdateSubscriptionResult.subscription:type_name -> kvraft.v1.Subscription
+	87,  // 146: kvraft.v1.LeaseChangesResult.batches:type_name -> kvraft.v1.ChangeBatch
+	14,  // 147: kvraft.v1.MessageEvent.Reacted.reactions:type_name -> kvraft.v1.Reactions
+	1,   // 148: kvraft.v1.MessageEvent.Membership.change:type_name -> kvraft.v1.MembershipChange
+	7,   // 149: kvraft.v1.MessageEvent.Membership.role:type_name -> kvraft.v1.MessageEvent.Membership.GroupRole
+	24,  // 150: kvraft.v1.BatchSendMessagesResponse.Result.response:type_name -> kvraft.v1.SendMessageResponse
+	27,  // 151: kvraft.v1.BatchSendMessagesResponse.Result.error:type_name -> kvraft.v1.SendError
+	34,  // 152: kvraft.v1.ReceiveCommand.Acknowledge.nacks:type_name -> kvraft.v1.Nack
+	12,  // 153: kvraft.v1.ImportHistoryRequest.Item.message:type_name -> kvraft.v1.Message
+	119, // 154: kvraft.v1.ImportHistoryRequest.Item.reactions:type_name -> kvraft.v1.ImportHistoryRequest.Reaction
+	123, // 155: kvraft.v1.ImportHistoryRequest.ReadTime.time:type_name -> google.protobuf.Timestamp
+	9,   // 156: kvraft.v1.ImportHistoryResponse.Limit.kind:type_name -> kvraft.v1.ImportHistoryResponse.Limit.Kind
+	0,   // 157: kvraft.v1.PushEntry.Alert.content_type:type_name -> kvraft.v1.ContentType
+	23,  // 158: kvraft.v1.MessageService.SendMessage:input_type -> kvraft.v1.SendMessageRequest
+	25,  // 159: kvraft.v1.MessageService.BatchSendMessages:input_type -> kvraft.v1.BatchSendMessagesRequest
+	28,  // 160: kvraft.v1.MessageService.EditMessage:input_type -> kvraft.v1.EditMessageRequest
+	30,  // 161: kvraft.v1.MessageService.DeleteMessage:input_type -> kvraft.v1.DeleteMessageRequest
+	32,  // 162: kvraft.v1.MessageService.ReceiveMessages:input_type -> kvraft.v1.ReceiveMessagesRequest
+	39,  // 163: kvraft.v1.MessageService.PullMessages:input_type -> kvraft.v1.PullMessagesRequest
+	41,  // 164: kvraft.v1.MessageService.AcknowledgeMessages:input_type -> kvraft.v1.AcknowledgeMessagesRequest
+	44,  // 165: kvraft.v1.MessageService.GetQueue:input_type -> kvraft.v1.GetQueueRequest
+	46,  // 166: kvraft.v1.MessageService.ListQueues:input_type -> kvraft.v1.ListQueuesRequest
+	48,  // 167: kvraft.v1.MessageService.PurgeQueue:input_type -> kvraft.v1.PurgeQueueRequest
+	51,  // 168: kvraft.v1.MessageService.ListDeadLetters:input_type -> kvraft.v1.ListDeadLettersRequest
+	53,  // 169: kvraft.v1.MessageService.RedriveDeadLetters:input_type -> kvraft.v1.RedriveDeadLettersRequest
+	55,  // 170: kvraft.v1.MessageService.DeleteDeadLetters:input_type -> kvraft.v1.DeleteDeadLettersRequest
+	24,  // 171: kvraft.v1.MessageService.SendMessage:output_type -> kvraft.v1.SendMessageResponse
+	26,  // 172: kvraft.v1.MessageService.BatchSendMessages:output_type -> kvraft.v1.BatchSendMessagesResponse
+	29,  // 173: kvraft.v1.MessageService.EditMessage:output_type -> kvraft.v1.EditMessageResponse
+	31,  // 174: kvraft.v1.MessageService.DeleteMessage:output_type -> kvraft.v1.DeleteMessageResponse
+	35,  // 175: kvraft.v1.MessageService.ReceiveMessages:output_type -> kvraft.v1.ReceiveMessagesResponse
+	40,  // 176: kvraft.v1.MessageService.PullMessages:output_type -> kvraft.v1.PullMessagesResponse
+	42,  // 177: kvraft.v1.MessageService.AcknowledgeMessages:output_type -> kvraft.v1.AcknowledgeMessagesResponse
+	45,  // 178: kvraft.v1.MessageService.GetQueue:output_type -> kvraft.v1.GetQueueResponse
+	47,  // 179: kvraft.v1.MessageService.ListQueues:output_type -> kvraft.v1.ListQueuesResponse
+	49,  // 180: kvraft.v1.MessageService.PurgeQueue:output_type -> kvraft.v1.PurgeQueueResponse
+	52,  // 181: kvraft.v1.MessageService.ListDeadLetters:output_type -> kvraft.v1.ListDeadLettersResponse
+	54,  // 182: kvraft.v1.MessageService.RedriveDeadLetters:output_type -> kvraft.v1.RedriveDeadLettersResponse
+	56,  // 183: kvraft.v1.MessageService.DeleteDeadLetters:output_type -> kvraft.v1.DeleteDeadLettersResponse
+	171, // [171:184] is the sub-list for method output_type
+	158, // [158:171] is the sub-list for method input_type
+	158, // [158:158] is the sub-list for extension type_name
+	158, // [158:158] is the sub-list for extension extendee
+	0,   // [0:158] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_message_proto_init() }
@@ -10694,6 +11050,7 @@ func file_kvraft_v1_message_proto_init() {
 		(*MarkReadRequest_PeerId)(nil),
 		(*MarkReadRequest_GroupId)(nil),
 	}
+	file_kvraft_v1_message_proto_msgTypes[48].OneofWrappers = []any{}
 	file_kvraft_v1_message_proto_msgTypes[50].OneofWrappers = []any{
 		(*ClearConversationRequest_PeerId)(nil),
 		(*ClearConversationRequest_GroupId)(nil),
@@ -10716,8 +11073,8 @@ func file_kvraft_v1_message_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_message_proto_rawDesc), len(file_kvraft_v1_message_proto_rawDesc)),
-			NumEnums:      9,
-			NumMessages:   111,
+			NumEnums:      11,
+			NumMessages:   112,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -140,6 +140,11 @@ class UserSpace:
         return self._written > 0
 
     @property
+    def written(self) -> int:
+        """The number of rows written or deleted so far."""
+        return self._written
+
+    @property
     def work(self) -> int:
         """The cost so far. A written row counts more, because it is usually decoded first."""
         return self.looked_at + ROW_WORK * self._written

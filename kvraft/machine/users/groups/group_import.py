@@ -2,28 +2,31 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from itertools import islice
 
-from kvraft.api.limits import GROUPS_MAX
+from kvraft.api.limits import GROUPS_MAX, MEMBERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.results import Failed
-from kvraft.machine.users.accounts import directory, settings
+from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core import group_rows, keys, placement
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.groups import memberships, schedules
+from kvraft.machine.users.groups import departures, group_merge, memberships, schedules
+from kvraft.machine.users.groups.group_merge import Version
 from kvraft.machine.users.history import entries, history_rows, import_rows, journal, retention
-from kvraft.machine.users.history.history_rows import Place, Thread
+from kvraft.machine.users.history.history_rows import EVENT, Place, Thread
 from kvraft.v1.group_pb2 import Group, GroupMember, ImportGroupRequest, ImportGroupResponse
 from kvraft.v1.message_pb2 import Message
 
 _ENTRIES_AT_ONCE = 1_000
+_CHANGED = import_rows.refusal("the group was changed after its last import; import only its messages")
+_DELETED = import_rows.refusal("the group was deleted after its last import")
 
 
 @command(
@@ -34,6 +37,8 @@ _ENTRIES_AT_ONCE = 1_000
 )
 def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
     """Gives a group the requested fields and members."""
+    if (request.update or request.validate_only) and space.level < features.COMPARED_IMPORTS:
+        return import_rows.NOT_FINALIZED
     state, group_id = space.state, request.group.group_id
     log, before = history_rows.group_log(group_id), group_rows.find(state, group_id)
     members = [each for each in request.members if not revocations.was_erased(state, each.user_id)]
@@ -42,31 +47,111 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
     roles = {each.user_id: each.role or group_rows.MEMBER for each in members}
     if group_rows.OWNER not in roles.values():
         roles[members[0].user_id] = group_rows.OWNER
+    source = Version(request.group, roles)
     current = {each.user_id: each for each in group_rows.members(state, group_id)}
-    group = group_rows.find(state, group_id) or Group(group_id=group_id)
-    given = {field.name for field, _ in request.group.ListFields()}
-    settings.copy_fields(request.group, group, sorted(given & {*group_rows.FIELDS, *group_rows.OPTIONS}))
     if before is None:
-        group.create_time.FromMilliseconds(space.clock_ms)
-    elif group == before and roles == {user_id: each.role for user_id, each in current.items()}:
-        return ImportGroupResponse(group=group)
-    elif not (record := import_rows.Record(space, log)).row:
-        return import_rows.refusal("the group exists and was not imported; import only its messages")
-    elif record.has_live_message(state, log):
-        return import_rows.IN_USE
-    elif _thread(space, log).last_revision > max(record.last_revision, _thread(space, log).floor_revision()):
-        return import_rows.refusal("the group was changed after its last import; import only its messages")
-    joining = [each for each in roles if each not in current]
-    leaving = [each for each in current if each not in roles]
+        # A group without departures has lost its members in the restore of a cell.
+        if (
+            request.update
+            and import_rows.has_any_record(state, log)
+            and any(departures.of_group(state, group_id))
+        ):
+            return _DELETED
+        result: Version | Failed = Version(
+            group_merge.with_fields(Group(group_id=group_id), request.group), roles
+        )
+    else:
+        result = _next_version(space, before, current, source, is_update=request.update)
+    if isinstance(result, Failed):
+        return result
+    is_changed = result != (before, {user_id: each.role for user_id, each in current.items()})
+    joining = [each for each in result.roles if each not in current]
     for user_id in joining:
         if (found := find_user(space.foreign, user_id)) is not None and found[0].groups >= GROUPS_MAX:
             return Failed(Reason.TOO_MANY_GROUPS, name=user_id)
+    if request.validate_only:
+        return ImportGroupResponse(group=before)
+    staying = [current[each] for each in result.roles if each in current and each in source.roles]
+    if restored := _may_have_lost_history(space, log, staying) if request.update else []:
+        yield work.ENDLESS
+    if is_changed:
+        yield from _write(space, result, current)
+    if restored:
+        yield from _show_history(space, log, group_id, restored)
+    if space.level >= features.COMPARED_IMPORTS and (record := import_rows.Record(state, log)).row:
+        record.put_group_baseline(
+            space, group_merge.next_baseline(source, result.group, record.group_baseline())
+        )
+    return ImportGroupResponse(group=result.group)
+
+
+def _next_version(
+    space: UserSpace, group: Group, members: Mapping[str, GroupMember], source: Version, *, is_update: bool
+) -> Version | Failed:
+    """Returns what an existing group becomes, or why it cannot change."""
+    log = history_rows.group_log(group.group_id)
+    record = import_rows.Record(space.state, log)
+    current = Version(group, {user_id: each.role for user_id, each in members.items()})
+    result = Version(group_merge.with_fields(group, source.group), source.roles)
+    if (baseline := record.group_baseline()) is None:
+        undoes_change = _may_have_changed(space, record, group, members, result)
+    else:
+        merged = group_merge.merge(space.state, current, source, baseline)
+        undoes_change = (merged != result and not is_update) or not merged.roles
+        result = merged if is_update else result
+    if result == current:
+        return current
+    if not record.row:
+        return import_rows.refusal("the group exists and was not imported; import only its messages")
+    if (refusal := import_rows.live_refusal(space.state, log, record.last_revision, space.level)) is not None:
+        return refusal
+    if undoes_change:
+        return _CHANGED
+    return Failed(Reason.GROUP_FULL) if len(result.roles) > MEMBERS_MAX else result
+
+
+def _may_have_changed(
+    space: UserSpace,
+    record: import_rows.Record,
+    group: Group,
+    members: Mapping[str, GroupMember],
+    result: Version,
+) -> bool:
+    """Returns whether `result` may undo a change to a group that has no baseline."""
+    log = history_rows.group_log(group.group_id)
+    thread = _thread(space, log)
+    after = max(record.last_revision, thread.floor_revision())
+    if space.level < features.COMPARED_IMPORTS:
+        return thread.last_revision > after
+    # Only a change of members leaves an event. A field is surely the import's if a join was the last write.
+    if result.group != group and group.mod_revision > max(each.join_revision for each in members.values()):
+        return True
+    later = islice(entries.scan(space.state, log, after, thread.last_revision), _ENTRIES_AT_ONCE)
+    return any(each.kind == EVENT for each in later)
+
+
+def _may_have_lost_history(space: UserSpace, log: Place, members: list[GroupMember]) -> list[str]:
+    """Returns the members who have joined after the first message and before a restore. Its repair shows them
+    only the messages since they joined. No live message may be revealed instead."""
+    thread, incarnation = _thread(space, log), placement.latest_incarnation(space.state)
+    first = next(entries.scan(space.state, log, thread.floor_revision(), thread.last_revision), None)
+    found = [each.user_id for each in members if first and first.revision < each.join_revision < incarnation]
+    last_revision = import_rows.Record(space.state, log).last_revision
+    return [] if found and import_rows.live_refusal(space.state, log, last_revision, space.level) else found
+
+
+def _write(space: UserSpace, version: Version, current: Mapping[str, GroupMember]) -> Iterator[int]:
+    """Stores a new or changed group, whose members so far are `current`."""
+    group, roles = version
+    group_id, log = group.group_id, history_rows.group_log(group.group_id)
+    is_new = not group.HasField("create_time")
+    joining = [each for each in roles if each not in current]
+    leaving = [each for each in current if each not in roles]
     scheduling = schedules.senders_among(space, group_id, leaving)
-    yield (
-        work.ENDLESS
-        if scheduling or (before and joining)
-        else work.ahead_for_queues(2 * len(roles | current))
-    )
+    if scheduling or (joining and not is_new):
+        yield work.ENDLESS
+    else:
+        yield work.ahead_for_queues(2 * (len(current) + len(joining)))
     for user_id in leaving:
         memberships.delete_member(space, group_id, user_id)
         yield 0
@@ -78,17 +163,20 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
         yield 0
     if joining and len(joining) == len(leaving):  # `put_group` notices only a change of the count
         directory.renew(space, group_id)
+    if is_new:
+        group.create_time.FromMilliseconds(space.clock_ms)
     group.member_count = len(roles)
     memberships.put_group(space, group)
-    import_rows.Record(space, log).add((), 0)
+    import_rows.Record(space.state, log).add(space, (), 0)
     retention.recheck(space, log)
     yield from Route(space, group_id, joining).send(Effect(space, "imported_user", True))
     yield from Route(space, group_id, joining).send(Effect(space, "joined", group_id))
-    yield from _show_history(space, log, group_id, joining) if joining else ()
+    if joining:
+        yield from _show_history(space, log, group_id, joining)
     yield from Route(space, group_id, leaving).send(Effect(space, "left", group_id))
     yield from schedules.cancel(space, group_id, scheduling)
-    yield from journal.add_for_members(space, group_id) if before else ()
-    return ImportGroupResponse(group=group)
+    if not is_new:
+        yield from journal.add_for_members(space, group_id)
 
 
 def _thread(space: UserSpace, log: Place) -> Thread:
@@ -103,6 +191,7 @@ def _show_history(space: UserSpace, log: Place, group_id: str, user_ids: list[st
         islice(entries.scan(space.state, log, after, thread.last_revision), _ENTRIES_AT_ONCE)
     ):
         body, after = cell_pb2.Effect.GroupImport(group_id=group_id), found[-1].revision
+        body.fills_view = space.level >= features.COMPARED_IMPORTS
         body.read.number, body.read.revision = found[-1].number, after
         for each in found:
             author = Message.FromString(each.message)

@@ -153,8 +153,8 @@ def _rewrite(space: UserSpace, log: Place, old: tuple[bytes, bytes], new: Sequen
 
 
 def without_content(row_key: bytes, row: bytes) -> bytes:
-    """Returns a row for another cell's log. Messages in history entries keep only their IDs and disappear
-    time, which is all that commands read. Other rows are unchanged."""
+    """Returns a row for another cell's log. Messages in history entries keep only their IDs and the times
+    that commands read. Other rows are unchanged."""
     log = log_of_entries(row_key)
     if log is None:
         return row
@@ -173,4 +173,8 @@ def _ids(encoded: bytes) -> bytes:
     ids = Message(sender_id=message.sender_id, message_id=message.message_id)
     if message.HasField("disappear_time"):
         ids.disappear_time.CopyFrom(message.disappear_time)
+    if message.HasField("original_time"):  # a later import compares these
+        ids.original_time.CopyFrom(message.original_time)
+        if message.HasField("edit_time"):
+            ids.edit_time.CopyFrom(message.edit_time)
     return ids.SerializeToString()

@@ -2,16 +2,19 @@
 
     04 <S> 01 <user> 00 91 <log 8>              the head: the deadline, the time and revision of the last
                                                 message, and the ID and revision of each of the first ones
-    04 <S> 01 <user> 00 91 <log 8> <ID 12>      the revision of a later message
+    04 <S> 01 <user> 00 91 <log 8> <ID 12>      the revision of a later message, or the `Mark` of any
+                                                message that needs more than its revision
     04 <S> 07 <group> 00 91                     the same for a group
+    04 <S> 07 <group> 00 91 <log 8> g           its fields and members as the source last had them
 
-Logs and IDs are digests. The rows outlive their messages, so that no import undoes a deletion.
+Logs, IDs and values are digests. The rows outlive their messages, so that no import undoes a deletion. They
+therefore hold nothing that is derived from a message's text: an import compares that with the entry itself.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -19,20 +22,26 @@ from xxhash import xxh3_64_digest, xxh3_128_digest
 
 from kvraft.api.limits import IMPORT_REMEMBERED_MS
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import group_rows, keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries
-from kvraft.machine.users.history.history_rows import EVENT, Place, decode_thread
+from kvraft.machine.users.history.history_rows import EVENT, MESSAGE, Place, decode_thread
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.message_pb2 import Message
 
 TAG = b"\x91"
 _HEAD = struct.Struct(">QqQ")
-_LOG_BYTES, _ID_BYTES = 8, 12
+_MARK = struct.Struct(">QQ??")
+_GROUP = b"g"
+_LOG_BYTES, _ID_BYTES, _REVISION_BYTES = 8, 12, 8
+_NAME_BYTES, _VALUE_BYTES = 8, 4
 _HEAD_BYTES_MAX = 1_024
 _ROWS_AT_ONCE = 200
+_IN_USE = "the conversation has a message that was not imported, or was imported over 90 days ago"
 
 
 def refusal(cause: str) -> Failed:
@@ -40,7 +49,8 @@ def refusal(cause: str) -> Failed:
     return Failed(Reason.IMPORT_REFUSED, metadata=(("cause", cause),))
 
 
-IN_USE = refusal("the conversation has a message that was not imported, or was imported over 90 days ago")
+NOT_FINALIZED = refusal(f"its options need feature level {features.COMPARED_IMPORTS} in every cell")
+"""The node that has accepted the request has checked only the level of its own cell."""
 
 
 class Imported(NamedTuple):
@@ -52,16 +62,65 @@ class Imported(NamedTuple):
     encoded: bytes
 
 
+class Mark(NamedTuple):
+    """What the imports have done with one message in one log."""
+
+    revision: int
+    edit_revision: int = 0
+    """The last import that changed its content. The two sides of a direct conversation have the same one,
+    unless one has missed that import."""
+    is_blocked: bool = False
+    """Whether it was kept out of the log, because its user blocked the sender."""
+    is_deleted: bool = False
+    """Whether an import, and not a user, has deleted it."""
+    reactions: bytes = b""
+    """The encoded `Baseline` of its reactions, by user ID."""
+
+
+class Baseline:
+    """Named values as the source had them at the last import. By comparing with these, an import tells the
+    source's changes from those of users. An empty value is an absent one."""
+
+    def __init__(self, encoded: bytes = b"") -> None:
+        step = _NAME_BYTES + _VALUE_BYTES
+        items = [encoded[start : start + step] for start in range(0, len(encoded), step)]
+        self._digests = {each[:_NAME_BYTES]: each[_NAME_BYTES:] for each in items}
+
+    def has(self, name: str, value: bytes) -> bool:
+        """Returns whether a name had this value."""
+        return self._digests.get(xxh3_64_digest(name.encode()), b"") == _value_digest(value)
+
+    def update(self, values: Mapping[str, bytes]) -> None:
+        """Sets these values, and keeps the others."""
+        for name, value in values.items():
+            self._digests[xxh3_64_digest(name.encode())] = _value_digest(value)
+
+    def encode(self) -> bytes:
+        """Returns the stored form."""
+        return b"".join([name + value for name, value in sorted(self._digests.items()) if value])
+
+
+def encode_baseline(values: Mapping[str, bytes]) -> bytes:
+    """Returns the stored form of a `Baseline` with these values."""
+    baseline = Baseline()
+    baseline.update(values)
+    return baseline.encode()
+
+
+def _value_digest(value: bytes) -> bytes:
+    return value and xxh3_64_digest(value)[:_VALUE_BYTES]
+
+
 class Record:
     """The imports into one log. `last_us` is the original time of the last message, in microseconds."""
 
-    def __init__(self, space: UserSpace, log: Place) -> None:
-        self._space = space
+    def __init__(self, state: StateReader, log: Place) -> None:
+        self._state = state
         # A group that is deleted and created again begins a new record.
-        group = None if log.name else group_rows.find(space.state, keys.owner_of_row(log.owner))
+        group = None if log.name else group_rows.find(state, keys.owner_of_row(log.owner))
         name = log.name if group is None else group.create_time.ToMilliseconds().to_bytes(8)
         self._key = log.owner + TAG + xxh3_64_digest(name)
-        self.row = space.get(self._key)
+        self.row = state.get(self._key)
         _, self.last_us, self.last_revision = _HEAD.unpack_from(self.row) if self.row else (0, 0, 0)
 
     def revision_of(self, message_id: str) -> int:
@@ -69,22 +128,43 @@ class Record:
         if not self.row:
             return 0
         _, is_listed, rest = self.row.partition(digest := _digest(message_id))
-        return int.from_bytes(rest[:8] if is_listed else self._space.get(self._key + digest) or b"")
+        row = rest if is_listed else self._state.get(self._key + digest) or b""
+        return int.from_bytes(row[:_REVISION_BYTES])
 
-    def has_live_message(self, state: StateReader, log: Place) -> bool:
-        """Returns whether a log of this conversation has a message that was not imported."""
-        thread = decode_thread(state.get(log.thread()) or b"")
-        after = max(self.last_revision, thread.floor_revision())
-        if log.name:  # only a group's log has events, and this one may be in another cell
-            return thread.last_revision > after
-        return any(each.kind != EVENT for each in entries.scan(state, log, after, thread.last_revision))
+    def mark_of(self, message_id: str) -> Mark | None:
+        """Returns the mark of an imported message."""
+        if not (revision := self.revision_of(message_id)):
+            return None
+        row = self._state.get(self._key + _digest(message_id)) or b""
+        if len(row) <= _REVISION_BYTES:
+            return Mark(revision)
+        _, edit_revision, is_blocked, is_deleted = _MARK.unpack_from(row)
+        return Mark(revision, edit_revision, is_blocked, is_deleted, row[_MARK.size :])
 
-    def add(self, messages: Sequence[Imported], last_us: int) -> None:
+    def put_mark(self, space: UserSpace, message_id: str, mark: Mark) -> None:
+        """Writes the mark of an imported message, if it has changed."""
+        if mark != self.mark_of(message_id):
+            head = _MARK.pack(mark.revision, mark.edit_revision, mark.is_blocked, mark.is_deleted)
+            space.write(self._key + _digest(message_id), head + mark.reactions)
+
+    def group_baseline(self) -> Baseline | None:
+        """Returns a group as it was last imported, or None if that was below feature level 8."""
+        row = self._state.get(self._key + _GROUP)
+        return None if row is None else Baseline(row)
+
+    def put_group_baseline(self, space: UserSpace, encoded: bytes) -> None:
+        """Writes `group_baseline`, if it has changed. The record must exist."""
+        if (previous := space.get(self._key + _GROUP)) != encoded:
+            space.put(self._key + _GROUP, encoded, previous)
+
+    def add(self, space: UserSpace, messages: Sequence[Imported], last_us: int) -> None:
         """Records messages, and postpones the expiry."""
-        space, due_ms = self._space, self._space.clock_ms + IMPORT_REMEMBERED_MS
+        due_ms = space.clock_ms + IMPORT_REMEMBERED_MS
         listed = (self.row or b"")[_HEAD.size :]
         for each in messages:
-            self.last_us, self.last_revision = last_us, each.revision
+            # A message that this side alone has lacked can be older than its last one.
+            if each.revision > self.last_revision or space.level < features.COMPARED_IMPORTS:
+                self.last_us, self.last_revision = last_us, each.revision
             if len(listed) < _HEAD_BYTES_MAX:
                 listed += _digest(each.message_id) + each.revision.to_bytes(8)
             else:
@@ -94,6 +174,49 @@ class Record:
             timers.delete(space, _deadline(previous), TAG, self._key)
         space.put(self._key, self.row, previous)
         timers.put(space, due_ms, TAG, self._key)
+
+
+def forget_reaction(space: UserSpace, log: Place, revision: int, user_id: str) -> None:
+    """Notes that a quota, an erasure or the repair of a restore has removed a reaction. An import would
+    otherwise take that for its user's decision."""
+    if space.level < features.COMPARED_IMPORTS:
+        return
+    record = Record(space.state, log)
+    if revision > record.last_revision or (entry := entries.find(space.state, log, revision)) is None:
+        return
+    space.looked_at += entries.work_of(entry)
+    message_id = Message.FromString(entry.message).message_id
+    if (mark := record.mark_of(message_id)) is not None and mark.revision == revision:
+        baseline = Baseline(mark.reactions)
+        baseline.update({user_id: b""})
+        record.put_mark(space, message_id, mark._replace(reactions=baseline.encode()))
+
+
+def has_any_record(state: StateReader, log: Place) -> bool:
+    """Returns whether a group, or an earlier one with its ID, has a record."""
+    return next(state.scan(log.owner + TAG, prefix_end(log.owner + TAG)), None) is not None
+
+
+def live_refusal(state: StateReader, log: Place, last_revision: int, level: int) -> Failed | None:
+    """Returns the refusal of new messages if a log has a live one after `last_revision`, its last import."""
+    thread = decode_thread(state.get(log.thread()) or b"")
+    after = max(last_revision, thread.floor_revision())
+    if level < features.COMPARED_IMPORTS:
+        if log.name:  # only a group's log has events, and this one may be in another cell
+            return refusal(_IN_USE) if thread.last_revision > after else None
+        kinds = (each.kind for each in entries.scan(state, log, after, thread.last_revision))
+        return refusal(_IN_USE) if any(kind != EVENT for kind in kinds) else None
+    for entry in entries.scan(state, log, after, thread.last_revision):
+        message = Message.FromString(entry.message)
+        if message.HasField("original_time"):  # even if deleted, or the import would bring it back
+            return refusal("the conversation was imported over 90 days ago")
+        if entry.kind == MESSAGE:
+            return refusal(
+                f"the conversation has a message that was not imported ({message.message_id!r} from "
+                f"{message.sender_id!r}, at revision {entry.revision}); delete each such message for "
+                "everyone, and import again"
+            )
+    return None
 
 
 def _digest(message_id: str) -> bytes:

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import import_rows, reaction_writes
 from kvraft.machine.users.history import reaction_rows as rows
-from kvraft.machine.users.history import reaction_writes
 from kvraft.machine.users.history.history_rows import Place
 
 REMOVALS_MAX, STEPS_MAX = 8, 100
@@ -58,6 +58,7 @@ def make_room(
             start, end = rows.range_of(log, rows.VALUE, cursor.revision)
             reactor_id = keys.last_part(next(space.state.scan(start, end))[0], start)
             reaction_writes.change(space, log, cursor.revision, reactor_id, b"", 0)
+            import_rows.forget_reaction(space, log, cursor.revision, reactor_id)
             removed.append((cursor.revision, reactor_id))
             cursor = cursor._replace(evicted_version=space.revision)
         if summary.reactions.total <= 1:

@@ -10,7 +10,15 @@ from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import calendar_time, keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_export, journal, log_sweep, reaction_check, sizes, threads
+from kvraft.machine.users.history import (
+    history_export,
+    import_rows,
+    journal,
+    log_sweep,
+    reaction_check,
+    sizes,
+    threads,
+)
 from kvraft.machine.users.history import reaction_rows as rows
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.history.reaction_rows import (
@@ -157,6 +165,7 @@ def remove_user(space: UserSpace, log: Place, user_id: str, through_ms: int) -> 
             yield 0
         else:
             change(space, log, revision, user_id, b"", 0)
+            import_rows.forget_reaction(space, log, revision, user_id)
             yield 1
 
 

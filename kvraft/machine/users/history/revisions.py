@@ -14,6 +14,7 @@ from kvraft.machine.users.history import (
     reaction_writes,
     sizes,
     threads,
+    unread,
     versions,
 )
 from kvraft.machine.users.history.history_rows import Place
@@ -72,6 +73,21 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
     if log.name:  # a group's log has no journal: each member's is written when the event reaches them
         journal.add_entry(space, log.owner, log.name, entry.revision)
     _resize(space, log, entry.revision, sizes.of_entry(space.state, log, entry) - size_bytes)
+
+
+def replace_imported(space: UserSpace, log: Place, entry: history_rows.Entry, message: bytes) -> None:
+    """Replaces the encoded message of an imported entry or its placeholder, as if it had been imported so.
+    The caller notifies the readers."""
+    change = len(message) - len(entry.message)
+    if entry.kind == history_rows.DELETED and entry.is_numbered:
+        space.delete(log.key(history_rows.SILENT, entry.number), keys.NO_ROW)
+        thread, previous = threads.load(space, log)
+        if log.name and entry.number > thread.unread_after():
+            unread.add(space, log, thread, 1)
+            space.put(log.thread(), thread.encode(), previous)
+    entry.kind, entry.message = history_rows.MESSAGE, message
+    entries.replace(space, log, entry)
+    _resize(space, log, entry.revision, change)
 
 
 def _resize(space: UserSpace, place: Place, revision: int, change: int) -> None:

@@ -8,18 +8,18 @@ from itertools import groupby, islice
 
 from kvraft.api.limits import READ_RECEIPT_MESSAGES_MAX
 from kvraft.internal.v1 import cell_pb2
+from kvraft.machine import features
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import blocks, devices
-from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, group_rows, keys
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import (
     entries,
     history,
     history_rows,
-    import_rows,
     journal,
     reaction_rows,
     reaction_writes,
@@ -27,29 +27,19 @@ from kvraft.machine.users.history import (
     threads,
     unread,
 )
-from kvraft.machine.users.history.history_rows import Place, Thread, decode_thread
-from kvraft.machine.users.history.import_rows import Imported
-from kvraft.machine.users.messages import reactions
+from kvraft.machine.users.history.history_rows import SPAN, Place, Thread, decode_thread
+from kvraft.machine.users.history.import_rows import Imported, Mark
+from kvraft.machine.users.messages import cleared_rows, import_limits, import_updates, reactions
+from kvraft.machine.users.messages.import_plan import Plan
+from kvraft.machine.users.messages.imported_copies import Side
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from kvraft.v1.message_pb2 import ImportHistoryRequest, Message
 
 Entry = cell_pb2.Effect.ImportedEntry
-Item = ImportHistoryRequest.Item
+DirectImport = cell_pb2.Effect.DirectImport
 Position = tuple[int, int]
 """The number and revision of an entry."""
 _NO_MESSAGE = Message()
-
-
-def reactions_of(
-    space: UserSpace, log: Place, record: import_rows.Record, items: Sequence[Item]
-) -> Iterator[tuple[int, str, bytes]]:
-    """Yields the revision, user and value of each reaction whose message is in a log."""
-    for item in items:
-        revision = record.revision_of(item.message.message_id) if item.reactions else 0
-        if revision and reactions.message_at(space.state, log, revision) is not None:
-            for each in item.reactions:
-                if not revocations.was_erased(space.state, each.user_id):
-                    yield revision, each.user_id, each.value
 
 
 def _read_positions(
@@ -97,25 +87,29 @@ def _mark_read(space: UserSpace, place: Place, number: int, revision: int) -> No
 def send_direct(  # noqa: PLR0917 - the state of one command
     space: UserSpace,
     request: ImportHistoryRequest,
+    plan: Plan,
     added: Sequence[Imported],
-    reacted: Sequence[Item],
     last_us: int,
     through: int,
 ) -> Iterator[int]:
     """Changes both sides. A marker or reaction that this side has already, or cannot take, may still be new
     to the peer's."""
-    user_id, peer_id, body = request.user_id, request.peer_id, cell_pb2.Effect.DirectImport()
+    user_id, peer_id, body = request.user_id, request.peer_id, DirectImport()
     body.user_id, body.last_time_us, body.through_revision = user_id, last_us, through
+    body.update, body.prevent_eviction = request.update, request.prevent_eviction
     body.read_times.extend(request.read_times)
-    for item in reacted:
+    body.edits.extend(plan.edits)
+    body.deleted_message_ids.extend(request.deleted_message_ids)
+    for item in plan.reacted:
         body.reacted.add(message={"message_id": item.message.message_id}, reactions=item.reactions)
     effect = Effect(space, "direct_import", body)
-    effect.prepared = added
+    effect.prepared = added = [*sorted(plan.restored), *added]
     _add_to_side(space, user_id, peer_id, effect)
-    if (added or reacted or request.read_times) and peer_id != user_id:
+    has_changes = added or plan.edits or plan.reacted or request.deleted_message_ids or request.read_times
+    if has_changes and peer_id != user_id:
         route = Route(space, user_id, [peer_id])
-        for each in () if route.local else added:
-            body.entries.add(**each._asdict())
+        if not route.local:
+            body.entries.extend([Entry(**each._asdict()) for each in added])
         yield from route.send(effect)
 
 
@@ -125,7 +119,7 @@ def _receive_direct(space: UserSpace, user_ids: Sequence[str], effect: Effect) -
 
 
 def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -> None:
-    """Adds imported messages to one side of a direct conversation. Each side has a record of all of them,
+    """Applies an import to one side of a direct conversation. Each side has a record of all messages,
     because either can own the next command."""
     log, body = history_rows.direct(user_id, peer_id), effect.body
     added = body.entries[:] if effect.prepared is None else effect.prepared
@@ -133,32 +127,84 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
         for entry in added:  # releases their files
             removals.report(space, log, entry.revision, entry.encoded)
         return
-    record, written = import_rows.Record(space, log), space.work - space.looked_at
-    is_new, is_blocking = not record.row, space.get(keys.blocked_key(user_id, peer_id)) is not None
-    read_times = body.read_times[:]
-    if added:
-        record.add(added, body.last_time_us)
-    if shown := [each for each in added if each.sender_id == user_id] if is_blocking else added:
+    side, written_before = Side(space.state, log), space.written
+    record, is_new = side.record, not side.record.row
+    is_blocking = space.get(keys.blocked_key(user_id, peer_id)) is not None
+    if space.level >= features.COMPARED_IMPORTS or body.update:
+        added = [each for each in added if not record.revision_of(each.message_id)]
+    # The command has checked the limits, but other messages may have arrived since. What is dropped here is
+    # not recorded either, so the next import finds it missing.
+    if not (body.prevent_eviction and effect.is_delayed and _exceeds_limit(side, added, body)):
+        if added:
+            _add_messages(space, side, added, effect, is_blocking)
+        for edit in body.edits:
+            import_updates.edit(space, log, record, edit, effect.revision)
+        _react(space, side, effect, is_blocking)
+    for message_id in body.deleted_message_ids:
+        import_updates.delete(space, log, record, message_id)
+    if body.read_times:
+        for reader_id, position in _read_positions(
+            space, log, body.read_times, body.through_revision
+        ).items():
+            if reader_id == user_id:
+                _mark_read(space, log, *position)
+            elif reader_id == peer_id and not is_blocking:
+                _share_marker(space, log, peer_id, position[1])
+    # Restored messages come with edits. They have old revisions, at which no device looks for them.
+    if is_new and not body.edits and not journal.is_late(space, effect):
+        journal.notify(space, user_id)  # devices find it in the list of conversations
+    elif space.written > written_before:
+        journal.add(space, log.owner, log.name, journal.RESET)
+
+
+def _exceeds_limit(side: Side, added: Sequence[Imported], body: DirectImport) -> bool:
+    growth = import_limits.growth_of(side, body.edits, body.reacted, is_update=body.update)
+    limits = import_limits.limits_of(side, [len(each.encoded) for each in added], growth)
+    return import_limits.refusal(side, limits) is not None
+
+
+def _add_messages(
+    space: UserSpace, side: Side, added: Sequence[Imported], effect: Effect, is_blocking: bool
+) -> None:
+    """Records messages on one side, and stores those that its user does not block."""
+    user_id, shown = keys.owner_of_row(side.log.owner), []
+    is_compared = space.level >= features.COMPARED_IMPORTS
+    side.record.add(space, added, effect.body.last_time_us)
+    for each in added:
+        if (
+            is_compared
+            and each.revision <= side.thread.last_revision
+            and entries.find(space.state, side.log, each.revision)
+        ):
+            continue  # only its record has expired, which happens earlier in a restored cell
+        if each.sender_id == user_id or not is_blocking:
+            shown.append(each)
+        elif is_compared:
+            side.record.put_mark(space, each.message_id, Mark(each.revision, is_blocked=True))
+    if shown:
         sent = Effect(space, "keep_for_sender", True, outgoing(_NO_MESSAGE))
         sent.clock_ms = effect.clock_ms
-        history.add_imported(space, log, sent, shown, all(each.user_id != user_id for each in read_times))
-    for revision, reactor_id, value in reactions_of(space, log, record, body.reacted):
-        if reactor_id == user_id or not is_blocking:
-            reaction_writes.change(space, log, revision, reactor_id, value, effect.clock_ms)
+        is_read = user_id not in [each.user_id for each in effect.body.read_times]
+        history.add_imported(space, side.log, sent, shown, is_read)
+
+
+def _react(space: UserSpace, side: Side, effect: Effect, is_blocking: bool) -> None:
+    """Sets the reactions on one side."""
+    log, body = side.log, effect.body
+    user_id, peer_id = keys.owner_of_row(log.owner), log.name[1:].decode()
+    wanted = import_updates.reactions_to_set(space, log, side.record, body.reacted, is_update=body.update)
+    is_changed = False
+    for revision, reactor_id, value in wanted:
+        if reactor_id == user_id or not is_blocking or not value:
+            summary = reaction_writes.change(space, log, revision, reactor_id, value, effect.clock_ms)
+            is_changed = is_changed or summary is not None
         if reactor_id == user_id != peer_id:  # by this row, an erasure finds the peer's side
             slot_key = reaction_rows.slot_key(user_id, peer_id)
             if space.get(slot_key) is None:
                 space.put(slot_key, keys.NO_ROW, None)
-    positions = _read_positions(space, log, read_times, body.through_revision) if read_times else {}
-    for reader_id, position in positions.items():
-        if reader_id == user_id:
-            _mark_read(space, log, *position)
-        elif reader_id == peer_id and not is_blocking:
-            _share_marker(space, log, peer_id, position[1])
-    if is_new and not journal.is_late(space, effect):
-        journal.notify(space, user_id)  # devices find it in the list of conversations
-    elif space.work - space.looked_at > written:
-        journal.add(space, log.owner, log.name, journal.RESET)
+    import_updates.note_reactions(space, side.record, body.reacted, is_update=body.update)
+    if is_changed:
+        import_updates.evict_for_reactions(space, log)
 
 
 def send_to_group(
@@ -173,7 +219,9 @@ def send_to_group(
         if user_id in positions:
             _share_marker(space, log, user_id, positions[user_id][1])
         readers[positions.get(user_id, default)].append(user_id)
-    for (number, revision), user_ids in readers.items() if space.changed else ():
+    if not space.changed:
+        return
+    for (number, revision), user_ids in readers.items():
         read = {"number": number, "revision": revision}
         body = cell_pb2.Effect.GroupImport(group_id=group_id, entries=added, read=read)
         yield from Route(space, group_id, user_ids).send(Effect(space, "group_import", body))
@@ -184,12 +232,33 @@ def send_to_group(
         yield from Route(space, group_id, others).send(Effect(space, "group_import", body))
 
 
+def announce_changes(space: UserSpace, group_id: str, revision: int) -> Iterator[int]:
+    """Tells a group's members and former members that entries up to a revision were edited or deleted."""
+    user_ids = dict.fromkeys(group_rows.member_ids(space.state, group_id))
+    for user_id, _ in departures.of_group(space.state, group_id):
+        user_ids[user_id] = None
+        yield 1
+    body = cell_pb2.Effect.GroupImport(group_id=group_id, changed_revision=revision)
+    yield from Route(space, group_id, list(user_ids)).send(Effect(space, "group_import", body))
+
+
+def _note_changes(space: UserSpace, user_id: str, group_id: str, revision: int) -> None:
+    place = history_rows.group_view(user_id, group_id)
+    if space.get(place.thread()) is not None:
+        history.note_deletion_in_view(space, user_id, group_id, revision)
+        journal.add(space, place.owner, place.name, journal.RESET)
+
+
 @effects.handler("group_import")
 def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
     """Extends the views of members. Any other user gets an empty one, by which an erasure finds their
     reactions."""
     body, group_id = effect.body, effect.body.group_id
     for user_id in user_ids:
+        if body.changed_revision:
+            _note_changes(space, user_id, group_id, body.changed_revision)
+            yield 1
+            continue
         is_member = space.get(keys.user_group_key(user_id, group_id)) is not None
         if not (is_member or devices.import_user(space, user_id)):
             if space.get(keys.user_key(user_id)) is None:  # the erasure has not found these reactions
@@ -199,7 +268,13 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
             continue
         place = history_rows.group_view(user_id, group_id)
         seen = decode_thread(space.get(place.thread()) or b"").last_revision
+        if seen and not is_member and space.level >= features.COMPARED_IMPORTS:
+            continue  # a former member keeps what they have seen
         shown = [each for each in body.entries if each.number and each.revision > seen]
+        if seen and body.fills_view:
+            _fill_view(space, user_id, group_id, body.entries[0])
+            if not shown:
+                continue
         if devices_and_blocks(space.get(place.owner) or b"")[1]:
             shown = [each for each in shown if not _blocks_in_groups(space, user_id, each.sender_id)]
         for _, run in groupby(enumerate(shown), lambda each: each[1].number - each[0]):
@@ -210,6 +285,26 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
         _mark_read(space, place, max(body.read.number, own[-1] if own else 0), body.read.revision)
         journal.add(space, place.owner, place.name, journal.RESET)
         yield len(shown) // 4
+
+
+def _fill_view(space: UserSpace, user_id: str, group_id: str, first: Entry) -> None:
+    """Extends a view back to an entry, unless it could then show blocked users. Its gain counts as read."""
+    if any(each.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS for each in blocks.scan(space.state, user_id)):
+        return
+    place = history_rows.group_view(user_id, group_id)
+    view, previous = threads.load(space, place)
+    if view.cleared_revision >= first.revision:  # by an import, if the user has reacted as a non-member
+        own = cleared_rows.find(space.state, user_id, "", group_id).removed_revision
+        view.cleared_revision = min(view.cleared_revision, own)
+    if view.after_revision >= first.revision:
+        for row in list(space.state.scan(*place.between(SPAN, first.revision - 1, view.last_revision))):
+            space.delete(*row)
+        view.seen_number = max(view.seen_number, view.after_number)
+        view.after_number, view.after_revision = first.number - 1, first.revision - 1
+        view.trimmed_revision = min(view.trimmed_revision, view.after_revision)
+    if view.encode() != previous:
+        space.put(place.thread(), view.encode(), previous)
+        journal.add(space, place.owner, place.name, journal.RESET)
 
 
 def _blocks_in_groups(space: UserSpace, user_id: str, sender_id: str) -> bool:

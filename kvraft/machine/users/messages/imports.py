@@ -2,17 +2,19 @@
 
 Each message takes a revision of its own, and has the command's time as its accept time, so that retention,
 edits and erasure treat it like a send. An entry cannot be inserted before others, so a conversation accepts
-imports only in the order of time, and only until it has a live message.
+imports only in the order of time, and only while it has no live message. `import_plan` decides what becomes
+of the messages that were imported before.
 """
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Generator, Iterator, Sequence
 
 from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
-from kvraft.machine import work
+from kvraft.machine import features, work
 from kvraft.machine.plain import DEFAULT_TIMES, Order, Outgoing, Recipient, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
@@ -21,11 +23,21 @@ from kvraft.machine.users.core import group_rows, pending_effects, placement, us
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history, history_rows, import_rows, reaction_writes, retention, sizes
+from kvraft.machine.users.history import (
+    history,
+    history_rows,
+    import_rows,
+    reaction_rows,
+    reaction_writes,
+    retention,
+    sizes,
+)
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.machine.users.history.import_rows import Imported
 from kvraft.machine.users.media import media_grants
-from kvraft.machine.users.messages import imported_views
+from kvraft.machine.users.messages import import_limits, import_plan, import_updates, imported_views
+from kvraft.machine.users.messages.import_plan import Plan
+from kvraft.machine.users.messages.imported_copies import Side
 from kvraft.machine.users.messages.recipients import estimate
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import ImportHistoryRequest, ImportHistoryResponse, Message
@@ -47,7 +59,13 @@ def _reads(request: ImportHistoryRequest) -> Callable[[StateReader], None]:
     def read(state: StateReader) -> None:
         if request.peer_id:
             log = history_rows.direct(request.peer_id, request.user_id)
-            state.get(log.thread())
+            side = Side(state, log)
+            side.copies([each.message for each in request.messages])
+            for item in request.messages:
+                if item.reply_to_message_id:
+                    side.record.revision_of(item.reply_to_message_id)
+            import_rows.live_refusal(state, log, side.record.last_revision, features.COMPARED_IMPORTS)
+            pending_effects.are_expected(state, request.peer_id, request.user_id)
             state.get(log.owner)
             sizes.usage(state, log.owner)
         for message, file in _files(request):
@@ -64,37 +82,128 @@ def _participants(state: StateReader, request: ImportHistoryRequest) -> list[str
     return group_rows.member_ids(state, request.group_id) if request.group_id else [request.peer_id]
 
 
+def _follows(request: ImportHistoryRequest) -> list[tuple[str, str]]:
+    """Each side must have the other's earlier imports, messages and deletions."""
+    user_id, peer_id = request.user_id, request.peer_id
+    return [(peer_id, user_id), (user_id, peer_id)] if peer_id else []
+
+
+def _work(state: StateReader, request: ImportHistoryRequest) -> int:
+    messages = len(request.messages) + len(request.deleted_message_ids)
+    return work.QUEUE_WORK * (4 + messages) + 2 * estimate(state, request.group_id)
+
+
 @command(
     "import_history",
-    work=lambda state, request: (
-        work.QUEUE_WORK * (4 + len(request.messages)) + 2 * estimate(state, request.group_id)
-    ),
+    work=_work,
     reads=_reads,
-    follows=lambda request: [(request.peer_id, request.user_id)] if request.peer_id else [],
+    follows=_follows,
     awaits=lambda state, request: [*_participants(state, request), *(file[0] for _, file in _files(request))],
 )
 def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
-    """Adds the messages that are missing, and then the reactions and read markers."""
+    """Adds the messages that are missing, and then the changes, reactions and read markers."""
     user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
-    if group_id and group_rows.find(space.state, group_id) is None:
+    has_options = request.update or request.prevent_eviction or request.validate_only
+    if has_options and space.level < features.COMPARED_IMPORTS:
+        return import_rows.NOT_FINALIZED
+    if group_id and group_rows.find(space.state, group_id) is None and not request.validate_only:
         return Failed(Reason.GROUP_NOT_FOUND, name=group_id)
     if peer_id and pending_effects.may_exist(space, user_id, peer_id):
         return Failed(Reason.OUTBOX_FULL)  # a backup may hold back the previous import, so the caller retries
-    log = history_rows.view_of(user_id, peer_id, group_id).log()
-    record, response = import_rows.Record(space, log), ImportHistoryResponse()
-    items = request.messages[:]
-    missing = [each for each in items if not record.row or not record.revision_of(each.message.message_id)]
-    users = sorted({each.message.sender_id for each in missing} if group_id else {user_id, peer_id})
+    sides = [Side(space.state, history_rows.view_of(user_id, peer_id, group_id).log())]
+    if peer_id != user_id:
+        sides.append(Side(space.foreign, history_rows.direct(peer_id, user_id)))
+    # The sides whose records count.
+    recorded = sides if space.level >= features.COMPARED_IMPORTS else sides[:1]
+    last_revision = max(each.record.last_revision for each in recorded)
+    refusals = (import_rows.live_refusal(each.state, each.log, last_revision, space.level) for each in sides)
+    in_use = next((each for each in refusals if each is not None), None)
+    plan = import_plan.make(space, request, recorded, is_live=in_use is not None)
+    if plan.has_different_sides and pending_effects.are_expected(space.foreign, peer_id, user_id):
+        return Failed(Reason.OUTBOX_FULL)  # the same for the peer's side
+    users = sorted({each.message.sender_id for each in plan.new} if group_id else {user_id, peer_id})
     for each in users:
         if revocations.was_erased(space.state, each):
             return import_rows.refusal(f"user {each!r} has been erased")
-    sides = [log] if group_id else [log, history_rows.direct(peer_id, user_id)]
-    if any(record.has_live_message(space.foreign, each) for each in sides):
-        return import_rows.IN_USE if missing else response
-    while record.last_us and missing and missing[0].message.original_time.ToMicroseconds() < record.last_us:
-        response.out_of_order_message_ids.append(missing.pop(0).message.message_id)
+    if in_use is not None and plan.new:
+        return in_use
+    if plan.reused_ids and request.update and not request.validate_only:
+        return _reuse_refusal(plan.reused_ids)
+    response = _response(space, plan, max(each.record.last_us for each in recorded))
+    is_closed = in_use is not None and not request.update
+    if is_closed:
+        plan.reacted = []
+    if (refusal := _check_limits(space, request, plan, sides, response)) is not None:
+        return refusal
+    if request.HasField("list_after_revision"):
+        ids, response.next_revision = sides[0].list_imported(request.list_after_revision)
+        response.listed_message_ids.extend(ids)
+        space.looked_at += len(ids)
+    if request.validate_only or is_closed:
+        return response
+    return (yield from _apply(space, request, plan, recorded, response, users))
+
+
+def _reuse_refusal(message_ids: Sequence[str]) -> Failed:
+    more = f" and {len(message_ids) - 1} more" if len(message_ids) > 1 else ""
+    return import_rows.refusal(
+        f"new messages have the IDs of imported ones ({message_ids[0]!r}{more}); give them unused IDs"
+    )
+
+
+def _response(space: UserSpace, plan: Plan, last_us: int) -> ImportHistoryResponse:
+    """Returns the response as far as a plan determines it, and removes the messages from before `last_us`."""
+    response = ImportHistoryResponse()
+    while plan.new and plan.new[0].message.original_time.ToMicroseconds() < last_us:
+        response.out_of_order_message_ids.append(plan.new.pop(0).message.message_id)
+    response.imported = len(plan.new)
+    if space.level >= features.COMPARED_IMPORTS:
+        late = dict.fromkeys(response.out_of_order_message_ids, response.OUTCOME_OUT_OF_ORDER)
+        response.outcomes.extend((plan.outcomes | late).values())
+        response.is_sharded = placement.is_sharded(space)
+    return response
+
+
+def _check_limits(
+    space: UserSpace,
+    request: ImportHistoryRequest,
+    plan: Plan,
+    sides: Sequence[Side],
+    response: ImportHistoryResponse,
+) -> Failed | None:
+    """Refuses a request that must not evict, and adds the limits to the response of a validation."""
+    if not (request.prevent_eviction or request.validate_only):
+        return None
+    new = [import_limits.size_of(each) for each in plan.new]
+    for side in sides:
+        # A log in another cell grows like this one, and checks again when the import arrives.
+        readable = side if side.is_in(space) else sides[0]
+        growth = import_limits.growth_of(readable, plan.edits, plan.reacted, is_update=request.update)
+        lacking = [
+            len(each.encoded) for each in plan.restored if not side.record.revision_of(each.message_id)
+        ]
+        limits = import_limits.limits_of(side, new + lacking, growth)
+        if request.prevent_eviction and (refusal := import_limits.refusal(side, limits)) is not None:
+            return refusal
+        if request.validate_only:
+            for limit in limits:
+                limit.is_peer = side is not sides[0]
+            response.limits.extend(limits)
+    return None
+
+
+def _apply(  # noqa: PLR0917 - the state of one command
+    space: UserSpace,
+    request: ImportHistoryRequest,
+    plan: Plan,
+    sides: Sequence[Side],
+    response: ImportHistoryResponse,
+    users: Sequence[str],
+) -> Steps:
+    """Carries out a plan. `users` are those of a direct conversation, or the new messages' authors."""
+    user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     with_files: dict[str, Outgoing] = {}
-    for message in (each.message for each in missing if each.message.HasField("media")):
+    for message in (each.message for each in plan.new if each.message.HasField("media")):
         prepared = with_files[message.message_id] = outgoing(message)
         prepared.keep_history = True
         if (refusal := media_grants.prepare(space, prepared, DEFAULT_TIMES)) is not None:
@@ -102,29 +211,40 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     participants = _participants(space.state, request)
     if Route(space, group_id or user_id, participants).is_full():
         return Failed(Reason.OUTBOX_FULL)
-    reacted = [each for each in items if each.reactions]
-    size = len(participants) + sum(len(each.reactions) for each in reacted)
-    yield work.ahead_for_queues(2 * len(missing) + 4 * size)
-    evicted, floor = space.touched.evicted, _floor_number(space, log)
-    added = _with_revisions(space, request, record, missing, with_files, response)
-    last_us = missing[-1].message.original_time.ToMicroseconds() if missing else 0
-    through = record.revision_of(items[-1].message.message_id) if items and not missing else 0
+    size = len(participants) + sum(len(each.reactions) for each in plan.reacted)
+    # What an update removes, and the former members whom it notifies, are not known yet.
+    is_open_ended = (
+        request.update and group_id and (plan.edits or plan.reacted or request.deleted_message_ids)
+    )
+    changes = len(plan.new) + len(plan.edits) + len(request.deleted_message_ids)
+    yield work.ENDLESS if is_open_ended else work.ahead_for_queues(2 * changes + 4 * size)
+    logs = [each.log for each in sides if each.is_in(space)]
+    evicted, floors = space.touched.evicted, _floor_numbers(space, logs)
+    added = _with_revisions(space, request, sides, plan.new, with_files, response)
+    last_us, through = 0, 0
+    if plan.new:
+        last_us = plan.new[-1].message.original_time.ToMicroseconds()
+    elif request.messages:
+        through = import_plan.revision_of(sides, request.messages[-1].message.message_id)
     if group_id:
-        entries = yield from _add_to_group(space, record, added, last_us)
-        reacting = yield from _react_in_group(space, log, record, reacted, response)
+        entries = yield from _add_to_group(space, sides[0].record, added, last_us)
+        yield from _update_group(space, request, sides[0], plan)
+        reacting = yield from _react_in_group(space, request, sides[0], plan.reacted, response)
         yield from imported_views.send_to_group(space, request, entries, reacting, through)
         former = sorted(set(users) - set(participants))
         yield from Route(space, group_id, former).send(Effect(space, "imported_user", True))
     else:
-        response.evicted += 0 if placement.serves(space, peer_id) else _peer_evicts(space, sides[1], added)
-        yield from imported_views.send_direct(space, request, added, reacted, last_us, through)
-    response.evicted += max(_floor_number(space, log) - floor, space.touched.evicted - evicted)
-    response.imported = len(added)
+        if not placement.serves(space, peer_id):
+            response.evicted += _peer_evicts(space, history_rows.direct(peer_id, user_id), added)
+        if plan.restored and not added:
+            last_us = max(each.record.last_us for each in sides)
+        yield from imported_views.send_direct(space, request, plan, added, last_us, through)
+    response.evicted += max(_floor_numbers(space, logs) - floors, space.touched.evicted - evicted)
     return response
 
 
-def _floor_number(space: UserSpace, log: Place) -> int:
-    return history_rows.decode_thread(space.get(log.thread()) or b"").floor_number
+def _floor_numbers(space: UserSpace, logs: Sequence[Place]) -> int:
+    return sum([history_rows.decode_thread(space.get(each.thread()) or b"").floor_number for each in logs])
 
 
 def _peer_evicts(space: UserSpace, log: Place, added: Sequence[Imported]) -> int:
@@ -139,7 +259,7 @@ def _peer_evicts(space: UserSpace, log: Place, added: Sequence[Imported]) -> int
 def _with_revisions(  # noqa: PLR0917 - the state of one command
     space: UserSpace,
     request: ImportHistoryRequest,
-    record: import_rows.Record,
+    sides: Sequence[Side],
     items: Sequence[Item],
     with_files: dict[str, Outgoing],
     response: ImportHistoryResponse,
@@ -161,7 +281,7 @@ def _with_revisions(  # noqa: PLR0917 - the state of one command
         if target:
             reply = Message.FromString(encoded)
             reply.reply_to_revision = (
-                added[target].revision if target in added else record.revision_of(target)
+                added[target].revision if target in added else import_plan.revision_of(sides, target)
             )
             response.unlinked_replies += not reply.reply_to_revision
             encoded = reply.SerializeToString(deterministic=True)
@@ -186,23 +306,45 @@ def _add_to_group(
         entries.append(entry)
         yield 0
     if added:
-        record.add(added, last_us)
+        record.add(space, added, last_us)
     return entries
+
+
+def _update_group(space: UserSpace, request: ImportHistoryRequest, side: Side, plan: Plan) -> Iterator[int]:
+    """Applies the edits and deletions to a group's log."""
+    last_changed = 0
+    for edit in plan.edits:
+        last_changed = max(
+            last_changed, import_updates.edit(space, side.log, side.record, edit, space.revision)
+        )
+        yield 0
+    for message_id in request.deleted_message_ids:
+        last_changed = max(last_changed, import_updates.delete(space, side.log, side.record, message_id))
+        yield 0
+    if last_changed:
+        yield from imported_views.announce_changes(space, request.group_id, last_changed)
 
 
 def _react_in_group(
     space: UserSpace,
-    log: Place,
-    record: import_rows.Record,
+    request: ImportHistoryRequest,
+    side: Side,
     items: Sequence[Item],
     response: ImportHistoryResponse,
 ) -> Generator[int, None, set[str]]:
-    """Sets the reactions in a group. Returns the users whose reactions have changed."""
-    changed = set()
-    for revision, user_id, value in imported_views.reactions_of(space, log, record, items):
+    """Sets the reactions in a group. Returns the users who have a new one."""
+    log, reacting, refused = side.log, set(), defaultdict[int, dict[str, bytes]](dict)
+    wanted = import_updates.reactions_to_set(space, log, side.record, items, is_update=request.update)
+    for revision, user_id, value in wanted:
         if not reaction_writes.fits(space.state, log, revision, user_id, value):
             response.evicted += 1
-        elif reaction_writes.change(space, log, revision, user_id, value, space.clock_ms) is not None:
-            changed.add(user_id)
+            refused[revision][user_id] = reaction_rows.value_of(space.state, log, revision, user_id)
+        elif (
+            reaction_writes.change(space, log, revision, user_id, value, space.clock_ms) is not None and value
+        ):
+            reacting.add(user_id)
         yield 0
-    return changed
+    import_updates.note_reactions(space, side.record, items, is_update=request.update, refused=refused)
+    if reacting:
+        import_updates.evict_for_reactions(space, log)
+    return reacting

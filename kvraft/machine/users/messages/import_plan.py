@@ -1,0 +1,178 @@
+"""Compares the messages of an import with those of a conversation, and decides what to change.
+
+A command can read the content only of logs in its own cell. The peer's has the same, unless it has missed an
+import, which shows in its marks (`import_rows.Mark`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from kvraft.api import media_uris
+from kvraft.machine import features
+from kvraft.machine.users.core import placement
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import reaction_rows
+from kvraft.machine.users.history.import_rows import Imported, encode_baseline
+from kvraft.machine.users.messages import import_updates, imported_copies
+from kvraft.machine.users.messages.import_updates import Edit, Item
+from kvraft.machine.users.messages.imported_copies import Copy, Side, Status
+from kvraft.v1.message_pb2 import ImportHistoryRequest, ImportHistoryResponse, Message
+
+_Response = ImportHistoryResponse
+Outcome = ImportHistoryResponse.Outcome
+
+
+@dataclass
+class Plan:
+    """What a request changes."""
+
+    new: list[Item] = field(default_factory=list)
+    restored: list[Imported] = field(default_factory=list)
+    """The messages that one side lacks, at their revisions on the other."""
+    edits: list[Edit] = field(default_factory=list)
+    reacted: list[Item] = field(default_factory=list)
+    outcomes: dict[str, Outcome] = field(default_factory=dict)
+    """By message ID, in the request's order. Empty below feature level 8."""
+    reused_ids: list[str] = field(default_factory=list)
+    """The known IDs of messages that are later than all imported ones. Under a new ID, each can still be
+    added, but only until a later message is."""
+    has_different_sides: bool = False
+    """Whether one side has missed an earlier import of these messages."""
+
+
+def revision_of(sides: Sequence[Side], message_id: str) -> int:
+    """Returns the revision of a message that some side knows as imported, or 0."""
+    return next(filter(None, (each.record.revision_of(message_id) for each in sides)), 0)
+
+
+def make(space: UserSpace, request: ImportHistoryRequest, sides: Sequence[Side], *, is_live: bool) -> Plan:
+    """Returns the plan of a request. The first side is the command's own."""
+    items, plan = request.messages[:], Plan()
+    if not request.update:
+        plan.reacted = [each for each in items if each.reactions]
+    if space.level < features.COMPARED_IMPORTS:
+        plan.new = [each for each in items if not revision_of(sides, each.message.message_id)]
+        return plan
+    messages = [each.message for each in items]
+    for item, *copies in zip(items, *(each.copies(messages) for each in sides), strict=True):
+        if all(each.status is Status.UNKNOWN for each in copies):
+            plan.outcomes[item.message.message_id] = _Response.OUTCOME_IMPORTED
+            plan.new.append(item)
+            if request.update and item.reactions:
+                plan.reacted.append(item)
+        else:
+            space.looked_at += 4 * len(copies) + len(item.reactions)
+            known = _Known(space, sides, item, copies)
+            plan.outcomes[item.message.message_id] = known.add_to(plan, request, is_live=is_live)
+    # The reactions of a conflicting message are not those of the stored one.
+    conflicts = {name for name, outcome in plan.outcomes.items() if outcome == _Response.OUTCOME_CONFLICT}
+    plan.reacted = [each for each in plan.reacted if each.message.message_id not in conflicts]
+    return plan
+
+
+class _Known:
+    """A message whose ID was imported before, with its copy on each side."""
+
+    def __init__(self, space: UserSpace, sides: Sequence[Side], item: Item, copies: list[Copy]) -> None:
+        self._space, self._sides, self._item, self._copies = space, sides, item, copies
+        self._revision = next(each.mark.revision for each in copies if each.mark.revision)
+        self._given = Message()
+        self._given.CopyFrom(item.message)
+        if item.reply_to_message_id:
+            target = revision_of(sides, item.reply_to_message_id)
+            self._given.reply_to_revision = target if target < self._revision else 0
+        self._statuses = {self._status(side, copy) for side, copy in zip(sides, copies, strict=True)}
+        self._changeable = [each for each in copies if each.is_changeable()]
+        self._readable = [
+            (side, copy.mark, copy.message)
+            for side, copy in zip(sides, copies, strict=True)
+            if copy.message and copy.status is Status.STORED and side.is_in(space)
+        ]
+
+    def _status(self, side: Side, copy: Copy) -> Status:
+        """Returns UNKNOWN only if the side lacks the message and can take it."""
+        if copy.status is Status.DELETED_BY_IMPORT and imported_copies.has_stored_file(self._given):
+            return Status.EVICTED  # the file was deleted with it
+        if copy.status is not Status.UNKNOWN:
+            return copy.status
+        if (status := side.status_if_added(self._revision)) is not Status.STORED:
+            return status
+        if (file := media_uris.parse(self._given.media.uri)) is None:
+            return Status.UNKNOWN
+        # A restore may have lost the file or the access to it. A forward's URI is known only when it is sent.
+        is_lost = placement.is_restored_since(self._space.state, self._revision)
+        return Status.EVICTED if is_lost or file[0] != self._given.sender_id else Status.UNKNOWN
+
+    def add_to(self, plan: Plan, request: ImportHistoryRequest, *, is_live: bool) -> Outcome:
+        """Adds what the message needs to a plan, and returns its outcome."""
+        # The time shows a conflict even if no entry is left.
+        if self._given.original_time.ToMicroseconds() > max(each.record.last_us for each in self._sides):
+            plan.reused_ids.append(self._given.message_id)
+            return _Response.OUTCOME_CONFLICT
+        if self._is_other_message():
+            return _Response.OUTCOME_CONFLICT
+        # A user's edit or deletion counts for both sides, even if a restore has undone it on one.
+        is_kept = Status.CHANGED_BY_USER in self._statuses
+        is_lacking = not is_kept and Status.UNKNOWN in self._statuses
+        has_missed_edit = len({each.mark.edit_revision for each in self._changeable}) > 1
+        has_missed_reactions = len({each.mark.reactions for each in self._changeable}) > 1
+        plan.has_different_sides |= is_lacking or has_missed_edit or has_missed_reactions
+        needs_edit = not is_kept and (is_lacking or has_missed_edit or self._has_other_content())
+        if request.update:
+            self._plan_update(plan, is_lacking=is_lacking, needs_edit=needs_edit, is_kept=is_kept)
+            is_outdated = needs_edit or has_missed_reactions or any(self._reaction_changes())
+        else:
+            is_outdated = needs_edit or self._leaves_reactions(is_live, has_missed_reactions)
+        if Status.EVICTED in self._statuses and not is_kept:
+            return _Response.OUTCOME_MISSING
+        if is_outdated:
+            return _Response.OUTCOME_UPDATED if request.update else _Response.OUTCOME_OUTDATED
+        if is_kept or Status.HIDDEN_BY_USER in self._statuses:
+            return _Response.OUTCOME_CHANGED_BY_USER
+        return _Response.OUTCOME_PRESENT
+
+    def _is_other_message(self) -> bool:
+        """Returns whether a stored copy differs in what no update can change."""
+        given, stored = self._given, [each.message for each in self._copies if each.message]
+        if not all(imported_copies.is_same_message(each, given) for each in stored):
+            return True
+        return any(imported_copies.updated(message, given) is None for _, _, message in self._readable)
+
+    def _has_other_content(self) -> bool:
+        return Status.DELETED_BY_IMPORT in self._statuses or any(
+            imported_copies.updated(message, self._given) != message for _, _, message in self._readable
+        )
+
+    def _plan_update(self, plan: Plan, *, is_lacking: bool, needs_edit: bool, is_kept: bool) -> None:
+        given = self._given
+        if is_lacking:
+            encoded = given.SerializeToString(deterministic=True)
+            plan.restored.append(Imported(self._revision, given.sender_id, given.message_id, encoded))
+        # If only a peer in another cell has an entry, it must compare the content itself.
+        is_unseen = not is_kept and bool(self._changeable) and not self._readable
+        if needs_edit or is_unseen:
+            plan.edits.append(Edit(message=given, is_needed=needs_edit))
+        reactions = encode_baseline(import_updates.given_reactions(self._item))
+        baselines = [each.mark.reactions for each in self._copies if each.message or is_lacking]
+        if any(each != reactions for each in baselines):
+            plan.reacted.append(self._item)
+
+    def _reaction_changes(self) -> list[dict[str, bytes]]:
+        """Returns what an update changes in each readable log."""
+        return [
+            import_updates.reaction_changes(side.state, side.log, mark, self._item)
+            for side, mark, _ in self._readable
+        ]
+
+    def _leaves_reactions(self, is_live: bool, has_missed_reactions: bool) -> bool:
+        """Returns whether reactions stay outdated without `update`. Such a request removes none, and sets
+        none in a conversation with a live message."""
+        if not is_live:
+            return any(b"" in changes.values() for changes in self._reaction_changes())
+        for (side, mark, _), changes in zip(self._readable, self._reaction_changes(), strict=True):
+            # Without a baseline, as from below feature level 8, a user may have removed the reaction.
+            if changes and (mark.reactions or not reaction_rows.summary(side.state, side.log, mark.revision)):
+                return True
+        return has_missed_reactions
