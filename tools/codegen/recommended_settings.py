@@ -40,6 +40,11 @@ These commands name what a deployment lacks, without changing their exit codes:
 """
 
 _CHAT_SDK = """
+## History import
+
+Pass `--update --no-evict` to [`kvctl msg import --history`](../guides/importing.md#later-runs) (since 0.9).
+Without them, an import that exceeds a limit evicts messages, and a later run returns removed reactions.
+
 ## Chat SDK
 
 Pass `sendUnstored: false` to [`connect`](chat-api.md#connectoptions) (since 0.8). Without it, `send` also

@@ -24,6 +24,7 @@ from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 
 _ONLY_SENDS = ("name", "from_start", "device", "register", "full_queues")
+_ONLY_HISTORY = ("dry_run", "update", "prune", "no_evict", "time_zone")
 
 
 def _zone(name: str) -> tzinfo:
@@ -36,7 +37,27 @@ def _zone(name: str) -> tzinfo:
 @click.command("import", cls=Command)
 @click.argument("file", metavar="FILE")
 @click.option("--history", is_flag=True, help="Add the messages to history, without delivering them.")
-@click.option("--dry-run", is_flag=True, help="With --history: only check FILE, and name each bad line.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="With --history: only check FILE, and name each bad line. With --update or --no-evict, also compare "
+    "it with the cluster's messages and limits.",
+)
+@click.option(
+    "--update",
+    is_flag=True,
+    help="With --history: apply the source's changes to imported messages and groups, but undo no user's.",
+)
+@click.option(
+    "--prune",
+    is_flag=True,
+    help="With --update: in each conversation of FILE, delete the imported messages that FILE lacks.",
+)
+@click.option(
+    "--no-evict",
+    is_flag=True,
+    help="With --history: refuse a conversation that exceeds a quota or max_messages, instead of evicting.",
+)
 @click.option(
     "--time-zone",
     type=_zone,
@@ -79,10 +100,10 @@ def _zone(name: str) -> tzinfo:
 @pass_settings
 def import_(
     settings: Settings,
+    /,
     *,
     file: str,
     history: bool,
-    dry_run: bool,
     time_zone: tzinfo | None,
     name: str,
     from_start: bool,
@@ -92,6 +113,7 @@ def import_(
     bad_lines: str,
     full_queues: str,
     patience: float,
+    **flags: bool,
 ) -> None:
     """Send messages from a JSON Lines file, or import it as history.
 
@@ -103,7 +125,8 @@ def import_(
     again. Ctrl-C waits for messages in flight.
 
     With --history, FILE has the conversations of another system, in any order, and each line needs a time.
-    A second run adds only what is missing. A refused or incomplete conversation gives exit code 10.
+    A second run adds what is missing, and names each message that differs from its line. A refused,
+    incomplete or differing conversation gives exit code 10.
 
     \b
     {"id":"m1","from":"alice","to":"bob","type":"TEXT","text":"hello"}
@@ -113,10 +136,19 @@ def import_(
     kvctl msg import messages.jsonl.gz
     zcat old/*.gz | kvctl msg import - --name old --bad-lines skip
     kvctl msg import --history chat.jsonl --dry-run
+    kvctl msg import --history chat.jsonl --update --no-evict
     """
     _check_options(history=history)
+    if history:
+        from kvctl.commands.msg_import_history import import_history
+        from kvctl.import_export.history_import import Options
+
+        skips = Policy(bad_lines) is Policy.SKIP
+        options = Options(skips_bad_lines=skips, concurrency=concurrency, patience_s=patience, **flags)
+        import_history(settings, options, file, time_zone)
+        return
     plan = Plan(
-        name=b"" if history else name.encode() or _fingerprint(file),
+        name=name.encode() or _fingerprint(file),
         device_id=device,
         register=register,
         concurrency=concurrency,
@@ -124,12 +156,7 @@ def import_(
         full_queues=Policy(full_queues),
         patience_s=patience,
     )
-    if history:
-        from kvctl.commands.msg_import_history import import_history
-
-        import_history(settings, plan, file, time_zone, dry_run=dry_run)
-    else:
-        _report(settings, run_async(_import(settings, plan, file, from_start=from_start)))
+    _report(settings, run_async(_import(settings, plan, file, from_start=from_start)))
 
 
 def _report(settings: Settings, counts: Counts) -> None:
@@ -148,7 +175,7 @@ def _report(settings: Settings, counts: Counts) -> None:
 def _check_options(*, history: bool) -> None:
     """Refuses an option that the chosen kind of import would ignore."""
     source_of = click.get_current_context().get_parameter_source
-    for option in _ONLY_SENDS if history else ("dry_run", "time_zone"):
+    for option in _ONLY_SENDS if history else _ONLY_HISTORY:
         if source_of(option) is click.core.ParameterSource.COMMANDLINE:
             problem = "cannot be used with" if history else "needs"
             raise click.UsageError(f"--{option.replace('_', '-')} {problem} --history")

@@ -8,54 +8,63 @@ from dataclasses import asdict
 from datetime import tzinfo
 from pathlib import Path
 
+import click
+
 from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.import_export import history_lines
-from kvctl.import_export.history_import import Counts, HistoryImporter
+from kvctl.import_export.history_import import HistoryImporter, Options
+from kvctl.import_export.history_report import Counts
 from kvctl.import_export.history_spool import Spool
 from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields, open_lines
-from kvctl.import_export.message_import import Plan, Policy
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import bar, polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Settings
 
 
-def import_history(settings: Settings, plan: Plan, file: str, zone: tzinfo | None, *, dry_run: bool) -> None:
+def import_history(settings: Settings, options: Options, file: str, zone: tzinfo | None) -> None:
     """Checks the whole file, and then imports it."""
+    if options.prune and not options.update:
+        raise click.UsageError("--prune needs --update")
+    uses_cluster = not options.dry_run or options.update or options.no_evict
     try:
         with closing(Spool()) as spool:
             bad = _read(spool, file, zone)
-            for number, cause in spool.undefined() if dry_run else ():
+            for number, cause in spool.undefined() if options.dry_run else ():
                 warn(f"line {number:,}: {cause} in this file")
-            if bad and plan.bad_lines is not Policy.SKIP:
-                message = (
-                    f"{bad:,} lines are invalid, so nothing was imported; fix them, or use --bad-lines skip"
-                )
-                raise Failure(message, exit_code=ExitCode.USAGE, reason="BAD_LINE", bad_lines=bad)
-            counts = Counts() if dry_run else run_async(_import(settings, plan, spool))
+            _check_bad_lines(bad, options)
+            counts = run_async(_import(settings, options, spool)) if uses_cluster else Counts()
     except sqlite3.OperationalError as error:
         raise OSError(f"cannot sort the input: {error}; set TMPDIR to a directory with more space") from error
     if not spool.messages:
         warn("the input has no messages")
-    result = f"{counts.imported:,} imported, {counts.present:,} already present"
-    summary = f"{spool.messages:,} messages, {bad:,} lines skipped; {'dry run' if dry_run else result}"
-    show(settings, {"messages": spool.messages, "skipped": bad, **asdict(counts)}, summary)
+    counts.skipped += bad
+    result = counts.summary()
+    if options.dry_run:
+        result = f"dry run: {result}" if uses_cluster else "dry run"
+    summary = f"{spool.messages:,} messages, {counts.skipped:,} lines skipped; {result}"
+    show(settings, {"messages": spool.messages, **asdict(counts)}, summary)
+    if not uses_cluster:
+        print_note("kvctl: only the file was checked; add --no-evict to check the cluster's limits too")
     if counts.unlinked_replies:
         warn(f"{counts.unlinked_replies:,} replies name no imported message, and are plain messages")
-    problems = {
-        "refused conversations": len(counts.refused),
-        "messages that were too old to be appended": counts.out_of_order,
-        "evictions by a quota or max_messages": counts.evicted,
-    }
-    if found := "; ".join(f"{what}: {count:,}" for what, count in problems.items() if count):
+    if problems := counts.problems():
         raise Failure(
-            f"the import is incomplete ({found})",
+            f"the import {'would be' if options.dry_run else 'is'} incomplete ({'; '.join(problems)})",
             exit_code=ExitCode.PARTIAL,
             reason="PARTIAL",
-            applied="unknown",
+            applied="no" if options.dry_run else "unknown",
         )
+
+
+def _check_bad_lines(bad: int, options: Options) -> None:
+    if not bad or (options.skips_bad_lines and not options.prune):
+        return
+    remedy = ", because --prune would delete their messages" if options.prune else ", or use --bad-lines skip"
+    message = f"{bad:,} lines are invalid, so nothing was imported; fix them{remedy}"
+    raise Failure(message, exit_code=ExitCode.USAGE, reason="BAD_LINE", bad_lines=bad)
 
 
 def _read(spool: Spool, file: str, zone: tzinfo | None) -> int:
@@ -76,14 +85,14 @@ def _read(spool: Spool, file: str, zone: tzinfo | None) -> int:
     return bad
 
 
-async def _import(settings: Settings, plan: Plan, spool: Spool) -> Counts:
+async def _import(settings: Settings, options: Options, spool: Spool) -> Counts:
     async with connect_async(settings) as client:
-        importer = HistoryImporter(client, spool, plan.concurrency, plan.patience_s)
+        importer = HistoryImporter(client, spool, options, print_note)
 
         def so_far() -> tuple[float, str]:
-            done = importer.counts.imported + importer.counts.present
-            return done, f"{done:,} of {spool.messages:,} messages"
+            return importer.done, f"{importer.done:,} of {spool.messages:,} messages"
 
-        async with polled_bar("importing", lambda: spool.messages, so_far):
-            await importer.run()
-        return importer.counts
+        async with polled_bar(
+            "comparing" if options.dry_run else "importing", lambda: spool.messages, so_far
+        ):
+            return await importer.run()

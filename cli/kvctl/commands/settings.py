@@ -12,9 +12,10 @@ from kvctl.arguments.conversations import INDEFINITELY, conversation_arguments, 
 from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
 from kvctl.arguments.units import LIFETIME, end_options
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import connect, connect_async
 from kvctl.groups import CommandGroup
 from kvctl.printing.output import Columns, show, show_each
+from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -64,9 +65,10 @@ def show_(settings: Settings, *, user_id: str, consistency: Consistency) -> None
     help="The users who can see whether this user is online.",
 )
 @retention_options
+@click.option("--create", is_flag=True, help="Create a missing user without a device, as before an import.")
 @pass_settings
 def set_(
-    settings: Settings, *, user_id: str, presence: str | None, retention: RetentionChange | None
+    settings: Settings, *, user_id: str, presence: str | None, retention: RetentionChange | None, create: bool
 ) -> None:
     """Change a user's settings.
 
@@ -80,6 +82,8 @@ def set_(
 
     if presence is None and retention is None:
         raise click.UsageError("nothing to update; specify --presence or a history limit")
+    if create:
+        run_async(_create_user(settings, user_id))
     with connect(settings) as client:
         limits = retention and retention.applied_to(
             lambda: client.settings.get(user_id).settings.history_retention
@@ -90,6 +94,13 @@ def set_(
             presence_visibility=KEEP if presence is None else PresenceVisibility(presence),
         )
     _show(settings, updated)
+
+
+async def _create_user(settings: Settings, user_id: str) -> None:
+    from kvctl.import_export.history_import import create_user
+
+    async with connect_async(settings) as client:
+        await create_user(client, user_id)
 
 
 @user_settings.command(cls=Command)

@@ -6,9 +6,8 @@ The cluster recognizes imported messages, so every request can be retried, and a
 from __future__ import annotations
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable
-from dataclasses import dataclass, field
+from collections.abc import Awaitable, Callable, Iterable
+from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
 
@@ -16,20 +15,20 @@ from google.protobuf.message import Message
 
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.import_export.history_lines import Kind, Line
+from kvctl.import_export.history_batches import Batch, batches, empty_request
+from kvctl.import_export.history_order import Turn, Turns
+from kvctl.import_export.history_report import PROBLEMS, Counts, Demand, Note, Scope
 from kvctl.import_export.history_spool import Spool
 from kvctl.import_export.message_import import RETRY_S, RETRY_S_MAX
-from kvctl.printing.output import print_note
 from kvraft.api import limits, media_uris
 from kvraft.client import Client, errors
 from kvraft.client.users.commands import write
 from kvraft.v1.group_pb2 import ImportGroupRequest
-from kvraft.v1.message_pb2 import ImportHistoryRequest
+from kvraft.v1.message_pb2 import ImportHistoryRequest, ImportHistoryResponse
 
 T = TypeVar("T")
-_LEVEL = 7
-_BATCH_BYTES = limits.IMPORT_BYTES_MAX // 2
-"""It leaves room for the read state. A message with its reactions is smaller."""
+_Response = ImportHistoryResponse
+_LEVEL, _COMPARING_LEVEL = 7, 8
 _TRANSIENT = (errors.Unavailable, errors.DeadlineExceeded, errors.OutcomeUnknown, errors.ResourceExhausted)
 _OF_CONVERSATION = (
     "IMPORT_REFUSED",
@@ -40,121 +39,264 @@ _OF_CONVERSATION = (
     "MEDIA_",
 )
 """Prefixes of the reasons that stop only one conversation."""
+_REMEDIES = {
+    "GROUP_NOT_FOUND": "; give it a valid `group` line",
+    "MEDIA_TOO_LARGE": "; raise `media_file_bytes_max`, or omit the message with --bad-lines skip",
+}
+_WRITTEN = (_Response.OUTCOME_IMPORTED, _Response.OUTCOME_UPDATED)
 
 
-@dataclass(slots=True)
-class Counts:
-    """The results so far. The first four count messages."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """The options of `kvctl msg import --history`."""
 
-    imported: int = 0
-    present: int = 0
-    out_of_order: int = 0
-    unlinked_replies: int = 0
-    evicted: int = 0
-    refused: list[str] = field(default_factory=list)
+    dry_run: bool = False
+    update: bool = False
+    prune: bool = False
+    no_evict: bool = False
+    skips_bad_lines: bool = False
+    concurrency: int
+    """It bounds the messages in flight, so that live traffic waits little."""
+    patience_s: float
+
+
+async def create_user(client: Client, user_id: str) -> None:
+    """Creates a missing user without a device, by an empty import."""
+    await write(client._pipeline, "import_history", ImportHistoryRequest(user_id=user_id, peer_id=user_id))
 
 
 class HistoryImporter:
-    """One run. `concurrency` bounds the messages in flight, so that live traffic waits little."""
+    """One run. `note` receives the lines for stderr."""
 
-    def __init__(self, client: Client, spool: Spool, concurrency: int, patience_s: float) -> None:
-        self._client, self._spool, self._patience_s = client, spool, patience_s
-        self._room, self._is_freed = concurrency, asyncio.Event()
-        self.counts = Counts()
+    def __init__(self, client: Client, spool: Spool, options: Options, note: Note) -> None:
+        self._client, self._spool, self._options, self._note = client, spool, options, note
+        self._room, self._is_freed = options.concurrency, asyncio.Event()
+        self._counts, self._demand, self._turns = Counts(), Demand(), Turns()
+        self._incomplete: set[str] = set()
+        self._written: set[str] = set()
+        """The conversations that this run has changed."""
+        self._skipped: set[int] = set()
+        """The numbers of the lines whose files are too large."""
+        self._is_sharded = self._has_compared_only_ids = False
+        self.done = 0
+        """The messages that have an outcome."""
 
-    async def run(self) -> None:
+    async def run(self) -> Counts:
         """Raises KvraftError if the cluster refuses all imports, or stays unavailable."""
+        await self._check_level()
+        await self._for_each(self._spool.conversations(), self._import)
+        if self._is_sharded and self._written:
+            # An unchanged conversation can have lost messages to those of another.
+            complete = (each for each in self._spool.conversations() if each[0] not in self._incomplete)
+            await self._for_each(complete, self._verify)
+        for limit, remedy in self._demand.exceeded():
+            self._counts.exceeded_limits.append(limit)
+            self._note(f"kvctl: too low: {limit}; use '{remedy}'")
+        if self._has_compared_only_ids:
+            self._note(
+                f"kvctl: below feature level {_COMPARING_LEVEL}, only the IDs of messages are compared"
+            )
+        return self._counts
+
+    async def _check_level(self) -> None:
+        """An older node would call each request invalid, or ignore its options."""
+        level = _COMPARING_LEVEL if self._options.update or self._options.no_evict else _LEVEL
         status = await self._call(self._client.cluster.status)
-        if 0 < status.feature_level < _LEVEL:  # an older node would call each request invalid
-            message = f"the import needs feature level {_LEVEL}; upgrade the nodes, and finalize"
+        if 0 < status.feature_level < level:
+            message = f"the import needs feature level {level}; upgrade the nodes, and finalize"
             raise Failure(message, exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
+
+    async def _for_each(
+        self, conversations: Iterable[tuple[str, int]], step: Callable[[str, Turn], Awaitable[None]]
+    ) -> None:
         try:
             async with asyncio.TaskGroup() as tasks:
-                for conversation, size in self._spool.conversations():
+                for conversation, size in conversations:
                     while self._room <= 0:
                         self._is_freed.clear()
                         await self._is_freed.wait()
                     self._room -= (batch_size := min(size, limits.IMPORT_MESSAGES_MAX))
-                    tasks.create_task(self._try(conversation, batch_size))
+                    turn = self._turns.take(self._users_of(conversation))
+                    tasks.create_task(self._try(step, conversation, turn, batch_size))
         except ExceptionGroup as failures:
             raise failures.exceptions[0] from None
 
-    async def _try(self, conversation: str, batch_size: int) -> None:
-        user_id, _, peer_id = conversation.partition("\t")
+    def _users_of(self, conversation: str) -> list[str]:
+        """Returns the users who list a conversation, if the file names them."""
+        if "\t" in conversation:
+            return conversation.split("\t")
+        line = self._spool.group_line(conversation)
+        return [each.user_id for each in ImportGroupRequest.FromString(line.encoded).members] if line else []
+
+    async def _try(
+        self, step: Callable[[str, Turn], Awaitable[None]], conversation: str, turn: Turn, batch_size: int
+    ) -> None:
         try:
-            await self._import(conversation, user_id, peer_id)
+            await step(conversation, turn)
         except (errors.KvraftError, OSError) as error:
-            if isinstance(error, errors.KvraftError) and not error.reason.startswith(_OF_CONVERSATION):
+            reason = error.reason if isinstance(error, errors.KvraftError) else ""
+            if isinstance(error, errors.KvraftError) and not reason.startswith(_OF_CONVERSATION):
                 raise
-            self.counts.refused.append(f"{user_id} and {peer_id}" if peer_id else f"group {conversation}")
-            print_note(f"kvctl: refused: {self.counts.refused[-1]}: {error}")
+            name = conversation.replace("\t", " and ") if "\t" in conversation else f"group {conversation}"
+            self._incomplete.add(conversation)
+            self._counts.refused.append(name)
+            self._note(f"kvctl: refused: {name}: {error}{_REMEDIES.get(reason, '')}")
+        await self._turns.end(turn)
         self._room += batch_size
         self._is_freed.set()
 
-    async def _import(self, conversation: str, user_id: str, peer_id: str) -> None:
-        """Sends the lines of a conversation in batches. Each repeats the read state."""
-        ids = (
-            ImportHistoryRequest(user_id=user_id, peer_id=peer_id)
-            if peer_id
-            else ImportHistoryRequest(group_id=conversation)
-        )
-        shared, batch = [ids.SerializeToString()], list[tuple[int, Line]]()
-        size_bytes = reactions = 0
-        for number, line in self._spool.lines(conversation):
-            if line.kind == Kind.GROUP:
-                group = ImportGroupRequest.FromString(line.encoded)
-                await self._write("import_group", group)
-            elif line.kind == Kind.READ:
-                shared.append(line.encoded)
-            else:
-                size_bytes, reactions = size_bytes + len(line.encoded), reactions + line.users
-                is_full = size_bytes > _BATCH_BYTES or reactions > limits.MEMBERS_MAX
-                if (
-                    is_full
-                    or len(batch) == limits.IMPORT_MESSAGES_MAX
-                    or (batch and batch[-1][1].has_stored_file)
-                ):
-                    await self._send(shared, batch)
-                    batch, size_bytes, reactions = [], len(line.encoded), line.users
-                batch.append((number, line))
-        if batch or len(shared) > 1:
-            await self._send(shared, batch)
+    async def _import(self, conversation: str, turn: Turn) -> None:
+        options, charged = self._options, set[Scope]()
+        if (line := self._spool.group_line(conversation)) is not None:
+            group = ImportGroupRequest.FromString(line.encoded)
+            group.update, group.validate_only = options.update, options.dry_run
+            await self._write("import_group", group)
+        for batch in batches(self._spool, conversation):
+            if batch.is_last and not options.dry_run:
+                await turn.wait()
+            request, response = await self._send(batch)
+            if response.is_sharded and request.peer_id:
+                await self._compare_peer(request, response)
+            await self._count(conversation, batch, request, response)
+            self._demand.add(request, response, charged)
+        self._demand.forget_met(charged)
+        # If IDs have changed, a message that the file seems to lack may be another line's only copy.
+        if options.prune and conversation not in self._incomplete:
+            await self._prune(conversation)
 
-    async def _send(self, shared: list[bytes], batch: list[tuple[int, Line]]) -> None:
-        """Imports a batch. Only its last message can have a stored file, which is uploaded only if the
-        cluster asks for it, so that no deleted file returns."""
-        request = ImportHistoryRequest.FromString(b"".join(shared + [line.encoded for _, line in batch]))
-        path = batch[-1][1].path if batch else ""
-        if batch and batch[-1][1].has_stored_file and request.peer_id:
-            last = request.messages[-1].message
-            request.user_id, request.peer_id = last.user_id, last.sender_id
+    async def _send(self, batch: Batch) -> tuple[ImportHistoryRequest, ImportHistoryResponse]:
+        """Imports a batch. Its file is uploaded only if the cluster asks for it, so that no deleted file
+        returns. If that is skipped, its line is removed from the batch."""
+        options, request = self._options, batch.request()
+        request.update, request.validate_only = options.update, options.dry_run
+        request.prevent_eviction = options.no_evict and not options.dry_run
         try:
-            response = await self._write("import_history", request)
+            return request, await self._write("import_history", request)
         except errors.NotFound as error:
-            if not path or error.reason != "MEDIA_NOT_FOUND":
+            if not (batch.lines and batch.lines[-1][1].path) or error.reason != "MEDIA_NOT_FOUND":
                 raise
-            media = request.messages[-1].message.media
-            user_id, media_id = media_uris.parse(media.uri) or ("", "")
-            empty = ImportHistoryRequest(user_id=user_id, peer_id=user_id)  # creates the file's owner
-            await self._write("import_history", empty)
-            upload = partial(
-                self._client.media.upload, user_id, path, mime_type=media.mime_type, media_id=media_id
+        if not await self._upload(batch, request):
+            del batch.lines[-1], request.messages[-1]
+        return request, await self._write("import_history", request)
+
+    async def _upload(self, batch: Batch, request: ImportHistoryRequest) -> bool:
+        """Uploads the file of a batch. Returns False if its line is skipped instead."""
+        (number, line), media = batch.lines[-1], request.messages[-1].message.media
+        user_id, media_id = media_uris.parse(media.uri) or ("", "")
+        await self._call(partial(create_user, self._client, user_id))
+        upload = self._client.media.upload
+        try:
+            await self._call(
+                partial(upload, user_id, line.path, mime_type=media.mime_type, media_id=media_id)
             )
-            try:
-                await self._call(upload)
-            except errors.KvraftError:
-                print_note(f"kvctl: line {batch[-1][0]:,}: cannot upload {path!r}")
+        except errors.KvraftError as error:
+            if error.reason != "MEDIA_TOO_LARGE" or not self._options.skips_bad_lines:
+                self._note(f"kvctl: line {number:,}: cannot upload {line.path!r}")
                 raise
-            response = await self._write("import_history", request)
-        late, counts = response.out_of_order_message_ids[:], self.counts
-        for number, line in batch if late else ():
-            if line.key in late:
-                print_note(f"kvctl: line {number:,} is older than a message that is already imported")
-        counts.imported += response.imported
-        counts.present += len(batch) - response.imported - len(late)
-        counts.out_of_order += len(late)
+            self._note(f"kvctl: line {number:,}: skipped {line.path!r}: {error}")
+            self._skipped.add(number)
+            self._counts.skipped += 1
+            self.done += 1
+            return False
+        return True
+
+    async def _compare_peer(self, request: ImportHistoryRequest, response: ImportHistoryResponse) -> None:
+        """Corrects the outcomes of messages that a user has hidden, whose text only the peer's cell has."""
+        hidden = [
+            at for at, each in enumerate(response.outcomes) if each == _Response.OUTCOME_CHANGED_BY_USER
+        ]
+        if not hidden:
+            return
+        reverse = empty_request(f"{request.peer_id}\t{request.user_id}")
+        reverse.validate_only, reverse.update = True, request.update and request.validate_only
+        reverse.messages.extend(request.messages[at] for at in hidden)
+        for at, outcome in zip(hidden, (await self._write("import_history", reverse)).outcomes, strict=True):
+            response.outcomes[at] = outcome
+
+    async def _count(
+        self, conversation: str, batch: Batch, request: ImportHistoryRequest, response: ImportHistoryResponse
+    ) -> None:
+        counts, options = self._counts, self._options
         counts.unlinked_replies += response.unlinked_replies
         counts.evicted += response.evicted
+        self._is_sharded |= response.is_sharded
+        for (number, line), outcome in zip(batch.lines, self._outcomes(batch, response), strict=True):
+            # An earlier run may have skipped the file, and then imported later messages.
+            may_be_skipped = line.path and options.skips_bad_lines and not options.dry_run
+            if (
+                outcome == _Response.OUTCOME_OUT_OF_ORDER
+                and may_be_skipped
+                and not await self._upload(batch, request)
+            ):
+                continue
+            self.done += 1
+            counts.add(outcome)
+            if outcome in PROBLEMS:
+                self._incomplete.add(conversation)
+                self._note(f"kvctl: line {number:,} {PROBLEMS[outcome]} (ID {line.key!r})")
+            elif outcome in _WRITTEN and not options.dry_run:
+                self._written.add(conversation)
+
+    def _outcomes(self, batch: Batch, response: ImportHistoryResponse) -> list[ImportHistoryResponse.Outcome]:
+        """Returns the outcome of each line. Below feature level 8, only the numbers are right."""
+        if response.outcomes or not batch.lines:
+            return response.outcomes[:]
+        late = response.out_of_order_message_ids[:]
+        present = len(batch.lines) - len(late) - response.imported
+        self._has_compared_only_ids |= present > 0
+        others = iter(
+            [_Response.OUTCOME_PRESENT] * present + [_Response.OUTCOME_IMPORTED] * response.imported
+        )
+        return [
+            _Response.OUTCOME_OUT_OF_ORDER if line.key in late else next(others) for _, line in batch.lines
+        ]
+
+    async def _prune(self, conversation: str) -> None:
+        """Deletes the imported messages that the file lacks. Either user of a direct conversation may be the
+        only one who has a message."""
+        user_id, _, peer_id = conversation.partition("\t")
+        deleted: set[str] = set()
+        for side in dict.fromkeys((conversation, f"{peer_id}\t{user_id}" if peer_id else conversation)):
+            listing = empty_request(side)
+            listing.validate_only, listing.list_after_revision = True, 0
+            while True:
+                page = await self._write("import_history", listing)
+                gone = [
+                    each
+                    for each in dict.fromkeys(page.listed_message_ids)
+                    if each not in deleted and not self._spool.has_message(conversation, each)
+                ]
+                await self._delete(side, gone)
+                deleted.update(gone)
+                if not page.next_revision:
+                    break
+                listing.list_after_revision = page.next_revision
+
+    async def _delete(self, conversation: str, message_ids: list[str]) -> None:
+        for start in range(0, len(message_ids), limits.IMPORT_MESSAGES_MAX):
+            request = empty_request(conversation)
+            request.update, request.validate_only = True, self._options.dry_run
+            request.deleted_message_ids.extend(message_ids[start : start + limits.IMPORT_MESSAGES_MAX])
+            await self._write("import_history", request)
+            self._counts.deleted += len(request.deleted_message_ids)
+
+    async def _verify(self, conversation: str, _: Turn) -> None:
+        """Compares a conversation again. The cell of a peer applies its part after the response, and may then
+        drop messages or evict others. A cell may also have been restored meanwhile."""
+        for batch in batches(self._spool, conversation):
+            batch.lines = [each for each in batch.lines if each[0] not in self._skipped]
+            request = batch.request()
+            request.update = request.validate_only = True
+            response = await self._write("import_history", request)
+            for (number, line), outcome in zip(batch.lines, response.outcomes, strict=True):
+                if outcome in PROBLEMS:
+                    cause = PROBLEMS[outcome]
+                elif outcome in _WRITTEN and conversation in self._written:
+                    cause = "did not reach every cell; import again with --update"
+                else:
+                    continue
+                self._counts.missing += 1
+                self._note(f"kvctl: line {number:,} {cause} (ID {line.key!r})")
 
     async def _write(self, kind: str, request: Message) -> Any:
         """The library has no method for these commands, whose requests kvctl builds from stored bytes."""
@@ -162,12 +304,13 @@ class HistoryImporter:
 
     async def _call(self, call: Callable[[], Awaitable[T]]) -> T:
         """Retries a call while the cluster is unavailable or busy."""
-        gives_up_s, backoff_s = time.monotonic() + self._patience_s, RETRY_S
+        now_s = asyncio.get_running_loop().time
+        gives_up_s, backoff_s = now_s() + self._options.patience_s, RETRY_S
         while True:
             try:
                 return await call()
             except _TRANSIENT as error:
-                if time.monotonic() >= gives_up_s or error.reason == "MEDIA_QUOTA_EXCEEDED":
+                if now_s() >= gives_up_s or error.reason == "MEDIA_QUOTA_EXCEEDED":
                     raise
             await asyncio.sleep(backoff_s)
             backoff_s = min(2 * backoff_s, RETRY_S_MAX)

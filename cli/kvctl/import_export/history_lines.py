@@ -129,7 +129,9 @@ def _add_media(fields: Fields, message: Message, conversation: str, directory: P
             raise BadLineError(f"`media`: {path!r} is outside the input's directory")
         uri = media_uris.uri_of(message.sender_id, _digest(f"{conversation}\n{message.message_id}"))
         mime_type = media.text("mime_type", "") or mimetypes.guess_type(path)[0] or "application/octet-stream"
-        ref = MediaRef(uri=uri, size_bytes=Path(path).stat().st_size, mime_type=mime_type)
+        with Path(path).open("rb") as file:  # by the checksum, a later run notices a replaced file
+            sha256 = hashlib.file_digest(file, "sha256").digest()
+            ref = MediaRef(uri=uri, size_bytes=file.tell(), mime_type=mime_type, sha256=sha256)
     else:
         ref = media_of(media).to_message()
         if media_uris.is_ours(ref.uri) and not media_uris.parse(ref.uri):
@@ -154,7 +156,9 @@ def _group(fields: Fields) -> Line:
     for name, role in _ROLES.items():
         for user_id in fields.identifiers(name):
             roles.setdefault(_user_id(name, user_id), role)
-    if not 1 <= len(roles) <= limits.MEMBERS_MAX:
+    if not roles:
+        raise BadLineError("the group has 0 members; list who may read it in `members`, such as its authors")
+    if len(roles) > limits.MEMBERS_MAX:
         raise BadLineError(f"the group has {len(roles):,} members; 1 to {limits.MEMBERS_MAX:,} are allowed")
     request.members.extend(group_pb2.GroupMember(user_id=each, role=role) for each, role in roles.items())
     return Line(group_id, Kind.GROUP, "", 0, request.SerializeToString(), users=len(roles))

@@ -56,7 +56,9 @@ class Spool:
     def conversations(self) -> Iterator[tuple[str, int]]:
         """Yields the conversations by their last message, which becomes their order in the users' lists. Each
         comes with its number of lines, reactions and members."""
-        self._database.execute("CREATE INDEX by_time ON lines (conversation, kind, time_us, number, users)")
+        self._database.execute(
+            "CREATE INDEX IF NOT EXISTS by_time ON lines (conversation, kind, time_us, number, users)"
+        )
         query = "SELECT conversation, sum(1 + users) FROM lines GROUP BY 1 ORDER BY max(time_us * (kind = ?))"
         return self._database.execute(query, (Kind.MESSAGE,))
 
@@ -64,6 +66,17 @@ class Spool:
         """Yields the lines of a conversation with their numbers, by kind and time."""
         query = "SELECT * FROM lines WHERE conversation = ? ORDER BY kind, time_us, number"
         return ((row[0], Line._make(row[1:])) for row in self._database.execute(query, (conversation,)))
+
+    def group_line(self, conversation: str) -> Line | None:
+        """Returns the line that defines a group."""
+        query = "SELECT * FROM lines WHERE (conversation, kind) = (?, ?)"
+        row = self._database.execute(query, (conversation, Kind.GROUP)).fetchone()
+        return None if row is None else Line._make(row[1:])
+
+    def has_message(self, conversation: str, message_id: str) -> bool:
+        """Returns whether a conversation has a line with this ID."""
+        query = "SELECT 1 FROM lines WHERE (conversation, kind, key) = (?, ?, ?)"
+        return self._database.execute(query, (conversation, Kind.MESSAGE, message_id)).fetchone() is not None
 
     def close(self) -> None:
         self._database.close()
