@@ -14,9 +14,10 @@ from itertools import chain
 from kvraft.process.heap import collect_rarely
 from tests.sim.cells import outcomes
 from tests.sim.cells.simulation import run, summary
+from tests.sim.imports import story as imports
 
-STORIES = (None, outcomes.story)
-"""Each seed runs the main story, and that of the library."""
+STORIES = (None, outcomes.story, imports.story)
+"""Each seed runs the main story, that of the library, and that of imports."""
 
 
 def main(arguments: list[str]) -> int:
@@ -26,7 +27,7 @@ def main(arguments: list[str]) -> int:
         return 2
     first, _, last = arguments[0].partition("..")
     if not last:
-        if failure := run(int(first), print).failure or run(int(first), print, outcomes.story).failure:
+        if failure := next(filter(None, (run(int(first), print, each).failure for each in STORIES)), None):
             traceback.print_exception(failure)
         return 1 if failure else 0
     seeds, events, failed, started = range(int(first), int(last) + 1), Counter(), 0, time.monotonic()

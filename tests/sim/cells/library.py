@@ -97,6 +97,8 @@ class Endpoint:
         await asyncio.sleep(self._node.world.latency_s())
 
     async def unary(self, method, _request, timeout_s: float) -> RegisterClientResponse:
+        if method.name == "UnregisterClient":
+            raise failed(grpc.StatusCode.UNAVAILABLE, "the client is killed")
         assert method.name == "RegisterClient"
         command = Command(register_client={}).SerializeToString()
         try:
