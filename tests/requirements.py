@@ -106,6 +106,7 @@ REQUIREMENTS = {
     "nginx": Requirement(("nginx",)),
     "node": Requirement(("node", "npm")),
     "prometheus": Requirement(("prometheus", "promtool")),
+    "ps": Requirement(("ps",)),
     "redis": Requirement(("redis-server",)),
     "releases": Requirement(("git",), _no_releases),
     "rust": Requirement(("cargo", "cc")),

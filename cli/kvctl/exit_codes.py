@@ -28,6 +28,8 @@ class ExitCode(IntEnum):
     """The actor may not do it. Nothing was changed."""
     PARTIAL = 10
     """A backup is valid but lacks some cells, or an import of history is incomplete."""
+    LOCK_BUSY = 11
+    """`lock --wait` did not get the lock in time, and ran nothing."""
     HUNG_UP = 129
     """SIGHUP: the terminal is gone."""
     INTERRUPTED = 130

@@ -159,6 +159,7 @@ def kvctl() -> None:
       8    lock or leadership lost
       9    permission denied; the write was not applied
       10   the backup is valid but partial: it lacks some cells
+      11   the lock was still busy after lock --wait
       129  terminal closed (SIGHUP)
       130  interrupted by Ctrl-C (SIGINT)
       141  stdout closed (broken pipe)

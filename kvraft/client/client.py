@@ -252,11 +252,12 @@ class Client:
         """The configured endpoint addresses."""
         return self._failover.addresses
 
-    def lock(self, name: str, *, ttl_s: float = 10.0) -> Lock:
-        """Returns a distributed lock that expires if it is not renewed for `ttl_s`. Raises ValueError."""
+    def lock(self, name: str, *, ttl_s: float = 10.0, wait_s: float | None = None) -> Lock:
+        """Returns a distributed lock that expires if it is not renewed for `ttl_s`. `wait_s` limits the wait
+        for other holders, and 0 takes only a free lock. Raises ValueError."""
         from kvraft.client.recipes import Lock
 
-        return Lock(self.kv, self.lease, name, ttl_s)
+        return Lock(self.kv, self.lease, name, ttl_s, wait_s)
 
     def election(self, name: str) -> Election:
         """Returns the leader election with this name. Raises ValueError."""

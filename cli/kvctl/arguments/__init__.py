@@ -4,6 +4,7 @@ parameters     parameter types
 options        single options, and the arguments that name a device
 encoding       bytes as text
 units          times, durations and sizes
+command_lines  commands for kvctl to run
 consistency    the options of reads
 grants         RBAC grants
 retention      history limits

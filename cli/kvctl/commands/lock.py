@@ -2,34 +2,83 @@
 
 from __future__ import annotations
 
-import asyncio
-import os
+import math
+from contextlib import AsyncExitStack
 from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.options import held_ttl_option
+from kvctl.arguments.options import held_ttl_option, wait_option
 from kvctl.cluster.connection import checked, connect_async
-from kvctl.process.children import exit_code_of, pass_on, start
-from kvctl.process.signals import run as run_async
-from kvctl.process.signals import signal_of_cancellation
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
+from kvctl.printing.output import warn
+from kvctl.process import children, signals
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
     from kvraft.client import Lock
 
+_LINGER_S = 0.5
+"""A process that exits this soon after the command, such as a `tee` for its output, causes no warning."""
 
-@click.command(cls=Command, context_settings={"allow_interspersed_args": False})
+
+class _NameAndCommand(Command):
+    """A command of the form `NAME COMMAND...`, whose own options may precede or follow NAME. Those from the
+    first word of COMMAND on are COMMAND's."""
+
+    allow_interspersed_args = False
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        name = self._skip_options(args, 0)
+        end = self._skip_options(args, name + 1)
+        if name < len(args) and args[name] != "--":
+            options = [*args[:name], *args[name + 1 : end]]
+            # If the last option lacks its value, it must not take NAME instead.
+            args = options if end > len(args) else [*options, args[name], *args[end:]]
+        return super().parse_args(ctx, args)
+
+    def _skip_options(self, args: list[str], position: int) -> int:
+        """Returns the position of the next word that is neither an option nor an option's value."""
+        options = [each for each in self.params if isinstance(each, click.Option)]
+        with_value = {name for each in options if not each.is_flag for name in each.opts}
+        while position < len(args) and args[position].startswith("-") and args[position] not in ("-", "--"):
+            position += 2 if args[position] in with_value else 1
+        return position
+
+
+@click.command(cls=_NameAndCommand)
 @held_ttl_option(help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.")
+@wait_option(
+    default=None,
+    help="Exit with code 11 if the lock is still busy after this many seconds; 0 does not wait "
+    "(default: no limit).",
+)
+@click.option(
+    "--wait-for-children",
+    is_flag=True,
+    help="Also hold the lock for the processes that COMMAND leaves in the background when it exits.",
+)
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
 @pass_settings
-def lock(settings: Settings, *, ttl_s: float, name: str, command: tuple[str, ...]) -> None:
+def lock(
+    settings: Settings,
+    *,
+    ttl_s: float,
+    wait_s: float | None,
+    wait_for_children: bool,
+    name: str,
+    command: tuple[str, ...],
+) -> None:
     """Run a command while holding a distributed lock.
 
     Waits for the lock NAME, runs COMMAND and releases the lock. Exits with the command's exit code, or 128
-    plus the number of the signal that terminated it. SIGINT, SIGTERM and SIGHUP are forwarded. If the lock is
-    lost, kvctl kills the command and exits with code 8.
+    plus the number of the signal that terminated it.
+
+    SIGINT, SIGTERM and SIGHUP are forwarded to the command and its children, and the lock is held until they
+    have all exited. They are killed if kvctl is killed. If the lock is lost, kvctl kills them and exits with
+    code 8.
 
     A lock alone cannot guarantee mutual exclusion. The command's environment contains KVRAFT_FENCING_TOKEN,
     which increases with each holder. The protected resource should reject tokens lower than the highest it
@@ -37,35 +86,38 @@ def lock(settings: Settings, *, ttl_s: float, name: str, command: tuple[str, ...
 
     \b
     kvctl lock nightly-report -- ./report --verbose
+    kvctl lock nightly-report --wait 0 -- ./report
     kvctl lock --ttl 30 deploy -- sh -c 'deploy --fence $KVRAFT_FENCING_TOKEN'
     """
     if command[0] == "--":
         command = command[1:]
     if not command:
         raise click.UsageError("specify a command to run under the lock")
-    click.get_current_context().exit(run_async(_run_locked(settings, name, ttl_s, command)))
+
+    async def run_locked() -> int:
+        async with connect_async(settings) as client, AsyncExitStack() as stack:
+            with checked():
+                named = client.lock(name, ttl_s=ttl_s, wait_s=wait_s)
+            try:
+                await stack.enter_async_context(named)
+            except TimeoutError as error:
+                raise Failure(str(error), exit_code=ExitCode.LOCK_BUSY, reason="LOCK_BUSY") from None
+            return await _run(named, command, math.inf if wait_for_children else _LINGER_S)
+
+    click.get_current_context().exit(signals.run(run_locked()))
 
 
-async def _run_locked(settings: Settings, name: str, ttl_s: float, command: tuple[str, ...]) -> int:
-    async with connect_async(settings) as client:
-        with checked():
-            named = client.lock(name, ttl_s=ttl_s)
-        async with named as lock:
-            return await _run(lock, command)
+async def _run(lock: Lock, command: tuple[str, ...], linger_s: float) -> int:
+    from kvraft.client import LeaseLost
 
-
-async def _run(lock: Lock, command: tuple[str, ...]) -> int:
-    environment = {**os.environ, "KVRAFT_FENCING_TOKEN": str(lock.fencing_token)}
-    process = start(command, environment)
-    ended = asyncio.create_task(asyncio.to_thread(process.wait))
-    lost = asyncio.create_task(lock.lost.wait())
-    while not ended.done() and not lost.done():
-        try:
-            await asyncio.wait((ended, lost), return_when=asyncio.FIRST_COMPLETED)
-        except asyncio.CancelledError as cancelled:
-            # The child's exit code reports the outcome.
-            pass_on(process, signal_of_cancellation(cancelled))
-    lost.cancel()
-    if not ended.done():
-        process.kill()
-    return exit_code_of(await ended)
+    variables = {"KVRAFT_FENCING_TOKEN": str(lock.fencing_token)}
+    outcome = await children.run_async(
+        command, variables, remaining_s=lambda: lock.remaining_s, linger_s=linger_s
+    )
+    if outcome.is_expired:
+        raise LeaseLost(
+            f"the command was killed, because lease {lock.lease_id} was revoked or was not renewed in time"
+        )
+    if outcome.has_left_processes:
+        warn("the command has left processes that now run without the lock; see --wait-for-children")
+    return outcome.exit_code

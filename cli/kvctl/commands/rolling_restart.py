@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import shlex
 import time
 from collections.abc import Mapping, Sequence
@@ -18,9 +17,8 @@ from kvctl.cluster.log_comparison import compare
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, unavailable_error
 from kvctl.printing.output import show
-from kvctl.process.children import exit_code_of, pass_on, start
+from kvctl.process import children
 from kvctl.process.signals import run as run_async
-from kvctl.process.signals import signal_of_cancellation
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -108,15 +106,11 @@ def _order(found: Mapping[str, Status]) -> list[int]:
 
 async def _run(command: Sequence[str], member_id: int, address: str) -> None:
     host = address.rpartition(":")[0].strip("[]")
-    environment = {**os.environ, "KVRAFT_MEMBER_ID": str(member_id), "KVRAFT_MEMBER_HOST": host}
-    process = start(command, environment)
-    try:
-        code = exit_code_of(await asyncio.to_thread(process.wait))
-    except asyncio.CancelledError as cancelled:
-        pass_on(process, signal_of_cancellation(cancelled))
-        await asyncio.to_thread(process.wait)
-        raise
-    if code:
+    variables = {"KVRAFT_MEMBER_ID": str(member_id), "KVRAFT_MEMBER_HOST": host}
+    outcome = await children.run_async(command, variables)
+    if outcome.signals:
+        raise asyncio.CancelledError
+    if code := outcome.exit_code:
         raise Failure(
             f"{shlex.join(command)} exited with code {code} for node {member_id}; rolling restart aborted",
             exit_code=ExitCode.COMMAND_FAILED,

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import shlex
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.command_lines import split_exec
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
@@ -63,14 +63,14 @@ def watch(
     KVRAFT_WATCH_PREVIOUS_VALUE. These are escaped (hexadecimal with --hex) and omitted above 64 KiB.
 
     If the command fails, kvctl prints the revision to resume from and exits with code 7. A termination signal
-    is forwarded to a running command, and kvctl then exits with that command's code.
+    is forwarded to a running command and its children, and kvctl then exits with that command's code.
 
     \b
     kvctl watch greeting
     kvctl watch --prefix users/ --start-revision 42 -o json
     kvctl watch --prefix flags/ --exec './reload --quick'
     """
-    arguments = None if command is None else _arguments(command)
+    arguments = None if command is None else split_exec(command)
     keys = _keys(settings, key, prefix=prefix)
     with connect(settings) as client:
         for event in client.kv.watch(keys, start_revision=start_revision or 0, previous=previous):
@@ -90,16 +90,6 @@ def _keys(settings: Settings, key: str, *, prefix: bool) -> KeyRange:
     if not wanted:
         raise click.UsageError("the key is empty; add --prefix to watch every key")
     return KeyRange.single(wanted)
-
-
-def _arguments(command: str) -> list[str]:
-    try:
-        arguments = shlex.split(command)
-    except ValueError as error:
-        raise click.UsageError(f"cannot parse --exec {command!r}: {error}") from None
-    if not arguments:
-        raise click.UsageError("--exec is empty; specify a command")
-    return arguments
 
 
 def _line(event: Event, settings: Settings, *, previous: bool) -> str:
@@ -127,11 +117,10 @@ def _run(arguments: list[str], event: Event, settings: Settings) -> None:
         before = to_cell(event.previous.value, hexadecimal=settings.hex)
         variables["KVRAFT_WATCH_PREVIOUS_VALUE"] = before
     small = {name: text for name, text in variables.items() if len(text.encode()) <= VARIABLE_BYTES_MAX}
-    try:
-        code = children.run(arguments, environment={**os.environ, **small}, stdin=event.kv.value)
-    except children.ChildEnded as ended:
-        click.get_current_context().exit(ended.exit_code)
-    if code:
+    outcome = children.run(arguments, small, stdin=event.kv.value)
+    if outcome.signals:
+        click.get_current_context().exit(outcome.exit_code)
+    if code := outcome.exit_code:
         raise Failure(
             f"{shlex.join(arguments)} exited with code {code} at revision {event.revision}; resume with "
             f"--start-revision {event.revision}",

@@ -253,6 +253,11 @@ class HeldLease:
             self._is_lost = True
         return self._is_lost
 
+    @property
+    def remaining_s(self) -> float:
+        """Seconds until the lease can expire without another renewal; 0 unless it is held. Thread-safe."""
+        return max(0.0, self._until_s - self._clock()) if self._is_held and not self._is_lost else 0.0
+
     def when_lost(self, callback: Callable[[], None]) -> None:
         """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback
         runs in the event loop and must not block."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 
 from kvraft.client.errors import LeaseLost, LeaseNotFound
@@ -31,17 +32,23 @@ class Place:
         self.revision = 0
         """The key's revision, which orders the queue and is the fencing token."""
 
-    async def take(self) -> None:
-        """Goes to the end of the queue and waits for its turn, as long as it takes. Raises KvraftError:
-        LeaseLost, or what a call raises when the cluster cannot be asked for so long."""
+    async def take(self, wait_s: float | None = None) -> bool:
+        """Goes to the end of the queue and waits for its turn. Leaves and returns False if others are still
+        ahead after `wait_s`. Raises KvraftError: LeaseLost, or what a call raises when the cluster cannot be
+        asked for so long."""
+        clock = asyncio.get_running_loop().time
+        until_s = math.inf if wait_s is None else clock() + wait_s
         await self.lease.begin()
         try:
             await self._enter()
-            while (predecessor := await self._predecessor()) is not None:
-                await self._until_gone(predecessor)
+            while (predecessor := await self._predecessor()) is not None and clock() < until_s:
+                await self._until_gone(predecessor, None if wait_s is None else until_s - clock())
         except BaseException:
             await self.leave()
             raise
+        if predecessor is not None:
+            await self.leave()
+        return predecessor is None
 
     async def leave(self) -> None:
         """Makes way, also if this is cancelled."""
@@ -77,13 +84,14 @@ class Place:
         self.lease.check()
         return before
 
-    async def _until_gone(self, place: KeyValue) -> None:
+    async def _until_gone(self, place: KeyValue, timeout_s: float | None) -> None:
         gone = asyncio.create_task(until_gone(self._kv, place.key, place.create_revision))
         lost = asyncio.create_task(self.lease.lost.wait())
         try:
-            await asyncio.wait((gone, lost), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((gone, lost), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
             self.lease.check()
-            await gone
+            if gone.done():
+                await gone
         finally:
             gone.cancel()
             lost.cancel()
@@ -121,6 +129,11 @@ class Held:
     def lost(self) -> asyncio.Event:
         """Set when another client may have become the holder. Stop the protected work."""
         return self._place.lease.lost
+
+    @property
+    def remaining_s(self) -> float:
+        """Seconds until the lease can expire without another renewal; 0 unless it is held. Thread-safe."""
+        return self._place.lease.remaining_s
 
     def when_lost(self, callback: Callable[[], None]) -> None:
         """Registers a callback to run once when `lost` is set, or soon if it is already set. The callback

@@ -187,11 +187,11 @@ class SyncClient:
         """The configured endpoint addresses."""
         return self._client.endpoints
 
-    def lock(self, name: str, *, ttl_s: float = 10.0) -> SyncLock:
+    def lock(self, name: str, *, ttl_s: float = 10.0, wait_s: float | None = None) -> SyncLock:
         """Returns a distributed lock. See `Client.lock`."""
         from kvraft.client.sync.recipes import SyncLock
 
-        return SyncLock(self._client.lock(name, ttl_s=ttl_s), self._thread)
+        return SyncLock(self._client.lock(name, ttl_s=ttl_s, wait_s=wait_s), self._thread)
 
     def election(self, name: str) -> SyncElection:
         """Returns a leader election. See `Client.election`."""

@@ -80,6 +80,11 @@ class SyncHeldLease(SyncHeld[HeldLease]):
         """Whether the lease may have been lost while held. Checks the clock, and is thread-safe."""
         return self._service.is_lost
 
+    @property
+    def remaining_s(self) -> float:
+        """Seconds until the lease can expire without another renewal; 0 unless it is held."""
+        return self._service.remaining_s
+
     begin = blocking(HeldLease.begin)
     end = blocking(HeldLease.end)
 

@@ -28,6 +28,11 @@ class _SyncPlace(SyncHeld[PlaceT]):
         """The key that exists while the lock or leadership is held. Compare it to fence a transaction."""
         return self._service.key
 
+    @property
+    def remaining_s(self) -> float:
+        """Seconds until the lease can expire without another renewal; 0 unless it is held."""
+        return self._service.remaining_s
+
 
 class SyncLock(_SyncPlace[Lock]):
     """The blocking version of `Lock`: `with client.lock("nightly-report") as lock`."""

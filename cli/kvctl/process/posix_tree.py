@@ -1,0 +1,128 @@
+"""A command and its descendants on Linux and macOS, below a `guardian`."""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+
+from kvctl.process import guardian
+
+
+class PosixTree:
+    """Implements `children.Tree`."""
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        environment: Mapping[str, str],
+        stdin: int | None,
+        deadline_s: float | None,
+    ) -> None:
+        if not command[0]:
+            raise OSError(errno.ENOENT, os.strerror(errno.ENOENT), command[0])
+        self.returncode: int | None = None
+        self.is_expired = False
+        self._program = command[0]
+        self._command_pid = 0
+        self._has_guardian = True
+        deadlines, self._deadlines = os.pipe()
+        self._reports, reports = os.pipe()
+        try:
+            if deadline_s is not None:
+                self.set_deadline(deadline_s)
+            self._guardian = _start_guardian(command, environment, stdin, deadlines, reports)
+        except OSError:
+            self._close_pipes()
+            raise
+        finally:
+            os.close(deadlines)
+            os.close(reports)
+        self.stdin = self._guardian.stdin
+        self._descendants = guardian.Descendants(self._guardian.pid)
+
+    def is_empty(self) -> bool:
+        return not self._has_guardian and not self._descendants.any_known()
+
+    def wait(self, timeout_s: float | None) -> None:
+        if not self._has_guardian:
+            time.sleep(timeout_s or 0)
+            return
+        if not select.select([self._reports], [], [], timeout_s)[0]:
+            return
+        lines = os.read(self._reports, 1 << 16).decode().splitlines()
+        for event, number in map(str.split, lines):
+            self._note(event, int(number))
+        if not lines:
+            self._note_exit_of_guardian()
+
+    def _note(self, event: str, number: int) -> None:
+        match event:
+            case "started":
+                self._command_pid = number
+            case "failed":
+                raise OSError(number, os.strerror(number), self._program)
+            case "exited":
+                self.returncode = number
+            case "expired":
+                self.is_expired = True
+
+    def _note_exit_of_guardian(self) -> None:
+        self._has_guardian = False
+        if not self._command_pid:
+            raise OSError(f"the process that was to start {self._program} has exited")
+        if self.returncode is None:  # the guardian was killed, and the command must not run without it
+            self._descendants.add(self._command_pid)
+            self._descendants.kill()
+            self.returncode = -signal.SIGKILL
+
+    def set_deadline(self, deadline_s: float) -> None:
+        with suppress(BrokenPipeError):
+            os.write(self._deadlines, f"{deadline_s}\n".encode())
+
+    def send(self, signum: int) -> None:
+        self._wait_for_start()
+        self._descendants.send(signum, signal.SIGCONT)  # a stopped process would not act on the signal
+
+    def kill(self) -> None:
+        self._wait_for_start()
+        self._descendants.kill()
+
+    def _wait_for_start(self) -> None:
+        while self._has_guardian and not self._command_pid:
+            self.wait(None)
+
+    def release(self) -> None:
+        self._guardian.kill()
+
+    def close(self) -> None:
+        self._close_pipes()
+        self._guardian.wait()
+
+    def _close_pipes(self) -> None:
+        os.close(self._deadlines)
+        os.close(self._reports)
+
+
+def _start_guardian(
+    command: Sequence[str], environment: Mapping[str, str], stdin: int | None, deadlines: int, reports: int
+) -> subprocess.Popen[bytes]:
+    with open(guardian.__file__, "rb") as source:
+        # Not by its path, which `pkill -9 -f kvctl` would match.
+        program = f"with open({source.fileno()}, 'rb') as guardian: source = guardian.read()\nexec(source)"
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, guardian.BLOCKED)
+        try:
+            return subprocess.Popen(  # noqa: S603 - the user's
+                [sys.executable, "-S", "-P", "-c", program, str(deadlines), str(reports), *command],
+                env=environment,
+                stdin=stdin,
+                pass_fds=(source.fileno(), deadlines, reports),
+            )
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, mask)
