@@ -109,7 +109,8 @@ class _Root(CommandGroup):
     def main(self, *args: Any, **extra: Any) -> Any:
         try:
             with ending(Settings()):
-                return super().main(*args, **extra)
+                # On Windows, click would expand variables, `~` and wildcards in keys and values.
+                return super().main(*args, windows_expand_args=False, **extra)
         except click.exceptions.Exit as end:
             sys.exit(end.exit_code)
 

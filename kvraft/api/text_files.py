@@ -14,6 +14,7 @@ import json
 import re
 import zlib
 from collections.abc import Iterable, Iterator
+from contextlib import nullcontext
 from os import PathLike
 from typing import IO, Any, TypeVar
 
@@ -42,9 +43,10 @@ def read_text(path: str | PathLike[str]) -> str:
         return decode(file.read(), str(path))
 
 
-def read_lines(path: str | PathLike[str]) -> Iterator[tuple[int, str]]:
-    """Yields the number and the stripped text of each line that is not blank. Raises OSError."""
-    with open(path, "rb") as file:
+def read_lines(path: str | PathLike[str], opened: IO[bytes] | None = None) -> Iterator[tuple[int, str]]:
+    """Yields the number and the stripped text of each line that is not blank. `opened` is the file if the
+    caller has opened it. Raises OSError."""
+    with nullcontext(opened) if opened else open(path, "rb") as file:
         for number, line in _valid_lines(file, str(path)):
             if text := line.strip():
                 yield number, text

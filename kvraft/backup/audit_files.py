@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 
 from kvraft.api import text_files
 from kvraft.backup.errors import BackupError
@@ -143,11 +143,12 @@ def intact(file: Path) -> tuple[list[tuple[int, Line]], int]:
     return lines, damaged
 
 
-def read(file: Path) -> list[tuple[int, Line]]:
-    """Returns the entries of a complete file, with their line numbers. Raises BackupError, OSError."""
+def read(file: Path, opened: IO[bytes] | None = None) -> list[tuple[int, Line]]:
+    """Returns the entries of a complete file, with their line numbers. `opened` is the file if the caller has
+    opened it. Raises BackupError, OSError."""
     lines = []
     try:
-        for number, text in text_files.read_lines(file):
+        for number, text in text_files.read_lines(file, opened):
             try:
                 lines.append((number, parse(text)))
             except ValueError as error:

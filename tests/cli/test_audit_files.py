@@ -149,6 +149,6 @@ def test_a_value_that_cannot_be_written_leaves_the_old_file(
     file = tmp_path / "value"
     file.write_bytes(b"old")
     served.run("put", "key", "new")
-    monkeypatch.setattr("kvctl.process.files.os.fsync", full)
+    monkeypatch.setattr("os.fsync", full)
     assert served.run("get", "key", "--to-file", str(file)).exit_code != 0
     assert file.read_bytes() == b"old"

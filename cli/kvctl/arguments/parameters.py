@@ -45,7 +45,7 @@ class _Bytes(ParamType[str]):
         return str(value)
 
 
-class _File(click.Path):
+class FileType(click.Path):
     """A file's path, which is not empty."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
@@ -89,10 +89,7 @@ class Seconds(ParamType[float]):
 
 TEXT = _Text()
 BYTES = _Bytes()
-FILE = _File(dir_okay=False, path_type=Path)
-FILE_THAT_EXISTS = _File(dir_okay=False, exists=True, path_type=Path)
-FILE_OR_STDIN = _File(dir_okay=False, exists=True, allow_dash=True, path_type=Path)
-PATH_THAT_EXISTS = _File(exists=True, path_type=Path)
+FILE_THAT_EXISTS = FileType(dir_okay=False, exists=True, path_type=Path)
 TIMEOUT = Seconds(above=0, at_most=86_400)
 TTL = Seconds(above=0)
 HELD_TTL = Seconds(at_least=1)

@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING, NoReturn
 
 import click
 
-from kvctl.arguments.parameters import FILE, POSITIVE
+from kvctl.arguments.parameters import POSITIVE
 from kvctl.cluster.audit_log import entries_from, exported, write_export
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, show, show_each
+from kvctl.process.files import STDOUT, open_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import cell_option, each_cell, fail_if_incomplete
 
@@ -145,7 +147,7 @@ def _of_entry(value_of: Callable[[AuditEntry], object], row: _Row) -> object:
     metavar="REVISION",
     help="Export only entries after this revision (default: all).",
 )
-@click.option("-f", "--file", type=FILE, help="Write to this file, which is replaced only on success.")
+@click.option("-f", "--file", type=OUTPUT, help="Write to this file, which is replaced only on success.")
 @cell_option
 @pass_settings
 def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | None) -> None:
@@ -170,12 +172,12 @@ def export(settings: Settings, *, since: int, file: Path | None, cell_id: int | 
                     "the cluster is sharded, and revisions are per cell: --since requires --cell"
                 )
             rows += ((each, entry) for entry in entries_from(own, since))
-    if file is not None or not since or any(entry.revision > since for _, entry in rows):
+    if file not in (None, STDOUT) or not since or any(entry.revision > since for _, entry in rows):
         write_export(file, rows, since)
 
 
 @audit.command(cls=Command)
-@click.argument("file", required=False, type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", required=False, type=INPUT)
 @cell_option
 @pass_settings
 def verify(settings: Settings, *, file: Path | None, cell_id: int | None) -> None:
@@ -215,7 +217,8 @@ def _read_export(file: Path) -> list[Line]:
     from kvraft.backup.errors import BackupError
 
     try:
-        lines = audit_files.read(file)
+        with open_input(file) as opened:
+            lines = audit_files.read(file, opened)
     except BackupError as error:
         _fail(str(error))
     for number, line in lines:

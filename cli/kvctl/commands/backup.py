@@ -10,19 +10,21 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import FILE, FILE_THAT_EXISTS, PATH_THAT_EXISTS
+from kvctl.arguments.parameters import FILE_THAT_EXISTS
 from kvctl.cluster.connection import checked, connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
 from kvctl.groups import CommandGroup
+from kvctl.input_output import BACKUP_OUTPUT, INPUT_OR_DIRECTORY
 from kvctl.printing.output import Columns, show, show_each, warn
-from kvctl.printing.progress import bar
+from kvctl.printing.progress import bar, position_in, size_of
 from kvctl.process import signals
-from kvctl.process.files import open_output
+from kvctl.process.files import STDIN, STDOUT, open_input, open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import known_map
 from kvctl.sharding.shard_plan import ids_text
 from kvraft.api.units import size_text
+from kvraft.process.output_files import is_stream
 
 if TYPE_CHECKING:
     from kvctl.cluster.restore_points import RestorePoint
@@ -36,12 +38,11 @@ _KEY = click.option(
     help="Key file that encrypts or decrypts the backup: at least 32 random bytes. Store it "
     "separately from the backup.",
 )
-_FILE = click.argument("file", type=PATH_THAT_EXISTS)
+_FILE = click.argument("file", type=INPUT_OR_DIRECTORY)
 _S3_ENDPOINT = click.option(
     "--s3-endpoint", metavar="URL", help="Server of an s3:// location, unless it is Amazon S3."
 )
 _S3_REGION = click.option("--s3-region", metavar="REGION", help="Region of an s3:// location.")
-STDOUT = Path("-")
 _PROBLEMS_SHOWN = 10
 """With a wrong key, every file is one."""
 _COLUMNS: Columns[RestorePoint] = {
@@ -70,7 +71,7 @@ def backup() -> None:
 
 
 @backup.command(cls=Command)
-@click.argument("file", type=FILE)
+@click.argument("file", type=BACKUP_OUTPUT)
 @_KEY
 @click.option(
     "--allow-partial",
@@ -136,8 +137,8 @@ def _create_directory(
 
 
 def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
-    if file == STDOUT:
-        with open_output(None) as out, checked():
+    if is_stream(file):  # it cannot be read again to verify it
+        with open_output(file) as out, checked():
             for chunk in client.cluster.backup(key=key):
                 out.write(chunk.data)
         return
@@ -228,7 +229,9 @@ def verify(
 
     key, earlier = _read(encryption_key), [each.read_bytes() for each in old_keys]
     if not file.startswith("s3://"):
-        path = PATH_THAT_EXISTS.convert(file, verify.params[0], click.get_current_context())
+        path = INPUT_OR_DIRECTORY.convert(file, verify.params[0], click.get_current_context())
+        if path == STDIN and earlier:
+            raise click.UsageError("--old-key needs a file, because stdin can be read only once")
         if not (path.is_dir() and any(each.suffix == ".archive" for each in (path, *path.iterdir()))):
             _examine(settings, path, lambda each: with_any_key(partial(_verified, each), [key, *earlier]))
             return
@@ -280,13 +283,13 @@ def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> Non
     kvctl backup show monday.kvraft
     kvctl backup show monday.kvraft -o json | jq .revision
     """
-    from kvraft.backup.parts import describe
+    from kvraft.backup.parts import describe, verify
 
     key = _read(encryption_key)
 
     def described(each: Path) -> Backup:
-        with each.open("rb") as opened:
-            return describe(opened, key)
+        with open_input(each) as opened:
+            return describe(opened, key) if opened.seekable() else verify(opened, key)
 
     _examine(settings, file, described)
 
@@ -334,8 +337,8 @@ def _read(encryption_key: Path | None) -> bytes | None:
 def _verified(file: Path, key: bytes | None) -> Backup:
     from kvraft.backup.parts import verify
 
-    with file.open("rb") as opened, bar("checking", lambda: file.stat().st_size) as tell:
-        return verify(opened, key, lambda _: tell(opened.tell(), ""))
+    with open_input(file) as opened, bar("checking", lambda: size_of(opened)) as tell:
+        return verify(opened, key, lambda _: tell(position_in(opened), ""))
 
 
 @contextmanager

@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING
+
 import click
 
 from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.options import lease_id_option
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
-from kvctl.printing.output import show
+from kvctl.input_output import value_file_option, value_of
+from kvctl.printing.output import show, warn
 from kvctl.settings import Command, Settings, pass_settings
+
+if TYPE_CHECKING:
+    from kvraft.client import CompareAndSetResult, SyncClient
 
 
 @click.command(cls=Command)
@@ -22,28 +31,52 @@ from kvctl.settings import Command, Settings, pass_settings
     metavar="REVISION",
     help="Expected modification revision of the key (0: the key must not exist).",
 )
+@value_file_option
 @click.option("--delete", is_flag=True, help="Delete the key instead of storing a value.")
+@lease_id_option(type=REVISION, help="Attach the key to this lease (0: to none).")
+@click.option("--keep-lease", is_flag=True, help="Keep the key attached to its current lease, if it has one.")
 @pass_settings
-def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete: bool) -> None:
+def cas(
+    settings: Settings,
+    *,
+    key: str,
+    value: str | None,
+    expect: int,
+    file: Path | None,
+    delete: bool,
+    lease_id: int | None,
+    keep_lease: bool,
+) -> None:
     """Compare-and-swap: write a key only if it is unchanged.
 
     If the key's modification revision differs from --expect, nothing changes and the exit code is 1. 'kvctl
     get KEY --metadata' shows that revision under MODIFIED; in JSON it is mod_revision.
 
+    The value is VALUE or the contents of --file. It is read from stdin if both are omitted. Without --lease
+    or --keep-lease, the key loses its lease and no longer expires, which causes a warning.
+
     \b
     kvctl cas lock --expect 0 me
     kvctl cas counter --expect 17 4
+    date | kvctl cas session/7 --expect 21 --keep-lease
     kvctl cas lock --expect 18 --delete
     """
-    if (value is None) != delete:
-        raise click.UsageError("specify exactly one of VALUE and --delete")
+    if delete and (keep_lease or (value, file, lease_id) != (None, None, None)):
+        raise click.UsageError("--delete cannot be combined with VALUE, --file, --lease or --keep-lease")
+    if keep_lease and lease_id is not None:
+        raise click.UsageError("specify either --lease or --keep-lease, not both")
     name = from_typed(key, hexadecimal=settings.hex)
+    stored = None if delete else value_of(value, file, hexadecimal=settings.hex)
+    if stored == b"" and value is None and file is None:  # usually an unset variable or a failed producer
+        raise click.UsageError("no value: stdin is empty; specify VALUE, --file or --delete")
     with connect(settings) as client:
-        if value is None:
+        if stored is None:
             result = client.kv.compare_and_delete(name, expected_revision=expect)
+        elif keep_lease or lease_id is not None:
+            lease_id = _lease_at(client, name, expect) if lease_id is None else lease_id
+            result = client.kv.compare_and_set(name, stored, expected_revision=expect, lease_id=lease_id)
         else:
-            stored = from_typed(value, hexadecimal=settings.hex)
-            result = client.kv.compare_and_set(name, stored, expected_revision=expect)
+            result = _set_without_lease(client, name, stored, expect)
     if result.succeeded:
         show(settings, result, f"revision {result.header.revision}")
         return
@@ -54,3 +87,22 @@ def cas(settings: Settings, *, key: str, value: str | None, expect: int, delete:
     exit_false(
         settings, f"nothing was changed: {shown} {found}, expected {expected}", reason="COMPARE_FAILED"
     )
+
+
+def _lease_at(client: SyncClient, key: bytes, revision: int) -> int:
+    """Returns the lease of a key that is at this revision, or 0. A change of lease changes the revision, so
+    the comparison covers it."""
+    current = client.kv.get(key).kv if revision else None
+    return current.lease_id if current and current.mod_revision == revision else 0
+
+
+def _set_without_lease(client: SyncClient, key: bytes, value: bytes, expect: int) -> CompareAndSetResult:
+    from kvraft.client import PermissionDenied
+
+    lease_id = 0
+    with suppress(PermissionDenied):  # only the warning needs the read
+        lease_id = _lease_at(client, key, expect)
+    result = client.kv.compare_and_set(key, value, expected_revision=expect)
+    if result.succeeded and lease_id:
+        warn(f"the key has left lease {lease_id} and no longer expires; specify --keep-lease or --lease 0")
+    return result

@@ -8,12 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import FILE
 from kvctl.cluster.audit_log import entries_from, write_export
 from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import Columns, show, show_each, warn
+from kvctl.input_output import OUTPUT
+from kvctl.printing.output import Columns, print_note, show, show_each, warn
+from kvctl.process.files import STDOUT
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import cell_rejoin, shard_plan
 from kvctl.sharding.cells import CELL_ID, connect_cell, find_cell, sharded_map
@@ -21,6 +22,7 @@ from kvctl.sharding.moving import Mover, Safety, move_shards_option, safety_opti
 from kvctl.sharding.regions import label_cell
 from kvraft.api import text_files
 from kvraft.api.shards import CELL_ID_MAX
+from kvraft.process.output_files import is_stream
 
 if TYPE_CHECKING:
     from kvraft.client import Cell, CellStatus
@@ -197,7 +199,7 @@ def drain(
 @cell.command(cls=Command)
 @click.argument("cell_id", metavar="CELL", type=CELL_ID)
 @click.option(
-    "--audit-file", type=FILE, metavar="FILE", help="Save the cell's audit log to this new file first."
+    "--audit-file", type=OUTPUT, metavar="FILE", help="Save the cell's audit log to this new file first."
 )
 @click.option(
     "--discard-audit-log", is_flag=True, help="Remove the cell even if that loses records of erasures."
@@ -212,7 +214,7 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
     \b
     kvctl cell remove 2 --audit-file audit-cell2.jsonl
     """
-    if audit_file is not None and audit_file.exists():
+    if audit_file is not None and audit_file.exists() and not is_stream(audit_file):
         raise click.UsageError(f"{audit_file} already exists")
     with connect(settings) as client:
         shard_map = sharded_map(client)
@@ -227,7 +229,10 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
         text = f"nothing was changed: cell {cell_id} was removed earlier"
         if audit_file is not None:
             warn(f"{audit_file} was not written")
-    show(settings, {"cell_id": cell_id, "removed": found is not None}, text)
+    if audit_file == STDOUT:
+        print_note(text)
+    else:
+        show(settings, {"cell_id": cell_id, "removed": found is not None}, text)
 
 
 def _keep_audit_log(settings: Settings, removed: Cell, file: Path | None) -> None:

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import click
 
-from kvctl.arguments.parameters import FILE
 from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import healths, objects_of
+from kvctl.input_output import OUTPUT
 from kvctl.printing.objects import to_object
 from kvctl.printing.output import print_note, show
 from kvctl.printing.progress import bar
-from kvctl.process.files import open_output
+from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.unlisted import statuses_at, unlisted
 from kvraft.api.addresses import parse_address
@@ -41,7 +41,7 @@ def _checked(_: click.Context, __: click.Parameter, addresses: tuple[str, ...]) 
 
 
 @click.command(cls=Command)
-@click.argument("file", type=FILE)
+@click.argument("file", type=OUTPUT)
 @click.option(
     "--ops",
     "ops_addresses",
@@ -73,6 +73,8 @@ def diagnose(settings: Settings, *, file: Path, ops_addresses: tuple[str, ...]) 
             for path in OPS_PATHS:
                 name = f"{address.replace(':', '_')}/{path.partition('?')[0].replace('/', '-')}.txt"
                 _add(bundle, name, _fetched(address, path))
+    if file == STDOUT:
+        return
     show(
         settings,
         {"file": str(file), "bytes": file.stat().st_size},

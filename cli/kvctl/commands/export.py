@@ -10,12 +10,13 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed
-from kvctl.arguments.parameters import BYTES, FILE
+from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.import_export.key_lines import render
+from kvctl.input_output import OUTPUT
 from kvctl.printing.output import print_note
 from kvctl.printing.progress import bar
-from kvctl.process.files import open_output
+from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ TOLD_KEYS = 1_000
     "--file",
     "-f",
     "file",
-    type=FILE,
+    type=OUTPUT,
     metavar="FILE",
     help="Output file, compressed if its name ends in .gz (default: stdout).",
 )
@@ -57,7 +58,7 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
         return client.kv.count(keys, consistency=consistency).count
 
     count = leased = 0
-    hidden = file is None and sys.stdout.isatty()
+    hidden = file in (None, STDOUT) and sys.stdout.isatty()
     with (
         connect(settings) as client,
         open_output(file) as out,

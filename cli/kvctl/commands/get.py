@@ -10,9 +10,10 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import from_typed, is_text, to_cell, to_text
-from kvctl.arguments.parameters import BYTES, FILE
+from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
+from kvctl.input_output import OUTPUT
 from kvctl.printing.output import Columns, Table, print_line, print_note, print_value, show
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
@@ -39,10 +40,11 @@ _METADATA: Columns[tuple[KeyValue, int]] = {
 )
 @click.option(
     "--to-file",
-    type=FILE,
+    type=OUTPUT,
     metavar="FILE",
     help="Write the raw value to this file instead of printing it.",
 )
+@click.option("--raw", is_flag=True, help="Write the exact bytes to stdout, without a newline.")
 @consistency_option
 @pass_settings
 def get(
@@ -51,20 +53,26 @@ def get(
     key: str,
     metadata: bool,
     to_file: Path | None,
+    raw: bool,
     consistency: Consistency,
 ) -> None:
     """Print the value of a key.
 
-    A value that is not UTF-8 is printed escaped; use --to-file or -o json for the exact bytes. Exits with
-    code 1 if the key does not exist.
+    A value that is not UTF-8 is printed escaped; use --raw, --to-file or -o json for the exact bytes. Exits
+    with code 1 if the key does not exist.
 
     \b
     kvctl get greeting
     kvctl get avatar --to-file avatar.png
+    kvctl get avatar --raw | sha256sum
     kvctl get greeting --consistency at-least --min-revision 42
     """
-    if to_file is not None and (metadata or settings.as_json):
-        raise click.UsageError("--to-file cannot be combined with --metadata or -o json")
+    if raw and to_file is not None:
+        raise click.UsageError("specify either --raw or --to-file, not both")
+    is_raw = raw or to_file is not None
+    if is_raw and (metadata or settings.as_json):
+        option = "--raw" if raw else "--to-file"
+        raise click.UsageError(f"{option} cannot be combined with --metadata or -o json")
     wanted = from_typed(key, hexadecimal=settings.hex)
     with connect(settings) as client:
         result = client.kv.get(wanted, consistency=consistency)
@@ -73,7 +81,7 @@ def get(
         exit_false(
             settings, f"{to_cell(wanted, hexadecimal=settings.hex)} does not exist", reason="NOT_FOUND"
         )
-    if to_file is not None:
+    if is_raw:
         with open_output(to_file, may_compress=False) as out:
             out.write(result.kv.value)
     elif metadata or settings.as_json:
@@ -86,8 +94,9 @@ def _print_value(value: bytes, settings: Settings) -> None:
     if settings.hex:
         print_line(value.hex())
     elif not is_text(value):
-        print_note("kvctl: the value is not UTF-8 text and was escaped; use --to-file FILE for the raw bytes")
+        print_note("kvctl: the value is not UTF-8 text and was escaped; use --raw or --to-file for its bytes")
         print_line(to_cell(value, hexadecimal=False))
+    elif sys.stdout.isatty():
+        print_value(to_text(value))  # a value must not control the terminal
     else:
-        # What goes into a pipe is not tampered with; what goes to a terminal must not control it.
-        print_value(to_text(value) if sys.stdout.isatty() else value.decode())
+        sys.stdout.buffer.write(value + b"\n")  # as text, Windows would change each LF to CRLF

@@ -12,7 +12,9 @@ import click
 from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import INPUT
 from kvctl.printing.output import Columns, show, show_each
+from kvctl.process.files import read_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 from kvraft.api.subjects import user_id_of
@@ -78,7 +80,7 @@ def list_(settings: Settings) -> None:
     "file",
     metavar="[JWKS_FILE]",
     required=False,
-    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    type=INPUT,
 )
 @click.option(
     "--audience",
@@ -182,7 +184,7 @@ def set_(
 
 
 def _read_keys(file: Path) -> str:
-    jwks = text_files.read_text(file)
+    jwks = text_files.decode(read_input(file), str(file))
     try:
         text_files.parse_json(jwks)
     except ValueError as error:

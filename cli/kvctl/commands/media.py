@@ -11,11 +11,13 @@ import click
 
 from kvctl.arguments.consistency import consistency_option
 from kvctl.arguments.encoding import to_cell
-from kvctl.arguments.parameters import FILE, FILE_OR_STDIN, POSITIVE, REVISION, Seconds
+from kvctl.arguments.parameters import POSITIVE, REVISION, Seconds
 from kvctl.cluster.connection import checked, connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import OUTPUT, UPLOAD
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.printing.progress import transfer_bar
+from kvctl.process.files import STDIN, STDOUT
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -57,7 +59,7 @@ def media() -> None:
 
 @media.command(cls=Command)
 @click.argument("user_id", metavar="USER")
-@click.argument("file", type=FILE_OR_STDIN)
+@click.argument("file", type=UPLOAD)
 @click.option(
     "--mime-type", default="", metavar="TYPE", help="MIME type (default: guessed from the file's extension)."
 )
@@ -94,8 +96,8 @@ def upload(settings: Settings, /, *, user_id: str, file: Path, **options: Any) -
 
 
 def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) -> Media:
-    """Uploads a file, or stdin for `-`, with a progress bar."""
-    source = io.BufferedReader(cast(io.RawIOBase, sys.stdin.buffer)) if file == Path("-") else file
+    """Uploads a file, or stdin, with a progress bar."""
+    source = io.BufferedReader(cast(io.RawIOBase, sys.stdin.buffer)) if file == STDIN else file
     if not isinstance(source, Path) and not source.peek(1):  # usually because its producer has failed
         raise click.UsageError("stdin is empty")
     with checked(), transfer_bar("uploading") as progress:
@@ -104,7 +106,7 @@ def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) ->
 
 @media.command(cls=Command)
 @click.argument("uri")
-@click.option("-f", "--file", type=FILE, metavar="FILE", help="Output file (default: stdout).")
+@click.option("-f", "--file", type=OUTPUT, metavar="FILE", help="Output file (default: stdout).")
 @_VIEWER
 @click.option(
     "--offset", type=REVISION, default=0, metavar="BYTES", help="Position of the first byte to read."
@@ -129,6 +131,8 @@ def download(
     """
     if file is None and sys.stdout.isatty():
         raise click.UsageError("stdout is a terminal: specify --file, or redirect the output")
+    if file == STDOUT:
+        file = None
     with connect(settings) as client, checked(), transfer_bar("downloading") as progress:
         result = client.media.download(
             uri, file or sys.stdout.buffer, length=length or 0, progress=progress, **options

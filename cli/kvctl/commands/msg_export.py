@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import FILE
 from kvctl.cluster.connection import connect
 from kvctl.import_export.message_lines import render
+from kvctl.input_output import OUTPUT
 from kvctl.printing.output import print_note
 from kvctl.printing.progress import bar
-from kvctl.process.files import open_output
+from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ _PULLED = 256
     "--file",
     "-f",
     "file",
-    type=FILE,
+    type=OUTPUT,
     help="Output file, compressed if its name ends in .gz (default: stdout).",
 )
 @pass_settings
@@ -48,7 +48,7 @@ def export(settings: Settings, *, user_id: str, device_id: str, file: Path | Non
     if device_id and not user_id:
         raise click.UsageError("--device needs USER")
     count = queues = 0
-    hidden = file is None and sys.stdout.isatty()
+    hidden = file in (None, STDOUT) and sys.stdout.isatty()
     with (
         connect(settings) as client,
         open_output(file) as out,

@@ -13,9 +13,10 @@ import click
 
 from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.options import actor_option
-from kvctl.arguments.parameters import BYTES, FILE_OR_STDIN, REVISION, TEXT, TTL, Seconds
+from kvctl.arguments.parameters import BYTES, REVISION, TEXT, TTL, Seconds
 from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
+from kvctl.input_output import UPLOAD, typed_value
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -75,7 +76,7 @@ _REVISION = click.option(
 @click.option(
     "--file",
     "-f",
-    type=FILE_OR_STDIN,
+    type=UPLOAD,
     metavar="FILE",
     help="Upload this file (- for stdin) and attach it. TEXT is then an optional caption.",
 )
@@ -265,7 +266,10 @@ def _payloads(settings: Settings, text: str | None, device_payloads: DevicePaylo
         raise click.UsageError("--device-payload names a device twice")
     if text is None and not by_device:
         return {"payload": sys.stdin.buffer.read()}
-    return {"payload": from_typed(text or "", hexadecimal=settings.hex), "device_payloads": by_device or None}
+    return {
+        "payload": typed_value(text or "", hexadecimal=settings.hex),
+        "device_payloads": by_device or None,
+    }
 
 
 def _show_sent(settings: Settings, sent: SendResult) -> None:

@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.arguments.parameters import FILE, FILE_THAT_EXISTS, TEXT
+from kvctl.arguments.parameters import TEXT
 from kvctl.arguments.units import Duration
 from kvctl.cluster.connection import connect
 from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
+from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, Table, show, show_each, to_document, warn
-from kvctl.process.files import open_output
+from kvctl.process.files import STDOUT, open_output, read_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
@@ -54,7 +55,7 @@ def shard() -> None:
 
 
 _file_option = click.option(
-    "-f", "--file", type=FILE, metavar="FILE", help="Also save the plan, for 'kvctl shard apply'."
+    "-f", "--file", type=OUTPUT, metavar="FILE", help="Also save the plan, for 'kvctl shard apply'."
 )
 
 
@@ -151,6 +152,8 @@ def _show_plan(
     if file is not None:
         with open_output(file, may_compress=False) as out:
             out.write(f"{to_document(asdict(planned))}\n".encode())
+    if file == STDOUT:
+        return
     before, after = Counter(planned.owners_before), Counter(planned.owners_after)
     cells = Table(
         {
@@ -179,7 +182,7 @@ def _region_column(shard_map: ShardMap) -> Columns[Cell]:
 
 
 @shard.command(cls=Command)
-@click.argument("file", type=FILE_THAT_EXISTS)
+@click.argument("file", type=INPUT)
 @safety_options
 @pass_settings
 def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bool) -> None:
@@ -193,7 +196,7 @@ def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bo
     kvctl shard apply plan.json
     """
     try:
-        planned = shard_plan.parse(text_files.decode(file.read_bytes(), str(file)))
+        planned = shard_plan.parse(text_files.decode(read_input(file), str(file)))
     except ValueError as error:
         raise click.UsageError(f"{file} is not a valid plan: {error}") from None
     with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:

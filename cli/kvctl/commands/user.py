@@ -11,13 +11,14 @@ from typing import IO, TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.parameters import FILE, POSITIVE
+from kvctl.arguments.parameters import POSITIVE
 from kvctl.arguments.units import end_options, time_text
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, objects_of, unreachable
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, confirm, refuse
 from kvctl.groups import CommandGroup
+from kvctl.input_output import OUTPUT
 from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
 from kvctl.process.files import open_output
@@ -135,7 +136,7 @@ def unsuspend(settings: Settings, *, user_id: str, note: str) -> None:
     "-f",
     "--file",
     metavar="FILE",
-    type=FILE,
+    type=OUTPUT,
     help="Output file, readable only by its owner (default: stdout).",
 )
 @_NOTE

@@ -139,7 +139,7 @@ class WindowsTree:
     def kill(self) -> None:
         if self._job:
             self._job.kill()
-        self._process.kill()
+        self._process.terminate()
 
     def release(self) -> None:
         if self._job:
@@ -148,5 +148,5 @@ class WindowsTree:
     def close(self) -> None:
         if self._job:
             self._job.close()
-        self._process.kill()
+        self._process.terminate()
         self._process.wait()

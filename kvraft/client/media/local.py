@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import io
-import os
 import tempfile
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
@@ -13,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Protocol, cast, runtime_checkable
 
-from kvraft.process.directories import absolute
+from kvraft.process import output_files
 
 _BLOCK_BYTES = 1 << 20
 
@@ -89,34 +88,11 @@ async def output_to(destination: str | Path | Writable) -> AsyncIterator[Writabl
     if not isinstance(destination, str | Path):
         yield destination
         return
-    path, unfinished = await asyncio.to_thread(_paths, Path(destination))
-    if unfinished is None:
-        with await asyncio.to_thread(path.open, "wb") as device:
-            yield device
+    path = Path(destination)
+    if await asyncio.to_thread(output_files.is_stream, path):
+        with await asyncio.to_thread(output_files.open_stream, path) as stream:
+            yield stream
         return
-    try:
-        with _create(unfinished, path) as file:
-            yield file
-            file.flush()
-            await asyncio.to_thread(os.fsync, file.fileno())
-        unfinished.replace(path)
-    finally:
-        unfinished.unlink(missing_ok=True)
-
-
-def _paths(destination: Path) -> tuple[Path, Path | None]:
-    """Returns the final path and the temporary one; None for a pipe or device, which is written directly."""
-    if destination.exists() and not destination.is_file():
-        return destination, None
-    path = absolute(destination).resolve()  # replace a link's target, not the link
-    return path, path.with_name(f".kvraft-{os.urandom(8).hex()}.part")
-
-
-def _create(unfinished: Path, path: Path) -> IO[bytes]:
-    """Creates the temporary file, with no more permissions than the file that it replaces."""
-    mode = path.stat().st_mode & 0o666 if path.exists() else 0o666
-    try:
-        return open(unfinished, "xb", opener=lambda name, flags: os.open(name, flags, mode))
-    except OSError as error:
-        error.filename = str(path)
-        raise
+    with output_files.replacing(path) as file:
+        yield file
+        await asyncio.to_thread(output_files.sync, file)

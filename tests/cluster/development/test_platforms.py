@@ -23,11 +23,9 @@ SIMULATION = str(Path(__file__).parents[1] / "programs" / "platforms")
 
 def on_windows(*arguments, exit_code=0, **variables):
     environment = {**os.environ, **variables, "PYTHONPATH": SIMULATION, "SIMULATED_PLATFORM": "windows"}
-    ran = subprocess.run(
-        [sys.executable, *arguments], env=environment, capture_output=True, text=True, check=False
-    )
+    ran = subprocess.run([sys.executable, *arguments], env=environment, capture_output=True, check=False)
     assert ran.returncode == exit_code, ran.stderr
-    return ran.stdout + ran.stderr
+    return (ran.stdout + ran.stderr).decode()
 
 
 def test_windows_imports_every_client_module_and_explains_that_it_cannot_serve():
@@ -43,5 +41,9 @@ def test_kvctl_on_windows_uses_a_secured_cluster_on_macos(tmp_path, monkeypatch)
         assert "hello" in on_windows("-m", "kvctl", "get", "chat/greeting", **variables)
         variables["KVRAFT_TOKEN_FILE"] = str(tmp_path / "auth" / "admin.token")
         assert "held" in on_windows("-m", "kvctl", "lock", "name", "--", "echo", "held", **variables)
+        (tmp_path / "backup").write_text("an earlier one")
         on_windows("-m", "kvctl", "backup", "create", str(tmp_path / "backup"), **variables)
+        on_windows("-m", "kvctl", "backup", "create", os.devnull, **variables)
+        on_windows("-m", "kvctl", "put", "typed", "pa$PATH\n~", **variables)
+        assert on_windows("-m", "kvctl", "get", "typed", **variables) == "pa$PATH\n~\n"
     assert "Traceback" not in (tmp_path / "node1.log").read_text()

@@ -119,6 +119,7 @@ is gone."""
 _NEVER_FULL = '    raise AssertionError("the disk never becomes full")'
 REPLACED: dict[str, str] = {
     'values["workers"]\n': 'values["workers"], values["check"]\n',
+    '"kvctl.process.files.os.fsync"': '"os.fsync"',
     '"make install" in ran.stderr': '"make quickstart" in ran.stderr',
     # A larger sample, with a lower rate: two chance events in 40 clients failed the test.
     "range(20):\n    asyncio.run(leave_a_stream": "range(200):\n    asyncio.run(leave_a_stream",

@@ -4,11 +4,13 @@ Python imports this module at start-up when its directory is on PYTHONPATH, so c
 """
 
 import asyncio
+import errno
 import os
 import signal
 import socket
 import sys
 import time
+import types
 
 LINUX_ONLY = {
     os: "O_DIRECT O_TMPFILE O_NOATIME fdatasync posix_fallocate posix_fadvise pipe2 sched_getaffinity",
@@ -38,14 +40,35 @@ def _not_implemented(*_):
     raise NotImplementedError
 
 
+def _imitate_windows_files():
+    import fcntl
+
+    fsync, rename = os.fsync, os.rename
+
+    def fsync_only_if_writable(descriptor):
+        if fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE == os.O_RDONLY:
+            raise OSError(errno.EBADF, "Bad file descriptor")
+        fsync(descriptor)
+
+    def rename_without_replacing(source, destination):
+        if os.path.lexists(destination):
+            raise FileExistsError(errno.EEXIST, "File exists", destination)
+        rename(source, destination)
+
+    os.fsync, os.rename = fsync_only_if_writable, rename_without_replacing
+    sys.stdout.reconfigure(newline="\r\n")
+
+
 _remove(LINUX_ONLY)
 os.process_cpu_count = os.cpu_count  # as Python 3.13 defines it without `sched_getaffinity`
 sys.addaudithook(_hide_proc)
 _exists = os.path.exists
 os.path.exists = lambda path: not str(path).startswith("/proc/") and _exists(path)
 if os.environ["SIMULATED_PLATFORM"] == "windows":
-    import click._termui_impl  # noqa: F401 - chooses its imports by sys.platform, which is not simulated
+    import click._termui_impl
 
+    click.core.os = types.SimpleNamespace(**{**vars(os), "name": "nt"})  # it then expands arguments
+    _imitate_windows_files()
     _remove(POSIX_ONLY)
     sys.modules.update(dict.fromkeys(("fcntl", "resource", "termios", "pwd", "grp", "uvloop")))
     asyncio.SelectorEventLoop.add_signal_handler = _not_implemented
