@@ -21,7 +21,7 @@ class ExitCode(IntEnum):
     INTERNAL = 6
     """A node failed in a way it should not, or does not answer like a kvraft node."""
     COMMAND_FAILED = 7
-    """A command that `watch --exec` ran failed."""
+    """A command that `--exec` or `rolling-restart` ran failed."""
     LEASE_LOST = 8
     """The lock or the leadership that was held was lost."""
     DENIED = 9

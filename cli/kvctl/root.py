@@ -156,7 +156,7 @@ def kvctl() -> None:
       4    outcome unknown; the write may have been applied, so read before retrying
       5    limit exceeded (overload, disk space, size); the write was not applied
       6    internal error in a node or in kvctl
-      7    the command run by watch --exec or rolling-restart failed
+      7    the command run by --exec or rolling-restart failed
       8    lock or leadership lost
       9    permission denied; the write was not applied
       10   the backup is valid but partial: it lacks some cells

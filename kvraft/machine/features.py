@@ -165,3 +165,5 @@ DELETION_RECORDS = 8
 COMPARED_IMPORTS = 8
 """An import compares known messages and groups with the stored ones, and can update them and avoid eviction.
 A deleted message no longer ends it."""
+COUNTED_FAILURES = 8
+"""A negative acknowledgement can count against a message that is not the first in its queue."""

@@ -604,14 +604,16 @@ class ReceiveCommand(_message.Message):
     def __init__(self, attach: _Optional[_Union[ReceiveCommand.Attach, _Mapping]] = ..., acknowledge: _Optional[_Union[ReceiveCommand.Acknowledge, _Mapping]] = ..., detach: _Optional[_Union[ReceiveCommand.Detach, _Mapping]] = ...) -> None: ...
 
 class Nack(_message.Message):
-    __slots__ = ("seq", "delay", "reason")
+    __slots__ = ("seq", "delay", "reason", "always_count")
     SEQ_FIELD_NUMBER: _ClassVar[int]
     DELAY_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
+    ALWAYS_COUNT_FIELD_NUMBER: _ClassVar[int]
     seq: int
     delay: _duration_pb2.Duration
     reason: str
-    def __init__(self, seq: _Optional[int] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ...) -> None: ...
+    always_count: bool
+    def __init__(self, seq: _Optional[int] = ..., delay: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., reason: _Optional[str] = ..., always_count: _Optional[bool] = ...) -> None: ...
 
 class ReceiveMessagesResponse(_message.Message):
     __slots__ = ("events",)

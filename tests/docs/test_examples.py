@@ -83,6 +83,7 @@ NOT_RUN = {
 }
 ANSWERS_NO = {
     "kvctl cas counter --expect 17 4": "the counter is at another revision",
+    "date | kvctl cas session/7 --expect 21 --keep-lease": "there is no such key",
     "kvctl cas lock --expect 18 --delete": "at another revision",
     "kvctl contact sync alice --since 17": "this is before the first contact",
     "kvctl user erasure 42": "there is no such erasure",
@@ -115,7 +116,7 @@ def test_every_command_has_an_example() -> None:
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """What the examples find where they run: files, and commands of the reader's own."""
     monkeypatch.chdir(tmp_path)
-    for name in ("report", "reload", "deploy"):
+    for name in ("report", "reload", "deploy", "handle"):
         (tmp_path / name).write_text("#!/bin/sh\n")
         (tmp_path / name).chmod(0o755)
     message = json.dumps({"id": "m1", "from": "alice", "to": "bob", "text": "hello"}).encode()

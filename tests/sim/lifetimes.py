@@ -359,10 +359,21 @@ class Story:
         pulled = await self._client.read(
             message_pb2.PullMessagesRequest(max_messages=count, silent_messages=True, **device)
         )
-        seqs = [each.seq if action == "seqs" else {"seq": each.seq} for each in pulled.deliveries]
-        if seqs:
-            response = await self._write(message_pb2.AcknowledgeMessagesRequest(**device, **{action: seqs}))
-            self.happened["dead letter"] += response.dead
+        seqs = [each.seq for each in pulled.deliveries]
+        if seqs and action == "seqs":
+            await self._write(message_pb2.AcknowledgeMessagesRequest(**device, seqs=seqs))
+        elif seqs:
+            await self._reject(device, seqs, always_count=count > 2)
+
+    async def _reject(self, device: dict[str, str], seqs: list[int], *, always_count: bool) -> None:
+        """One failure makes a dead letter here. With `always_count`, the oldest message need not go first."""
+        nacks = [{"seq": seq, "always_count": always_count} for seq in sorted(seqs, reverse=always_count)]
+        response = await self._write(message_pb2.AcknowledgeMessagesRequest(**device, nacks=nacks))
+        self.happened["dead letter"] += response.dead
+        if always_count and response.dead < len(seqs):  # some may have expired or been deleted
+            pulled = await self._client.read(message_pb2.PullMessagesRequest(silent_messages=True, **device))
+            if left := set(seqs) & {each.seq for each in pulled.deliveries}:
+                raise Violation(f"{device} still has the rejected messages {left}")
 
     async def _toggle_member(self) -> None:
         user_id = self._chance.choice(USERS[1:])

@@ -27,6 +27,7 @@ MUTANTS = {
     "a deletion skips former members": (departures, "_covers", lambda *_: False),
     "edit events ignore the TTL": (deduplication.Record, "lifetime", deduplication.Lifetime()),
     "dead letters do not expire": (dead_letters, "expire", lambda *_: 0),
+    "only the oldest message counts failures": (dead_letters, "counts_later", lambda *_: False),
     "edits ignore blocks": (blocks, "rejects", lambda *_: False),
     "former members see later edits": (versions, "as_seen", lambda _state, _view, entry: entry),
     "a deletion leaves the file": (media_grants, "withdraw", lambda *_: None),

@@ -7,4 +7,5 @@ log_comparison   compares the nodes' logs and states
 audit_log        reads and exports the audit log
 recommendations  the recommended settings that a deployment lacks
 restore_points   the contents of a backup directory
+worker           runs a command for each message of a queue
 """

@@ -18,18 +18,18 @@ from kvctl.commands.msg_dead import dead
 from kvctl.commands.msg_export import export
 from kvctl.commands.msg_import import import_
 from kvctl.commands.msg_lookup import lookup
+from kvctl.commands.msg_receive import receive
 from kvctl.commands.msg_send import delete, edit, send
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.groups import CommandGroup
-from kvctl.printing.messages import line
+from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import Columns, print_note, show, show_each
-from kvctl.process import signals
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency, Delivery, Queue
+    from kvraft.client import Consistency, Queue
 
 _QUEUES: Columns[Queue] = {
     "USER": lambda each: each.user_id,
@@ -82,46 +82,7 @@ def msg() -> None:
 msg.add_command(send)
 msg.add_command(edit)
 msg.add_command(delete)
-
-
-@msg.command(cls=Command)
-@device_arguments
-@click.option("--follow", "-f", is_flag=True, help="Keep receiving new messages until Ctrl-C.")
-@click.option(
-    "--window",
-    type=click.IntRange(1, 256),
-    default=100,
-    show_default=True,
-    metavar="MESSAGES",
-    help="Maximum number of unacknowledged messages in flight.",
-)
-@pass_settings
-def receive(settings: Settings, *, user_id: str, device_id: str, follow: bool, window: int) -> None:
-    """Print and acknowledge a device's messages.
-
-    Acknowledged messages are deleted from the queue. Without --follow, exits when the queue is drained. Opens
-    a session for the device, replacing any existing one, and exits with code 1 if the device then connects
-    elsewhere.
-
-    \b
-    kvctl msg receive bob phone
-    kvctl msg receive bob phone -o json | jq -r .payload
-    kvctl msg receive bob tablet --follow
-    """
-    with connect(settings, register=True) as client:
-        try:
-            receiver = client.messages.receive(
-                user_id, device_id, window_messages=window, until_empty=not follow, silent_messages=True
-            )
-        except ValueError as error:
-            raise click.UsageError(f"{error}.") from None
-        with receiver:
-            # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
-            messages = iter(receiver)
-            for message in messages:
-                with signals.postponed():  # a printed message must not be printed again by the next run
-                    _show(settings, message.delivery)
-                    message.ack_soon()
+msg.add_command(receive)
 
 
 @msg.command(cls=Command)
@@ -165,7 +126,7 @@ def pull(
             silent_messages=True,
         )
     for delivery in pulled.deliveries:
-        _show(settings, delivery, numbered=True)
+        show_delivery(settings, delivery, numbered=True)
     if pulled.more and not settings.as_json:
         print_note(f"more messages are queued; continue with --after {pulled.deliveries[-1].seq}")
 
@@ -217,14 +178,27 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
+@click.option(
+    "--always-count",
+    is_flag=True,
+    help="Count the failure even if older messages are queued. Needs feature level 8.",
+)
 @_EPOCH
 @pass_settings
 def nack(
-    settings: Settings, *, user_id: str, device_id: str, seqs: tuple[int, ...], reason: str, epoch: int
+    settings: Settings,
+    *,
+    user_id: str,
+    device_id: str,
+    seqs: tuple[int, ...],
+    reason: str,
+    always_count: bool,
+    epoch: int,
 ) -> None:
     """Report that messages could not be processed.
 
-    The messages stay queued. The oldest message in a queue becomes a dead letter on its 20th failure.
+    The messages stay queued. A message becomes a dead letter on its 20th failure, but by default only
+    failures of the oldest message in a queue count.
 
     \b
     kvctl msg nack bob phone 3 --reason "cannot be decrypted"
@@ -232,7 +206,7 @@ def nack(
     """
     with connect(settings) as client, _needing_epoch(epoch):
         done = client.messages.acknowledge(
-            user_id, device_id, nacks=[(seq, reason) for seq in seqs], epoch=epoch
+            user_id, device_id, nacks=[(seq, reason) for seq in seqs], always_count=always_count, epoch=epoch
         )
     answer = {"header": done.header, "dead": done.dead, "ack_floor": done.ack_floor}
     show(settings, answer, f"reported {len(seqs)} as failed; {done.dead} became dead letters")
@@ -292,8 +266,3 @@ msg.add_command(lookup)
 msg.add_command(dead)
 msg.add_command(import_)
 msg.add_command(export)
-
-
-def _show(settings: Settings, delivery: Delivery, *, numbered: bool = False) -> None:
-    text = line(delivery.accept_time, delivery.message, hexadecimal=settings.hex)
-    show(settings, delivery, f"{delivery.seq:>6}  {text}" if numbered else text)

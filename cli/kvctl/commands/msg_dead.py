@@ -23,8 +23,7 @@ if TYPE_CHECKING:
 def dead() -> None:
     """List, redrive and delete dead letters.
 
-    The oldest message in a queue becomes a dead letter on its 20th failure, so that it does not block later
-    messages.
+    A message becomes a dead letter on its 20th counted failure, so that it does not block later messages.
 
     \b
     kvctl msg dead list bob phone

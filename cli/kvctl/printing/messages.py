@@ -7,9 +7,17 @@ from typing import TYPE_CHECKING
 
 from kvctl.arguments.conversations import settings_text
 from kvctl.arguments.encoding import to_cell
+from kvctl.printing.output import show
 
 if TYPE_CHECKING:
-    from kvraft.client import Message, MessageEvent
+    from kvctl.settings import Settings
+    from kvraft.client import Delivery, Message, MessageEvent
+
+
+def show_delivery(settings: Settings, delivery: Delivery, *, numbered: bool = False) -> None:
+    """Prints a queued message, with its sequence number if `numbered`."""
+    text = line(delivery.accept_time, delivery.message, hexadecimal=settings.hex)
+    show(settings, delivery, f"{delivery.seq:>6}  {text}" if numbered else text)
 
 
 def line(accept_time: datetime, message: Message, *, hexadecimal: bool) -> str:

@@ -371,18 +371,22 @@ class Messages:
         through_seq: int = 0,
         seqs: Sequence[int] = (),
         nacks: Sequence[tuple[int, str]] = (),
+        always_count: bool = False,
         epoch: int = 0,
     ) -> AcknowledgeResult:
         """Acknowledges all messages up to a sequence number, and at most 1,000 individual ones. `nacks` lists
-        rejected messages with their reasons. Raises Aborted (SESSION_SUPERSEDED) unless `epoch` is that of
-        the device's session, or 0 for a device without one."""
+        rejected messages with their reasons, and `always_count` is as in `ReceivedMessage.nack`. Raises
+        Aborted (SESSION_SUPERSEDED) unless `epoch` is that of the device's session, or 0 for a device without
+        one."""
         request = message_pb2.AcknowledgeMessagesRequest(
             user_id=user_id,
             device_id=device_id,
             epoch=epoch,
             through_seq=through_seq,
             seqs=seqs,
-            nacks=[message_pb2.Nack(seq=seq, reason=reason) for seq, reason in nacks],
+            nacks=[
+                message_pb2.Nack(seq=seq, reason=reason, always_count=always_count) for seq, reason in nacks
+            ],
         )
         header, response = await write(self._pipeline, "acknowledge_messages", request)
         return AcknowledgeResult(header, response.acknowledged, response.ack_floor, response.dead)

@@ -97,13 +97,14 @@ class ReceivedMessage:
         acknowledgements as long as a node responds."""
         self._reception.acknowledge_soon(self.seq)
 
-    def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
+    def nack(self, delay_s: float = 0.0, reason: str = "", *, always_count: bool = False) -> None:
         """Rejects the message, which is redelivered immediately or after `delay_s` (at most 1 hour).
 
         After 20 failures, the oldest message in the queue becomes a dead letter with the last `reason` (at
-        most 256 bytes). Raises ValueError or TypeError.
+        most 256 bytes). With `always_count` (feature level 8), the failures of a later message count too.
+        Raises ValueError or TypeError.
         """
-        self._reception.refuse(self.seq, delay_s, reason)
+        self._reception.refuse(self.seq, delay_s, reason, always_count)
 
     def __repr__(self) -> str:
         return f"<ReceivedMessage {self.seq} from {self.message.sender_id!r}>"
@@ -225,9 +226,9 @@ class Receiver:
         """As `ReceivedMessage.ack_soon`, by sequence number. Returns the pending confirmation, if any."""
         return self._reception.acknowledge_soon(seq)
 
-    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+    def refuse(self, seq: int, delay_s: float, reason: str, *, always_count: bool = False) -> None:
         """As `ReceivedMessage.nack`, by sequence number."""
-        self._reception.refuse(seq, delay_s, reason)
+        self._reception.refuse(seq, delay_s, reason, always_count)
 
 
 class Reception:
@@ -344,12 +345,12 @@ class Reception:
             self._stream.schedule_send(self._attachment_id)
         return acks.confirming.get(seq)
 
-    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+    def refuse(self, seq: int, delay_s: float, reason: str, always_count: bool = False) -> None:
         check_number("delay_s", delay_s, 0, NACK_DELAY_S_MAX)
         check_text("reason", reason, NACK_REASON_BYTES_MAX)
         if seq in self._acks.handed:
             del self._acks.handed[seq]
-            nack = message_pb2.Nack(seq=seq, reason=reason)
+            nack = message_pb2.Nack(seq=seq, reason=reason, always_count=always_count)
             nack.delay.FromMilliseconds(round(delay_s * 1000))
             self._acks.refused[seq] = nack
             self._stream.schedule_send(self._attachment_id)

@@ -58,12 +58,12 @@ class SyncReceivedMessage:
         """Acknowledges the message without waiting."""
         self._thread.call(self._message.ack_soon)
 
-    def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
-        """Rejects the message, which is redelivered immediately or after `delay_s`. Raises ValueError or
-        TypeError."""
+    def nack(self, delay_s: float = 0.0, reason: str = "", *, always_count: bool = False) -> None:
+        """Rejects the message, which is redelivered immediately or after `delay_s`. See
+        `ReceivedMessage.nack`. Raises ValueError or TypeError."""
 
         async def nack() -> None:
-            self._message.nack(delay_s, reason)
+            self._message.nack(delay_s, reason, always_count=always_count)
 
         self._thread.run(nack)
 
@@ -91,11 +91,11 @@ class SyncReceiver(Closing):
         """As `SyncReceivedMessage.ack_soon`, by sequence number."""
         self._thread.call(lambda: self._receiver.acknowledge_soon(seq))
 
-    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
+    def refuse(self, seq: int, delay_s: float, reason: str, *, always_count: bool = False) -> None:
         """As `SyncReceivedMessage.nack`, by sequence number."""
 
         async def refuse() -> None:
-            self._receiver.refuse(seq, delay_s, reason)
+            self._receiver.refuse(seq, delay_s, reason, always_count=always_count)
 
         self._thread.run(refuse)
 

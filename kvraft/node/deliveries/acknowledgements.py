@@ -61,7 +61,7 @@ class Acknowledged:
         if self.seqs or self.refusals:
             rest = message_pb2.AcknowledgeMessagesRequest(seqs=list(self.seqs))
             for refusal in self.refusals.values():
-                rest.nacks.add(seq=refusal.seq, reason=refusal.reason)
+                rest.nacks.add(seq=refusal.seq, reason=refusal.reason, always_count=refusal.always_count)
             writer.fields(rest.SerializeToString())
         writer.end(start)
 

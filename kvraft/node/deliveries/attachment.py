@@ -50,6 +50,7 @@ class Nack:
     seq: int
     delay_ms: int
     reason: str
+    always_count: bool = False
 
 
 class InFlight:

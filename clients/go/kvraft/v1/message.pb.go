@@ -3192,7 +3192,10 @@ type Nack struct {
 	// change cancels the delay.
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// Failure description stored with the dead letter, at most 256 bytes.
-	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Counts this failure even if older messages are queued, so that the message becomes a dead letter
+	// on its own 20th failure. By default, only failures of the oldest queued message count.
+	AlwaysCount   bool `protobuf:"varint,4,opt,name=always_count,json=alwaysCount,proto3" json:"always_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3246,6 +3249,13 @@ func (x *Nack) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *Nack) GetAlwaysCount() bool {
+	if x != nil {
+		return x.AlwaysCount
+	}
+	return false
 }
 
 // Response from ReceiveMessages.
@@ -3812,8 +3822,8 @@ type AcknowledgeMessagesRequest struct {
 	ThroughSeq uint64 `protobuf:"varint,4,opt,name=through_seq,json=throughSeq,proto3" json:"through_seq,omitempty"`
 	// Up to 1,000 additional sequence numbers to acknowledge individually.
 	Seqs []uint64 `protobuf:"varint,5,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
-	// Up to 1,000 messages that could not be processed. Failures count only against the oldest queued
-	// message, which becomes a dead letter on its 20th failure. This RPC ignores `delay`.
+	// Up to 1,000 messages that could not be processed. A message becomes a dead letter on its 20th
+	// counted failure (see `Nack.always_count`). This RPC ignores `delay`.
 	Nacks []*Nack `protobuf:"bytes,6,rep,name=nacks,proto3" json:"nacks,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -10104,11 +10114,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06Detach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1a\n" +
 	"\bgraceful\x18\x02 \x01(\bR\bgracefulB\t\n" +
-	"\acommand\"a\n" +
+	"\acommand\"\x8a\x01\n" +
 	"\x04Nack\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"J\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12'\n" +
+	"\falways_count\x18\x04 \x01(\bB\x04л\x18\bR\valwaysCount\"J\n" +
 	"\x17ReceiveMessagesResponse\x12/\n" +
 	"\x06events\x18\x01 \x03(\v2\x17.kvraft.v1.ReceiveEventR\x06events\"\xaa\a\n" +
 	"\fReceiveEvent\x12#\n" +

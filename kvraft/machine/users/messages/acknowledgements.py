@@ -162,13 +162,16 @@ class _Acknowledging:
         queue = self._queue
         for seq in seqs:
             self.one(seq)
-        # Only a failure of the first remaining message counts, so that must be known first.
+        # A failure of the first remaining message always counts, so that must be known first.
         queue.settle()
         failures = dead = 0
         for nack in nacks:
             if dead_letters.is_first(queue, nack.seq):
                 failures += 1
                 dead += dead_letters.count_failure(self._space, queue, nack.reason)
+            elif dead_letters.counts_later(self._space, queue, nack):
+                failures += 1
+                dead += dead_letters.count_later_failure(self._space, queue, nack.seq, nack.reason)
         if self.count or failures:
             if self._is_pull:
                 queue.note_pull()

@@ -1,8 +1,11 @@
 """Dead letters: a message whose delivery fails repeatedly is set aside, so that later ones are delivered.
 
-Only failures of the first message count. A device that crashes fails all its in-flight messages, and the one
-that caused the crash eventually becomes the first. Under the standard policy, a dead letter expires when the
-message would have, and a redrive does not extend that time.
+By default, only failures of the first message count. A device that crashes fails all its in-flight messages,
+and the one that caused the crash eventually becomes the first. The queue's row has that count. With
+`Nack.always_count`, a later message keeps a count in its own row until it becomes the first.
+
+Under the standard policy, a dead letter expires when the message would have, and a redrive does not extend
+that time.
 """
 
 from __future__ import annotations
@@ -43,7 +46,28 @@ def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
     row.attempts += 1
     if row.attempts < ATTEMPTS_MAX:
         return False
-    _dead_letter(space, queue, seq, reason)
+    _dead_letter(space, queue, seq, reason, row.attempts)
+    return True
+
+
+def counts_later(space: UserSpace, queue: OpenQueue, nack: message_pb2.Nack) -> bool:
+    """Returns whether a failure counts against a message that is not the first."""
+    if not nack.always_count or space.level < features.COUNTED_FAILURES:
+        return False
+    return space.get(keys.entry_key(queue.key, nack.seq)) is not None
+
+
+def count_later_failure(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> bool:
+    """Like `count_failure`, for a queued message that is not the first."""
+    row_key = keys.entry_key(queue.key, seq)
+    encoded = space.get(row_key)
+    assert encoded is not None
+    entry = EntryRow.decode(encoded)
+    entry.failures += 1
+    if entry.failures < ATTEMPTS_MAX:
+        space.put(row_key, entry.encode(), encoded)
+        return False
+    _dead_letter(space, queue, seq, reason, entry.failures)
     return True
 
 
@@ -60,12 +84,12 @@ def fail_delivery(
     return user_data_pb2.FailDeliveryResponse(dead=dead)
 
 
-def _dead_letter(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> None:
+def _dead_letter(space: UserSpace, queue: OpenQueue, seq: int, reason: str, attempts: int) -> None:
     """Moves a message to the dead letters. It keeps its reference to a shared body, for a redrive."""
     encoded = space.get(keys.entry_key(queue.key, seq))
-    assert encoded is not None, f"message {seq} should be the first, but is missing"
+    assert encoded is not None, f"message {seq} should be queued, but is missing"
     entry = queue.take(seq, encoded)
-    entry.reason, entry.attempts, entry.dead_ms = reason, queue.row.attempts, space.clock_ms
+    entry.reason, entry.attempts, entry.failures, entry.dead_ms = reason, attempts, 0, space.clock_ms
     row = queue.row
     row.dead += 1
     if row.dead_letters == KEPT_MAX:

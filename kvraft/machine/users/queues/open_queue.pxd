@@ -6,7 +6,7 @@ from kvraft.machine.plain cimport Outgoing, Times
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.queues cimport bodies, collapse_keys, queues
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, with_locator
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, with_locator
 
 cdef int64_t _DEFAULT_TTL_MS
 

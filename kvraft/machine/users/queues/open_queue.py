@@ -28,7 +28,13 @@ from kvraft.machine.users.queues import (
     queues,
     sequences,
 )
-from kvraft.machine.users.queues.queue_rows import EntryRow, decode_entry, decode_queue, with_locator
+from kvraft.machine.users.queues.queue_rows import (
+    EntryRow,
+    decode_entry,
+    decode_queue,
+    failures_of,
+    with_locator,
+)
 from kvraft.v1.admin_pb2 import MessageOutcome
 from kvraft.v1.message_pb2 import Message
 
@@ -349,7 +355,7 @@ class OpenQueue:
         self.row.ack_floor = max(self.row.ack_floor, seq)
 
     def settle(self) -> None:
-        """Moves `ack_floor` to just before the first message, and resets `attempts` if that has changed."""
+        """Moves `ack_floor` to just before the first message, and makes `attempts` that message's."""
         row = self.row
         if not self._removed:
             return
@@ -358,6 +364,8 @@ class OpenQueue:
             found = queues.first_from(self._space.state, self.key, row.ack_floor + 1, row.next_seq)
             assert found is not None, f"{row.live} messages are counted, but none exists"
             row.ack_floor = found[0] - 1
+            if row.suspect_seq != found[0] and (failures := failures_of(found[1])):
+                row.suspect_seq, row.attempts = found[0], failures
         else:
             row.ack_floor = row.next_seq - 1
         if row.suspect_seq and (not row.live or row.suspect_seq != row.ack_floor + 1):

@@ -5,6 +5,7 @@ from kvraft.api cimport binary
 from kvraft.api.binary cimport Layout
 
 cdef Layout _QUEUE, _ENTRY_HEAD
+cdef int64_t _ATTEMPTS_AT, _QUEUED
 
 @cython.final
 @cython.freelist(8)
@@ -39,11 +40,14 @@ cdef class EntryRow:
     cdef public bint was_scheduled, is_expendable
     cdef public uint64_t locator
     cdef public bint is_redundant
+    cdef public int64_t failures
 
     @cython.locals(head=_EntryHead, owner=bytes, key=bytes, reason=bytes)
     cpdef bytes encode(self)
 
 @cython.locals(head=_EntryHead, entry=EntryRow)
 cpdef EntryRow decode_entry(bytes row)
+@cython.locals(attempts=int64_t)
+cpdef int64_t failures_of(bytes row) except -1
 @cython.locals(head=_EntryHead)
 cpdef bytes with_locator(bytes row, uint64_t locator)

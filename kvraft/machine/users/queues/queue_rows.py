@@ -6,6 +6,7 @@ and an acknowledged message need not be parsed.
 
 from __future__ import annotations
 
+import struct
 from dataclasses import dataclass
 
 from kvraft.api import binary
@@ -102,14 +103,17 @@ class _EntryHead:
     is a multiple of 8, and `is_redundant` in bit 7."""
     body_id: int
     dead_ms_or_locator: int
-    """The locator if `attempts` is 0."""
+    """The locator, unless it is a dead letter."""
     attempts: int
+    """A dead letter's `attempts`, or `_QUEUED` plus the `failures` of a queued message that has some."""
     owner_bytes: int
     key_bytes: int
     reason_bytes: int
 
 
 _ENTRY_HEAD = Layout(_EntryHead, "<IQQQ?BQQBBBH")
+_ATTEMPTS_AT = struct.calcsize("<IQQQ?BQQ")
+_QUEUED = 128
 
 
 @dataclass
@@ -150,6 +154,8 @@ class EntryRow:
     """How a search finds it (`locators`). 0 for a dead letter."""
     is_redundant: bool = False
     """Whether a device that synchronizes can do without it (`absence`). False below feature level 6."""
+    failures: int = 0
+    """Its counted failures from before it was the oldest message. `QueueRow.attempts` then continues them."""
 
     @staticmethod
     def decode(row: bytes) -> EntryRow:
@@ -167,7 +173,8 @@ class EntryRow:
             self.revision,
             self.request_receipt,
         )
-        head.accept_ms, head.expire_ms, head.attempts = self.accept_ms, self.expire_ms, self.attempts
+        head.accept_ms, head.expire_ms = self.accept_ms, self.expire_ms
+        head.attempts = _QUEUED + self.failures if self.failures else self.attempts
         head.flags = self.own_expiry + 2 * self.was_scheduled + 4 * self.is_expendable + len(self.sources)
         head.flags += 128 * self.is_redundant
         head.body_id, head.dead_ms_or_locator = self.body_id, self.dead_ms if self.attempts else self.locator
@@ -184,12 +191,14 @@ def decode_entry(row: bytes) -> EntryRow:
         head.revision,
         head.request_receipt,
     )
-    entry.accept_ms, entry.expire_ms, entry.attempts = head.accept_ms, head.expire_ms, head.attempts
+    entry.accept_ms, entry.expire_ms = head.accept_ms, head.expire_ms
+    entry.attempts = 0 if head.attempts > _QUEUED else head.attempts
+    entry.failures = head.attempts - _QUEUED if head.attempts > _QUEUED else 0
     entry.own_expiry, entry.was_scheduled = head.flags & 1 == 1, head.flags & 2 == 2
     entry.is_expendable, entry.body_id = head.flags & 4 == 4, head.body_id
     entry.is_redundant = head.flags & 128 == 128
-    entry.dead_ms = head.dead_ms_or_locator if head.attempts else 0
-    entry.locator = 0 if head.attempts else head.dead_ms_or_locator
+    entry.dead_ms = head.dead_ms_or_locator if entry.attempts else 0
+    entry.locator = 0 if entry.attempts else head.dead_ms_or_locator
     key_at = _ENTRY_HEAD.size + head.owner_bytes
     reason_at = key_at + head.key_bytes
     sources_at = reason_at + head.reason_bytes
@@ -200,6 +209,12 @@ def decode_entry(row: bytes) -> EntryRow:
     entry.sources = row[sources_at:message_at] if message_at > sources_at else b""
     entry.message = row[message_at:]
     return entry
+
+
+def failures_of(row: bytes) -> int:
+    """Returns an entry's `failures` without decoding it."""
+    attempts = row[_ATTEMPTS_AT]
+    return attempts - _QUEUED if attempts > _QUEUED else 0
 
 
 def with_locator(row: bytes, locator: int) -> bytes:

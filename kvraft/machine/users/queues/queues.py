@@ -127,7 +127,7 @@ def delivery(row: QueueRow, queued: QueuedMessage) -> message_pb2.Delivery:
 def encoded_delivery(row: QueueRow, seq: int, entry: EntryRow, message: bytes, redelivered: bool) -> bytes:
     """Returns an encoded `Delivery` without parsing `message`, the entry's `encoded_message`. It is marked as
     redelivered if `redelivered` is set or an earlier attempt failed."""
-    failures = row.attempts if seq == row.suspect_seq else 0
+    failures = row.attempts if seq == row.suspect_seq else entry.failures
     writer = Writer()
     writer.integer(fields.Delivery_seq, seq)
     writer.data(fields.Delivery_message, message)

@@ -235,7 +235,7 @@ class Lookup:
                 elif entry.expire_ms <= self._clock_ms:
                     yield _Evidence(*accepted, outcomes.of_expiry(entry, message), entry.expire_ms, seq)
                 else:
-                    attempts = queue.attempts if seq == queue.suspect_seq else 0
+                    attempts = queue.attempts if seq == queue.suspect_seq else entry.failures
                     yield _Evidence(*accepted, outcomes.QUEUED, 0, seq, attempts)
 
     def _describe(

@@ -16,8 +16,6 @@ from kvraft.api.limits import (
     DEVICES_MAX,
     FILE_NAME_BYTES_MAX,
     MIME_TYPE_BYTES_MAX,
-    NACK_DELAY_S_MAX,
-    NACK_REASON_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
     URI_BYTES_MAX,
 )
@@ -27,7 +25,7 @@ from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid
-from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, seconds
+from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, check_nack
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import (
     check_bytes,
@@ -335,8 +333,7 @@ def check_batched_acknowledgement(request: message_pb2.AcknowledgeMessagesReques
     stream is bounded only by the window."""
     check_fields(request)
     for position, nack in enumerate(request.nacks):
-        seconds(f"nacks[{position}].delay", nack.delay, NACK_DELAY_S_MAX)
-        check_bytes(f"nacks[{position}].reason", nack.reason, NACK_REASON_BYTES_MAX)
+        check_nack(f"nacks[{position}]", nack)
 
 
 @validator(message_pb2.RedriveDeadLettersRequest, message_pb2.DeleteDeadLettersRequest)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from google.protobuf.duration_pb2 import Duration
 
 from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
+from kvraft.machine import features
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.rules import check_count, check_most, invalid
@@ -51,10 +52,18 @@ def checked_acknowledgement(
     check_count("acknowledge.seqs", seqs, SEQS_MAX, least=0)
     check_count("acknowledge.nacks", nacks, SEQS_MAX, least=0)
     for position, nack in enumerate(nacks):
-        field = f"acknowledge.nacks[{position}]"
-        seconds(f"{field}.delay", nack.delay, NACK_DELAY_S_MAX)
-        check_bytes(f"{field}.reason", nack.reason, NACK_REASON_BYTES_MAX)
-    return seqs, [Nack(nack.seq, nack.delay.ToMilliseconds(), nack.reason) for nack in nacks]
+        check_nack(f"acknowledge.nacks[{position}]", nack)
+    return seqs, [
+        Nack(nack.seq, nack.delay.ToMilliseconds(), nack.reason, nack.always_count) for nack in nacks
+    ]
+
+
+def check_nack(field: str, nack: message_pb2.Nack) -> None:
+    """Checks a negative acknowledgement, apart from its sequence number."""
+    seconds(f"{field}.delay", nack.delay, NACK_DELAY_S_MAX)
+    check_bytes(f"{field}.reason", nack.reason, NACK_REASON_BYTES_MAX)
+    if nack.always_count:
+        feature_level.require(features.COUNTED_FAILURES, "always_count")
 
 
 def pull_size(request: message_pb2.PullMessagesRequest) -> int:

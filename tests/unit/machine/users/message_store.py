@@ -76,6 +76,7 @@ class MessageStore(UserStore):
         through_seq: int = 0,
         *seqs: int,
         nacks: tuple[int, ...] = (),
+        always_count: bool = False,
         user_id: str = "bob",
         device_id: str = "phone",
         epoch: int = 0,
@@ -86,7 +87,7 @@ class MessageStore(UserStore):
             epoch=epoch,
             through_seq=through_seq,
             seqs=seqs,
-            nacks=[message_pb2.Nack(seq=seq, reason="broken") for seq in nacks],
+            nacks=[message_pb2.Nack(seq=seq, reason="broken", always_count=always_count) for seq in nacks],
         )
         return self.do("acknowledge_messages", request)
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.messages import acknowledgements
 from kvraft.machine.users.queues import dead_letters, queues
@@ -139,6 +140,30 @@ def test_only_failures_of_the_first_queued_message_count(store: MessageStore) ->
     revision = store.machine.revision
     assert store.acknowledge(nacks=(2, 3)).dead == 0
     assert not store.fail(2)
+    assert store.machine.revision == revision
+
+
+def test_a_later_message_can_count_its_own_failures(store: MessageStore) -> None:
+    send(store, 3)
+    assert store.acknowledge(nacks=(2, 3) * 19, always_count=True).dead == 0
+    assert [queues.delivery(store.queue(), each).attempt for each in store.live()] == [1, 20, 20]
+    response = store.acknowledge(nacks=(3, 3), always_count=True)
+    assert (response.dead, response.ack_floor, store.seqs()) == (1, 0, [1, 2])
+    (letter,) = queues.dead_letters(store.state, "bob", "phone", 0)
+    assert (letter.seq, letter.entry.attempts, letter.entry.dead_ms) == (3, 20, START_MS)
+
+    store.do("redrive_dead_letters", message_pb2.RedriveDeadLettersRequest(user_id="bob", device_id="phone"))
+    store.acknowledge(1)
+    assert store.queue().attempts == 19
+    assert [queues.delivery(store.queue(), each).attempt for each in store.live()] == [20, 1]
+    assert store.fail(2)
+
+
+def test_below_its_level_always_count_changes_nothing(store: MessageStore) -> None:
+    store.level = features.COUNTED_FAILURES - 1
+    send(store, 2)
+    revision = store.machine.revision
+    assert store.acknowledge(nacks=(2,) * 20, always_count=True).dead == 0
     assert store.machine.revision == revision
 
 

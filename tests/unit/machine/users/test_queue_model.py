@@ -60,6 +60,8 @@ class Queue:
     gone: dict[str, int] = field(
         default_factory=lambda: dict.fromkeys(("acked", "expired", "collapsed", "dead", "purged"), 0)
     )
+    failures: dict[int, int] = field(default_factory=dict)
+    """The counted failures, by sequence number."""
     suspect: int = 0
     attempts: int = 0
 
@@ -82,20 +84,19 @@ class Queue:
         self.gone[what_for] += 1
         return self.live.pop(seq)
 
-    def fail(self, seq: int) -> bool:
-        if seq != min(self.live, default=0):
+    def fail(self, seq: int, always_count: bool = False) -> bool:
+        if seq not in self.live or not (always_count or seq == min(self.live)):
             return False
-        if self.suspect != seq:
-            self.suspect, self.attempts = seq, 0
-        self.attempts += 1
-        if self.attempts < ATTEMPTS_MAX:
+        self.failures[seq] = self.failures.get(seq, 0) + 1
+        if self.failures[seq] < ATTEMPTS_MAX:
             return False
         self.dead[seq] = self.take(seq, "dead")
         return True
 
     def settle(self) -> None:
-        if self.suspect != min(self.live, default=0):
-            self.suspect = self.attempts = 0
+        first = min(self.live, default=0)
+        self.attempts = self.failures.get(first, 0)
+        self.suspect = first if self.attempts else 0
 
     def at(self, clock_ms: int) -> None:
         for due_ms, _, message in sorted(self.scheduled, key=lambda each: each[:2]):
@@ -240,16 +241,18 @@ class QueueMachine(RuleBasedStateMachine):
             if target[0] == sender_id and model.has_room(message.size_bytes):
                 model.append(message, self.store.now_ms)
 
-    @rule(device=devices, times=st.integers(1, 21), offset=st.integers(0, 1))
-    def refuse(self, device: Device, times: int, offset: int) -> None:
+    @rule(device=devices, times=st.integers(1, 21), offset=st.integers(0, 2), always_count=st.booleans())
+    def refuse(self, device: Device, times: int, offset: int, always_count: bool) -> None:
         if device not in self.model:
             return
         model = self.model[device]
         seq = min(model.live, default=0) + offset
         if not 0 < seq < model.next_seq:
             return
-        answer = self.store.acknowledge(nacks=(seq,) * times, user_id=device[0], device_id=device[1])
-        assert answer.dead == sum([model.fail(seq) for _ in range(times)])
+        answer = self.store.acknowledge(
+            nacks=(seq,) * times, always_count=always_count, user_id=device[0], device_id=device[1]
+        )
+        assert answer.dead == sum([model.fail(seq, always_count) for _ in range(times)])
         model.settle()
 
     @rule(device=devices)

@@ -10,7 +10,7 @@ from kvraft.api import limits
 from kvraft.machine.answers import decode_answer, encode_answer, user_data_revision
 from kvraft.machine.results import PLAIN_PUT, Answer, ListResult
 from kvraft.machine.send_result import accepted
-from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
+from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, failures_of
 from kvraft.rpc.users.messages.message_requests import COLLAPSE_KEY_BYTES_MAX
 from kvraft.v1 import message_pb2
 
@@ -30,6 +30,12 @@ def test_largest_queue_entry_round_trips() -> None:
     numbers = limits.QUEUE_BYTES_MAX, most, most - 1, most - 2, True, False, most - 3, most - 4, 20
     entry = EntryRow(*numbers, USER, key, reason, b"\0message\0")
     assert EntryRow.decode(entry.encode()) == entry
+    assert failures_of(entry.encode()) == 0
+
+
+def test_an_entry_with_failures_keeps_its_locator() -> None:
+    entry = EntryRow(300, 7, 1_000, 2_000, False, locator=9, failures=19)
+    assert (EntryRow.decode(entry.encode()), failures_of(entry.encode())) == (entry, 19)
 
 
 def test_send_response_is_stored_until_an_erasure() -> None:

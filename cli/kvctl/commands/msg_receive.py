@@ -1,0 +1,117 @@
+"""kvctl msg receive"""
+
+from __future__ import annotations
+
+from itertools import islice
+
+import click
+
+from kvctl.arguments.command_lines import split_exec
+from kvctl.arguments.options import device_arguments
+from kvctl.arguments.parameters import Seconds
+from kvctl.cluster.connection import connect
+from kvctl.printing.messages import show_delivery
+from kvctl.process import signals
+from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import NACK_DELAY_S_MAX
+
+
+@click.command(cls=Command)
+@device_arguments
+@click.option("--follow", "-f", is_flag=True, help="Keep receiving new messages until Ctrl-C.")
+@click.option(
+    "--count",
+    type=click.IntRange(1, 2**31 - 1),
+    metavar="MESSAGES",
+    help="Exit after this many deliveries, and leave the other messages queued.",
+)
+@click.option(
+    "--exec",
+    "command",
+    metavar="COMMAND",
+    help="Run this command for each message, one at a time, and acknowledge the message only if it succeeds.",
+)
+@click.option(
+    "--retry-delay",
+    "retry_delay_s",
+    type=Seconds(at_most=NACK_DELAY_S_MAX),
+    metavar="SECONDS",
+    help="If COMMAND fails, continue with other messages, and retry this one after the delay. Each message "
+    "becomes a dead letter on its 20th failure. Needs feature level 8.",
+)
+@click.option(
+    "--window",
+    type=click.IntRange(1, 256),
+    default=100,
+    show_default=True,
+    metavar="MESSAGES",
+    help="Maximum number of unacknowledged messages in flight. With --exec, it is always 1.",
+)
+@pass_settings
+def receive(
+    settings: Settings,
+    *,
+    user_id: str,
+    device_id: str,
+    follow: bool,
+    count: int | None,
+    command: str | None,
+    retry_delay_s: float | None,
+    window: int,
+) -> None:
+    """Print or process a device's messages.
+
+    Acknowledged messages are deleted from the queue. Without --follow, exits when the queue is drained. Opens
+    a session for the device, replacing any existing one, and exits with code 1 if the device then connects
+    elsewhere.
+
+    A printed message is acknowledged at once, even if the program that reads the pipe then fails. Use --exec
+    for messages that must not be lost.
+
+    The --exec command runs without a shell and receives the raw payload on stdin. Its environment contains
+    KVRAFT_MESSAGE_ID, KVRAFT_MESSAGE_SENDER, KVRAFT_MESSAGE_SEQ, KVRAFT_MESSAGE_ATTEMPT and
+    KVRAFT_MESSAGE_MEDIA (a URI, or empty). Events, receipts and ephemeral messages are printed instead.
+
+    If the command fails, its message stays queued and kvctl exits with code 7. With --retry-delay, it does so
+    only at the end, if a message has never succeeded. A termination signal is forwarded to the command, whose
+    message stays queued. The command is killed if kvctl can no longer acknowledge its message.
+
+    \b
+    kvctl msg receive bob phone
+    kvctl msg receive bob phone --count 1 -o json
+    kvctl msg receive bob tablet --follow
+    kvctl msg receive bob phone --exec './handle --quick' --retry-delay 30
+    """
+    if command is None:
+        if retry_delay_s is not None:
+            raise click.UsageError("--retry-delay needs --exec")
+        _print_each(settings, (user_id, device_id), follow=follow, count=count, window=window)
+        return
+    from kvctl.cluster.worker import Worker
+
+    worker = Worker(settings, split_exec(command), retry_delay_s)
+    signals.run(worker.consume(user_id, device_id, follow=follow, count=count))
+
+
+def _print_each(
+    settings: Settings, device: tuple[str, str], *, follow: bool, count: int | None, window: int
+) -> None:
+    with connect(settings, register=True) as client:
+        try:
+            receiver = client.messages.receive(
+                *device,
+                window_messages=min(window, count or window),
+                until_empty=not follow,
+                silent_messages=True,
+            )
+        except ValueError as error:
+            raise click.UsageError(f"{error}.") from None
+        with receiver:
+            # Named, so that `with` closes it: a signal during its finalizer would print a traceback.
+            messages = iter(receiver)
+            for number, message in enumerate(islice(messages, count), 1):
+                with signals.postponed():  # a printed message must not be printed again by the next run
+                    show_delivery(settings, message.delivery)
+                    message.ack_soon()
+                if number == count:
+                    message.ack()  # reports a failure, which closing the receiver would not
