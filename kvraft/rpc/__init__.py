@@ -10,6 +10,7 @@ those below it:
     client_port         assembles the services; start here
     batching, devices   pipelines and batched unary calls; the devices that gateways multiplex
     registry            maps RPCs to handlers
+    reflection          describes the API to tools such as grpcurl
     commands            requests that are one log command, and need no handler
     cluster, users      the services for operators; the services for user data
     auth                authentication and permissions

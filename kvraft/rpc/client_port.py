@@ -8,7 +8,6 @@ from functools import partial
 
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 from grpc_health.v1.health import aio as health_aio
-from grpc_reflection.v1alpha import reflection, reflection_pb2_grpc
 
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
@@ -30,6 +29,7 @@ from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.service import DeviceServicer, GatewayServicer
 from kvraft.rpc.kv.kv_service import KvServicer
 from kvraft.rpc.kv.lease_service import LeaseServicer
+from kvraft.rpc.reflection import add_reflection
 from kvraft.rpc.registry import client_services, handlers
 from kvraft.rpc.users.accounts.contact_service import ContactServicer
 from kvraft.rpc.users.accounts.prekey_service import PrekeyServicer
@@ -126,9 +126,7 @@ class ClientPort:
         """The full names of kvraft's services. Taken before health and reflection are added to the gate."""
         self._health = health_aio.HealthServicer()
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self.gate)
-        reflection_pb2_grpc.add_ServerReflectionServicer_to_server(
-            reflection.aio.ReflectionServicer((*self.gate.names, reflection.SERVICE_NAME)), self.gate
-        )
+        add_reflection(self.gate)
 
     async def set_health(self, *, serving: bool) -> None:
         """Sets the health status of the server (the empty name) and of each service."""

@@ -9,6 +9,8 @@ import grpc
 import grpc.aio
 import pytest
 from google.protobuf.descriptor import MethodDescriptor
+from google.protobuf.descriptor_pb2 import FileDescriptorProto
+from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.commands.writes import Writes
@@ -27,6 +29,28 @@ BIDIRECTIONAL = [
 
 def test_reflection_lists_every_api_service(runner: asyncio.Runner, port: Port) -> None:
     assert set(runner.run(port.reflected())) == set(SERVICES)
+
+
+@pytest.mark.parametrize("version", ["v1", "v1alpha"])
+def test_reflection_finds_every_kind_of_symbol(runner: asyncio.Runner, port: Port, version: str) -> None:
+    known = ["KvService", "KvService.Put", "PutRequest", "PutRequest.key", "Compare.Relation"]
+    unknown = ["KvService.Missing", "Missing.Put", ""]
+
+    async def files() -> list[str | int]:
+        call = port.channel.stream_stream(
+            f"/grpc.reflection.{version}.ServerReflection/ServerReflectionInfo",
+            ServerReflectionRequest.SerializeToString,
+            ServerReflectionResponse.FromString,
+        )
+        requests = (ServerReflectionRequest(file_containing_symbol=f"kvraft.v1.{x}") for x in known + unknown)
+        return [
+            each.error_response.error_code
+            or FileDescriptorProto.FromString(each.file_descriptor_response.file_descriptor_proto[0]).name
+            async for each in call(requests)
+        ]
+
+    not_found = grpc.StatusCode.NOT_FOUND.value[0]
+    assert runner.run(files()) == ["kvraft/v1/kv.proto"] * len(known) + [not_found] * len(unknown)
 
 
 def test_health_check_covers_every_api_service(runner: asyncio.Runner, port: Port) -> None:
