@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import grpc
 import pytest
@@ -95,6 +97,19 @@ def test_one_cell_is_checked_while_the_other_is_down(
         result = run_at(endpoints, *command, f"--cell={up}")
         assert (result.exit_code, result.stderr) == (0, "")
         assert (node.endpoints in result.stdout, dead in result.stdout) == (True, False)
+
+
+@pytest.mark.parametrize("options", [(), ("--cluster",)], ids=["endpoints", "cluster"])
+def test_wait_outlasts_the_election_of_another_cell(
+    cells: tuple[FakeCells, FakeCells], options: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = cells[0]
+    node.unreachable.add(1)
+    result = run_at(node.endpoints, "health", *options, "--wait", "--timeout=0.3")
+    assert (result.exit_code, "cell 1" in result.stderr) == (3, True)
+    elect = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: node.unreachable.clear())
+    monkeypatch.setattr("kvctl.commands.health.time", elect)
+    assert run_at(node.endpoints, "health", *options, "--wait", "--timeout=60").exit_code == 0
 
 
 def test_a_check_of_one_cell_sees_only_its_alarms(cells: tuple[FakeCells, FakeCells]) -> None:

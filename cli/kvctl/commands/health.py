@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import click
 
-from kvctl.cluster.connection import connect
+from kvctl.cluster.connection import PROBE_S, connect
 from kvctl.cluster.endpoints import Health, answering, authorized, healths
-from kvctl.failure import unavailable_error
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure, unavailable_error
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import (
@@ -35,10 +36,19 @@ class _Report(NamedTuple):
     alarms: list[Alarm]
     """About whole cells. Those of a node are part of its health."""
 
+    @property
+    def silent(self) -> list[str]:
+        """The endpoints that did not respond."""
+        return [each.endpoint for each in self.endpoints if not each.answers]
+
 
 @click.command(cls=Command)
 @click.option("--cluster", is_flag=True, help="Check every member of every cell, not only --endpoints.")
-@click.option("--wait", is_flag=True, help="Wait up to --timeout for every endpoint, and fail without one.")
+@click.option(
+    "--wait",
+    is_flag=True,
+    help="Wait up to --timeout until the cluster is available and every endpoint responds, or else fail.",
+)
 @cell_option
 @pass_settings
 def health(settings: Settings, *, cluster: bool, wait: bool, cell_id: int | None) -> None:
@@ -54,19 +64,29 @@ def health(settings: Settings, *, cluster: bool, wait: bool, cell_id: int | None
     kvctl health --cell 0 --wait --timeout 60
     kvctl health --cluster -o json | jq .healthy
     """
-    deadline_s = time.monotonic() + settings.timeout_s
-    while True:
-        report = _examine(settings, cluster=cluster, cell_id=cell_id)
-        awaited = [each.endpoint for each in report.endpoints if not each.answers] if wait else []
-        if not awaited or time.monotonic() >= deadline_s:
-            break
-        time.sleep(_POLL_S)
+    report = (_await_health if wait else _examine)(settings, cluster=cluster, cell_id=cell_id)
     subject = "the cluster" if cell_id is None else f"cell {cell_id}"
     _show(settings, subject, report)
     if report.outage:
         raise unavailable_error(f"{subject} is unavailable: {report.outage}", "UNHEALTHY")
-    if awaited:
-        raise unavailable_error(f"no response from {', '.join(awaited)}", "UNHEALTHY")
+    if wait and report.silent:
+        raise unavailable_error(f"no response from {', '.join(report.silent)}", "UNHEALTHY")
+
+
+def _await_health(settings: Settings, *, cluster: bool, cell_id: int | None) -> _Report:
+    """Returns the first report without an outage or a silent endpoint, or the last one at the timeout."""
+    deadline_s = time.monotonic() + settings.timeout_s
+    while True:
+        try:
+            report = _examine(settings, cluster=cluster, cell_id=cell_id)
+        except Failure as failure:
+            if failure.exit_code is not ExitCode.UNAVAILABLE or time.monotonic() >= deadline_s:
+                raise
+        else:
+            if not (report.outage or report.silent) or time.monotonic() >= deadline_s:
+                return report
+        time.sleep(_POLL_S)
+        settings.timeout_s = min(settings.timeout_s, max(deadline_s - time.monotonic(), PROBE_S))
 
 
 def _examine(settings: Settings, *, cluster: bool, cell_id: int | None) -> _Report:
