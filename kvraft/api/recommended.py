@@ -166,6 +166,15 @@ SETTINGS = (
         "`strict_etcd_compaction = true` on all nodes.",
     ),
     Setting(
+        component="node",
+        key="strict_delete_range",
+        value=True,
+        release="0.9",
+        reason="Without it, a `DeleteRange` that omits its range deletes every key.",
+        remedy="Make clients that delete all keys pass an empty range, and then set "
+        "`strict_delete_range = true` on all nodes.",
+    ),
+    Setting(
         component="gateway",
         key="require_auth",
         value=True,

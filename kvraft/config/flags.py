@@ -57,6 +57,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
         "strict_etcd_compaction": "Make the etcd proxy refuse a Compact that would have no effect, because "
         "the caller may not write all keys or the revision is already compacted. Set it on all nodes.",
+        "strict_delete_range": "Refuse a DeleteRange that omits its range, instead of deleting every key. An "
+        "empty range still covers all keys. Set it on all nodes.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {

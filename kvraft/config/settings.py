@@ -156,6 +156,8 @@ class ServerConfig:
     """Off by default, because an alert may rely on the alarm for a principal without a valid token."""
     strict_etcd_compaction: bool = False
     """The etcd proxy reads it from `recommendations`. Off by default, because it makes `Compact` fail."""
+    strict_delete_range: bool = False
+    """Off by default, because a client may omit the range in order to delete every key."""
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
     recommendations: Mapping[str, advice.State] = field(default_factory=dict, compare=False)

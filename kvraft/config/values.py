@@ -319,6 +319,7 @@ KEYS: Mapping[str, ValueKind] = {
     "report_all_members": _BOOLEAN,
     "silence_unused_tokens": _BOOLEAN,
     "strict_etcd_compaction": _BOOLEAN,
+    "strict_delete_range": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }
 """Every key, and how its value is read."""

@@ -60,6 +60,7 @@ class ClientPort:
         media: MediaSettings | None = None,
         require_auth: bool = False,
         expects_auth: bool = False,
+        strict_delete_range: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Registers the services on a server that has not started. `backups_until` maps the time of an
@@ -77,6 +78,7 @@ class ClientPort:
         )
         """Admission control for all calls of this port."""
         self.gate.calls.state = lambda: node.state
+        self.gate.calls.strict_delete_range = strict_delete_range
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
         node.cells.on_tunnel = partial(tunneled.serve, self.gate)
         self.gate.relay = partial(relay.serve, node, reader_timeout_s)
@@ -104,11 +106,14 @@ class ClientPort:
             "CellService": CellServicer(node, headers),
             "ClusterService": cluster,
         }
+        self._add_devices(node, headers, servicers)
+        self._add(server, servicers, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
+
+    def _add_devices(self, node: Serving, headers: ResponseHeaders, servicers: dict[str, object]) -> None:
+        """Devices call the other services through the host, so it is created after them."""
         servicers["DeviceService"] = DeviceServicer()
-        # Devices call the other services through the host, so it is created after them.
         host = DeviceHost(node, headers, self.gate, self.authority, servicers, readers={})
         servicers["GatewayService"] = GatewayServicer(host)
-        self._add(server, servicers, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
 
     def _add(
         self, server: Server, servicers: dict[str, object], writes: Writes, batches: UnaryBatches

@@ -416,6 +416,7 @@ class _Server:
             media=self._config.media,
             require_auth=self._config.require_auth,
             expects_auth=bool(self._config.initial_auth_file or self._config.join),
+            strict_delete_range=self._config.strict_delete_range,
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> str | None:

@@ -7,10 +7,16 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
+import grpc
+import pytest
+
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
+from kvraft.v1.kv_pb2 import DeleteRangeRequest
+from kvraft.v1.kv_pb2_grpc import KvServiceStub
 from tests.cluster.development.test_dev import read_until
 from tests.cluster.development.test_dev_auth import KVRAFT, kvraft, register
+from tests.cluster.support.harness import PATIENCE_S
 
 BACKUPS = ("backup_directory", "backup_key_file", "backup_archive_interval_ms")
 
@@ -69,5 +75,9 @@ def test_defaults_prune_queues_only_in_a_new_cluster_and_need_no_auth(tmp_path):
         assert register(ports[2], "ann", None) == 200
         assert report(variables)[0] == lacking
         kvctl(variables, "quota", "set", "--absent-after=off")
+        with grpc.insecure_channel(variables["KVRAFT_ENDPOINTS"]) as channel:
+            with pytest.raises(grpc.RpcError, match="empty range"):
+                KvServiceStub(channel).DeleteRange(DeleteRangeRequest(), timeout=PATIENCE_S)
+            kvctl(variables, "del", "--prefix=", "--yes")
     with dev(tmp_path, port, "--defaults=0.9") as (_, variables):
         assert report(variables)[0] == lacking | {(None, "absent_after", "missing")}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvraft.internal.v1 import command_pb2
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import kv_pb2, pipeline_pb2
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import CLUSTER_ID, put_rows
 
@@ -251,3 +251,21 @@ def test_range_at_its_limits_is_accepted_by_every_call(service: Service, key_ran
     assert service.call(kv.DeleteRange, kv_pb2.DeleteRangeRequest(range=key_range)).deleted == 0
     assert not service.call(kv.Range, kv_pb2.RangeRequest(range=key_range)).kvs
     assert len(service.call(kv.StreamRange, kv_pb2.StreamRangeRequest(range=key_range))) == 1
+
+
+def test_a_strict_node_deletes_every_key_only_for_an_empty_range(service: Service) -> None:
+    service.gate.calls.strict_delete_range = True
+    unset = kv_pb2.DeleteRangeRequest(limit=5)
+    assert "empty range" in refused(service, service.kv.DeleteRange, unset, "range")
+    nested = kv_pb2.TxnRequest(failure=[{"txn": {"success": [{"delete_range": unset}]}}])
+    refused(service, service.kv.Txn, nested, "failure[0].txn.success[0].delete_range.range")
+    piped = pipeline_pb2.PipelineRequest(tag=1, writes={"commands": [{"delete_range": unset}]})
+    assert "empty range" in str(service.call(service.pipeline.Pipeline, iter([piped])))
+    assert service.node.log == []
+    put(service, b"k")
+    assert service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={})).deleted == 1
+
+
+def test_by_default_an_unset_range_covers_every_key(service: Service) -> None:
+    put(service, b"k")
+    assert service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest()).deleted == 1
