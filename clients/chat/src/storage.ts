@@ -1,7 +1,7 @@
 // The built-in storages.
 import { type IDBPDatabase, openDB } from "idb";
 import { startTimer } from "./async.js";
-import type { ChatStorage } from "./types.js";
+import type { ChatDatabase, ChatStorage } from "./types.js";
 
 const STORE = "records";
 const OPEN_TIMEOUT_MS = 15_000;
@@ -23,6 +23,29 @@ function openIndexedDb(name: string): Promise<IDBPDatabase> {
   });
 }
 
+type Entries = Parameters<ChatDatabase["write"]>[0];
+
+/** The form of a file in a browser that cannot store a `Blob`, such as Safari in a private window. */
+interface FileBytes {
+  bytes: ArrayBuffer;
+  type: string;
+}
+
+/** The errors with which WebKit refuses a `Blob`, and that of the other requests in its transaction. */
+const BLOB_REFUSALS = ["UnknownError", "DataCloneError", "AbortError"];
+
+async function filesAsBytes(entries: Entries): Promise<Map<string, FileBytes>> {
+  const files = new Map<string, FileBytes>();
+  for (const [key, value] of entries) {
+    if (typeof value === "object") files.set(key, { bytes: await value.arrayBuffer(), type: value.type });
+  }
+  return files;
+}
+
+function loaded(value: string | Blob | FileBytes): string | Blob {
+  return typeof value === "string" || "size" in value ? value : new Blob([value.bytes], { type: value.type });
+}
+
 /** Returns a storage in IndexedDB, which the tabs of a browser share. */
 export function indexedDbStorage(): ChatStorage {
   return {
@@ -39,31 +62,39 @@ export function indexedDbStorage(): ChatStorage {
           return operation(database);
         }
       }
+      /** Writes the entries in one transaction, with `files` in the place of their blobs. */
+      function commit(entries: Entries, files?: Map<string, FileBytes>): Promise<void> {
+        return use(async (connection) => {
+          const { store, done } = connection.transaction(STORE, "readwrite", { durability: "strict" });
+          const write = async () => {
+            const { guard } = entries;
+            guard?.check(await Promise.all(guard.keys.map((key) => store.get(key))));
+            await Promise.all(
+              Array.from(entries, ([key, value]) =>
+                value === undefined ? store.delete(key) : store.put(files?.get(key) ?? value, key),
+              ),
+            );
+          };
+          await Promise.all([write(), done]);
+        });
+      }
       return {
         load: (ranges) =>
           use(async (connection) => {
             const { store, done } = connection.transaction(STORE);
             const read = async (range?: IDBKeyRange) => {
               const [keys, values] = await Promise.all([store.getAllKeys(range), store.getAll(range)]);
-              return keys.map((key, index) => [key as string, values[index]] as const);
+              return keys.map((key, index) => [key as string, loaded(values[index])] as const);
             };
             const reads = ranges?.map(({ start, end }) => read(IDBKeyRange.bound(start, end, false, true)));
             const [parts] = await Promise.all([Promise.all(reads ?? [read()]), done]);
             return parts.flat();
           }),
         write: (entries) =>
-          use(async (connection) => {
-            const { store, done } = connection.transaction(STORE, "readwrite", { durability: "strict" });
-            const write = async () => {
-              const { guard } = entries;
-              guard?.check(await Promise.all(guard.keys.map((key) => store.get(key))));
-              await Promise.all(
-                Array.from(entries, ([key, value]) =>
-                  value === undefined ? store.delete(key) : store.put(value, key),
-                ),
-              );
-            };
-            await Promise.all([write(), done]);
+          commit(entries).catch(async (error) => {
+            const files = BLOB_REFUSALS.includes(error?.name) ? await filesAsBytes(entries) : undefined;
+            if (!files?.size) throw error;
+            await commit(entries, files);
           }),
         clear: () => use((connection) => connection.clear(STORE)),
         close: () => database.close(),

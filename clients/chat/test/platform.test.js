@@ -55,6 +55,21 @@ test("a runtime without crypto and a storage without blobs suffice", async (t) =
   );
 });
 
+test("indexedDbStorage keeps files in a private window of WebKit, which refuses blobs", async (t) => {
+  const { put } = IDBObjectStore.prototype;
+  t.mock.method(IDBObjectStore.prototype, "put", function (value, key) {
+    if (!(value instanceof Blob)) return put.call(this, value, key);
+    const run = () => {
+      throw new DOMException("Error preparing Blob/File data to be stored in object store", "UnknownError");
+    };
+    return this.transaction._execRequestAsync({ operation: run, source: this });
+  });
+  const database = await indexedDbStorage().open("private");
+  await database.write(new Map(Object.entries({ text: "1", file: new Blob(["abc"], { type: "text/plain" }) })));
+  const { text, file } = Object.fromEntries(await database.load());
+  assert.deepEqual([text, await file.text(), file.type], ["1", "abc", "text/plain"]);
+});
+
 test("indexedDbStorage works after the browser has closed its connection", async (t) => {
   const transactions = t.mock.method(IDBDatabase.prototype, "transaction");
   const database = await indexedDbStorage().open("suspended");
