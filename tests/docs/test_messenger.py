@@ -39,6 +39,10 @@ OFF_CENTER = """(row) => {
     const [outer, inner] = [row, row.querySelector(".bubble")].map((each) => each.getBoundingClientRect());
     return inner.left - outer.left - (outer.right - inner.right);
 }"""
+CONFIRM_AS_SAFARI = """() => document.querySelector("#text").dispatchEvent(
+    new KeyboardEvent("keydown", { key: "Enter", keyCode: 229, isComposing: false, cancelable: true }),
+)"""
+"""The Enter that confirms the text of an input method, and must not send it."""
 PLAY = """async (player) => {
     player.muted = true;
     await player.play();
@@ -90,6 +94,9 @@ class Story:
         ann, phone, bob = self.ann, self.phone, self.bob
         await ann.start_chat("bob")
         await expect(ann.subtitle).to_have_text("online")
+        if not self.site.release:
+            await ann.page.get_by_label("Message", exact=True).fill("にほん")
+            await ann.page.evaluate(CONFIRM_AS_SAFARI)
         await ann.say(MARKUP)
         await ann.say("second")
         await bob.has_unread("ann", 2)

@@ -27,8 +27,10 @@ export class Composer {
       this.#submit();
     };
     this.#text.onkeydown = (event) => {
+      // Safari ends a composition before it reports the key that has ended it, with this code.
+      if (event.isComposing || event.keyCode === 229) return;
       if (event.key === "Escape") this.reply(undefined);
-      if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+      if (event.key !== "Enter" || event.shiftKey) return;
       event.preventDefault();
       this.#submit();
     };
