@@ -83,6 +83,7 @@ NOT_RUN = {
     "operations.md: needs systemd",
     "deploying.md: tests/docs/test_deploying.py does",
     "grpc.md: needs grpcurl",
+    "grpc.md: tests/clients/test_betterproto.py does",
     "media.md: needs a browser",
     "media-store.md: tests/cluster/messaging/test_media_faults.py does",
     "observability.md: needs a collector",
