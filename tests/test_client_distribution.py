@@ -29,6 +29,7 @@ IMPORT_NAMES = {
     "grpcio": "grpc",
     "grpcio-status": "grpc_status",
     "protobuf": "google.protobuf",
+    "tzdata": "zoneinfo",
 }
 OPTIONAL = {
     # kvctl says what to install.

@@ -14,7 +14,7 @@ import click
 from kvctl.exit_codes import ExitCode
 from kvctl.printing.output import print_note, to_document, warn
 from kvctl.process.signals import signal_of
-from kvctl.process.streams import give_up_stdout
+from kvctl.process.streams import give_up_stdout, is_broken_pipe
 from kvctl.settings import Settings, settings_in
 from kvraft.api.copyable import Copyable
 from kvraft.process import shortages
@@ -77,12 +77,12 @@ def ending(settings: Settings) -> Iterator[None]:
         raise click.exceptions.Exit(ExitCode.INTERRUPTED) from None
     except KeyboardInterrupt as interrupt:
         raise click.exceptions.Exit(128 + signal_of(interrupt)) from None
-    except BrokenPipeError:
-        give_up_stdout()
-        raise click.exceptions.Exit(ExitCode.BROKEN_PIPE) from None
     except click.exceptions.Exit:
         raise
     except Exception as error:  # noqa: BLE001 - whatever it is, no user is shown a traceback
+        if is_broken_pipe(error):
+            give_up_stdout()
+            raise click.exceptions.Exit(ExitCode.BROKEN_PIPE) from None
         failed = _of_file(error, settings) if isinstance(error, OSError) else _unexpected(error, settings)
         report(failed, as_json=settings.as_json)
         raise click.exceptions.Exit(failed.exit_code) from None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 import stat
+import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -89,7 +90,7 @@ class Pem:
 
 @contextmanager
 def _temporary_file(data: bytes) -> Iterator[Path]:
-    if os.path.isdir("/proc/self/fd") and (descriptor := _memory_file()) >= 0:
+    if sys.platform == "linux" and os.path.isdir("/proc/self/fd") and (descriptor := _memory_file()) >= 0:
         with open(descriptor, "wb") as file:
             file.write(data)
             file.flush()

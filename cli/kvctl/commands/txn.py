@@ -43,7 +43,8 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     from kvctl.transactions.txn_text import parse_text
 
     if sys.stdin.isatty():
-        print_note("kvctl: reading a transaction from stdin; finish with Ctrl-D")
+        end = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
+        print_note(f"kvctl: reading a transaction from stdin; finish with {end}")
     text = _read_stdin()
     asked = parse_json(text) if as_document else parse_text(text, hexadecimal=settings.hex)
     if not (asked.compare or asked.success or asked.failure):

@@ -6,6 +6,7 @@ import contextlib
 import errno
 import io
 import os
+import signal
 import sys
 from pathlib import Path
 from typing import TextIO
@@ -42,9 +43,9 @@ def prepare() -> None:
         if getattr(sys, name) is None:
             setattr(sys, name, _stand_in(name))
     for stream in (sys.stdout, sys.stderr):
-        # Keys and JSON are UTF-8 wherever kvctl runs, not only where the locale is.
+        # The bytes are the same on every platform and in every locale. Windows would change LF to CRLF.
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace", newline="\n")
 
 
 def _stand_in(name: str) -> TextIO:
@@ -53,6 +54,15 @@ def _stand_in(name: str) -> TextIO:
     raw = _ClosedStream(name)
     buffered = io.BufferedReader(raw) if name == "stdin" else io.BufferedWriter(raw)
     return io.TextIOWrapper(buffered, encoding="utf-8")
+
+
+def is_broken_pipe(error: Exception) -> bool:
+    """Returns whether a write has failed because its reader is gone."""
+    if isinstance(error, BrokenPipeError):
+        return True
+    # Windows reports that as EINVAL, like an invalid file name.
+    is_invalid = isinstance(error, OSError) and error.errno == errno.EINVAL and error.filename is None
+    return is_invalid and not hasattr(signal, "SIGPIPE")
 
 
 def give_up_stdout() -> None:

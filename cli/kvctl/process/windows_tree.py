@@ -4,6 +4,7 @@ job closes, however kvctl exits."""
 from __future__ import annotations
 
 import ctypes
+import shutil
 import subprocess
 import sys
 import time
@@ -96,6 +97,12 @@ class _Job:
         _call("kernel32", "CloseHandle", self._handle)
 
 
+def _program(name: str) -> str:
+    """Finds a batch file such as `npm` by its name, as a shell does. Windows itself appends only `.exe`."""
+    found = shutil.which(name)
+    return found if found and found.lower().endswith((".bat", ".cmd")) else name
+
+
 class WindowsTree:
     """Implements `children.Tree`. Without a job object, it controls only the command itself."""
 
@@ -107,7 +114,12 @@ class WindowsTree:
             self._job = _Job()
         # Suspended, so that it starts no process before it is in the job.
         flags = _CREATE_SUSPENDED if self._job else 0
-        self._process = subprocess.Popen(command, env=environment, stdin=stdin, creationflags=flags)  # noqa: S603
+        words = [_program(command[0]), *command[1:]]
+        try:
+            self._process = subprocess.Popen(words, env=environment, stdin=stdin, creationflags=flags)  # noqa: S603
+        except OSError as error:
+            error.filename = command[0]
+            raise
         self.stdin = self._process.stdin
         if self._job:
             try:

@@ -21,11 +21,12 @@ except kvraft.testing.LocalClusterError as error:
 SIMULATION = str(Path(__file__).parents[1] / "programs" / "platforms")
 
 
-def on_windows(*arguments, exit_code=0, **variables):
+def on_windows(*arguments, exit_code=0, stdout=subprocess.PIPE, **variables):
     environment = {**os.environ, **variables, "PYTHONPATH": SIMULATION, "SIMULATED_PLATFORM": "windows"}
-    ran = subprocess.run([sys.executable, *arguments], env=environment, capture_output=True, check=False)
+    command = [sys.executable, *arguments]
+    ran = subprocess.run(command, env=environment, stdout=stdout, stderr=subprocess.PIPE, check=False)
     assert ran.returncode == exit_code, ran.stderr
-    return (ran.stdout + ran.stderr).decode()
+    return ((ran.stdout or b"") + ran.stderr).decode()
 
 
 def test_windows_imports_every_client_module_and_explains_that_it_cannot_serve():
@@ -44,6 +45,11 @@ def test_kvctl_on_windows_uses_a_secured_cluster_on_macos(tmp_path, monkeypatch)
         (tmp_path / "backup").write_text("an earlier one")
         on_windows("-m", "kvctl", "backup", "create", str(tmp_path / "backup"), **variables)
         on_windows("-m", "kvctl", "backup", "create", os.devnull, **variables)
-        on_windows("-m", "kvctl", "put", "typed", "pa$PATH\n~", **variables)
-        assert on_windows("-m", "kvctl", "get", "typed", **variables) == "pa$PATH\n~\n"
+        on_windows("-m", "kvctl", "put", "typed", "pa$PATH\n~日", **variables)
+        assert on_windows("-m", "kvctl", "get", "typed", **variables) == "pa$PATH\n~日\n"
+        assert on_windows("-m", "kvctl", "lease", "grant", "60", **variables).removesuffix("\n").isdigit()
+        reader, writer = os.pipe()
+        os.close(reader)
+        with open(writer, "wb") as closed:
+            assert on_windows("-m", "kvctl", "get", "typed", exit_code=141, stdout=closed, **variables) == ""
     assert "Traceback" not in (tmp_path / "node1.log").read_text()

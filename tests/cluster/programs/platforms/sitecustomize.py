@@ -1,10 +1,12 @@
 """Simulates macOS or Windows (SIMULATED_PLATFORM) by removing what they lack from the standard library.
 
 Python imports this module at start-up when its directory is on PYTHONPATH, so child processes inherit it.
+`make windows-drill` runs a real Python for Windows. Add the differences that it finds here.
 """
 
 import asyncio
 import errno
+import io
 import os
 import signal
 import socket
@@ -13,7 +15,8 @@ import time
 import types
 
 LINUX_ONLY = {
-    os: "O_DIRECT O_TMPFILE O_NOATIME fdatasync posix_fallocate posix_fadvise pipe2 sched_getaffinity",
+    os: "O_DIRECT O_TMPFILE O_NOATIME fdatasync posix_fallocate posix_fadvise pipe2 sched_getaffinity "
+    "memfd_create",
     socket: "TCP_KEEPIDLE TCP_USER_TIMEOUT SO_PEERCRED",
     time: "CLOCK_BOOTTIME",
 }
@@ -40,6 +43,14 @@ def _not_implemented(*_):
     raise NotImplementedError
 
 
+class _Stdout(io.FileIO):
+    def write(self, data):
+        try:
+            return super().write(data)
+        except BrokenPipeError:
+            raise OSError(errno.EINVAL, "Invalid argument") from None
+
+
 def _imitate_windows_files():
     import fcntl
 
@@ -56,14 +67,15 @@ def _imitate_windows_files():
         rename(source, destination)
 
     os.fsync, os.rename = fsync_only_if_writable, rename_without_replacing
-    sys.stdout.reconfigure(newline="\r\n")
+    sys.stdout = io.TextIOWrapper(io.BufferedWriter(_Stdout(1, "w", closefd=False)), "cp1252", newline="\r\n")
 
 
 _remove(LINUX_ONLY)
 os.process_cpu_count = os.cpu_count  # as Python 3.13 defines it without `sched_getaffinity`
 sys.addaudithook(_hide_proc)
-_exists = os.path.exists
+_exists, _isdir = os.path.exists, os.path.isdir
 os.path.exists = lambda path: not str(path).startswith("/proc/") and _exists(path)
+os.path.isdir = lambda path: not str(path).startswith("/proc/") and _isdir(path)
 if os.environ["SIMULATED_PLATFORM"] == "windows":
     import click._termui_impl
 
