@@ -348,6 +348,10 @@ systemd-drill: install ## Follow the manual's deployment, upgrade and recovery o
 expo-drill: install ## Bundle the manual's Expo app, and test and measure it on imitated phones (needs Node; STEPS="build test bench")
 	@$(BIN)/python -m tests.clients.chat.expo $(STEPS)
 
+.PHONY: windows-drill
+windows-drill: install ## Test kvctl and the Python library on Windows Python under Wine, against real clusters (needs Wine and micromamba)
+	@$(BIN)/python -m tests.clients.windows
+
 ROUND_TRIP_MS ?= 80
 
 .PHONY: region-drill

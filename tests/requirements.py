@@ -80,6 +80,12 @@ def _cannot_trace() -> str | None:
     return attached.why_not() or launched.why_not()
 
 
+def _no_webkit() -> str | None:
+    if not Path("/usr/bin/python3").exists():
+        return "the system has no Python of its own"
+    return _failure("/usr/bin/python3", "-c", "import gi; gi.require_version('WebKit2', '4.1')")
+
+
 @dataclass(frozen=True)
 class Requirement:
     """Optional programs, and a condition that they need in order to work."""
@@ -114,6 +120,7 @@ REQUIREMENTS = {
     "strace": Requirement(("strace",), _cannot_trace),
     "systemd": Requirement(("systemd-analyze",)),
     "tar": Requirement(("tar",)),
+    "webkit": Requirement(("xvfb-run",), _no_webkit),
 }
 """The arguments of the mark. `.ci/tools` installs their programs."""
 

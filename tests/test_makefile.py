@@ -154,7 +154,7 @@ TARGETS = {
     ".ci/run": "extensions test test-acceptance check sim",
     ".ci/release": "extensions test-release demo test test-fallback test-newest test-oldest test-client "
     "mutants test-simulated year-drill expo-drill fault-drill kube-drill systemd-drill "
-    "bench-replay bench-hub",
+    "windows-drill bench-replay bench-hub",
 }
 
 
