@@ -41,9 +41,10 @@ settings.register_profile(
 )
 settings.load_profile("fixed")
 
-# A shell starts what runs in the background with SIGINT ignored, and nohup ignores SIGHUP. Children would
-# inherit that, and tests send them both; a handler, even one that does nothing, is not inherited.
+# A shell starts what runs in the background with SIGINT and SIGQUIT ignored, and nohup ignores SIGHUP.
+# Children would inherit that, and tests send them all. A handler, even an empty one, is not inherited.
 signal.signal(signal.SIGINT, signal.default_int_handler)
+signal.signal(signal.SIGQUIT, signal.SIG_DFL)
 if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
     signal.signal(signal.SIGHUP, lambda *_: None)
 

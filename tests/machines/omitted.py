@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.machines.manual import DEPLOYING, RECOVERY, UPGRADES, Command
+from tests.machines.manual import DEPLOYING, RECOVERY, Command
 
 
 @dataclass(frozen=True)

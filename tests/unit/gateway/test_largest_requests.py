@@ -20,7 +20,7 @@ from kvraft.v1.pipeline_pb2 import PipelineRequest
 LENGTHS = {
     **dict.fromkeys(("operations", "member_ids", "user_ids", "lease_ids", "seqs", "nacks"), 1_000),
     **dict.fromkeys(("members", "read_times"), 1_000),
-    "messages": 100,
+    **dict.fromkeys(("messages", "deleted_message_ids"), 100),
     "reactions": 10,  # 1,000 in a request
     **dict.fromkeys(("compares", "success", "failure", "calls"), 128),
     **dict.fromkeys(("grants", "requests", "one_time", "GetPresenceRequest.user_ids"), 100),

@@ -13,6 +13,7 @@ import click
 import pytest
 
 from kvraft.api.invitation import Invitation
+from kvraft.commands.apply.agent.permissions import Permissions, find_wrong
 from kvraft.commands.init import command as init_command
 from kvraft.commands.init import files
 from kvraft.commands.init.additions import Existing, settings_of
@@ -220,7 +221,6 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
     node, gateway = network[NODES[0]], network[GATEWAY]
     modes = {
         node.path("/etc/kvraft/backup.key"): (0o644, 0o600),
-        node.path("/etc/kvraft/node.env"): (0o200, 0o600),
         node.path("/etc/kvraft/tls/server.pem"): (0o640, 0o640),
         node.path("/etc/systemd/system/kvraft.service"): (0o666, 0o644),
         gateway.path("/etc/kvraft"): (0o700, 0o755),
@@ -238,6 +238,14 @@ def test_wrong_owners_and_modes_are_repaired(installed: Workstation, network: Ne
     assert [stat.S_IMODE(each.stat().st_mode) for each in modes] == [mode for _, mode in modes.values()]
     assert (node.other_owners, network.starts) == ({shared: "root"}, [])
     assert installed.apply() == "Nothing to change.\n"
+
+
+def test_a_file_that_its_owner_cannot_read_needs_a_repair(installed: Workstation, network: Network) -> None:
+    """It does not run the command, which reads such a file as root."""
+    node, files = network[NODES[0]], {"/etc/kvraft/node.env": Permissions(owner="kvraft", mode=0o600)}
+    assert find_wrong(node, files) == {}
+    node.path("/etc/kvraft/node.env").chmod(0o200)
+    assert find_wrong(node, files) == files
 
 
 def test_a_unit_that_only_root_can_read_stays_so(installed: Workstation, network: Network) -> None:
