@@ -122,7 +122,7 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     if plan.has_different_sides and pending_effects.are_expected(space.foreign, peer_id, user_id):
         return Failed(Reason.OUTBOX_FULL)  # the same for the peer's side
     users = sorted({each.message.sender_id for each in plan.new} if group_id else {user_id, peer_id})
-    for each in users:
+    for each in (*users, *(edit.message.sender_id for edit in plan.edits)):
         if revocations.was_erased(space.state, each):
             return import_rows.refusal(f"user {each!r} has been erased")
     if in_use is not None and plan.new:

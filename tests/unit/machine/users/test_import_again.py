@@ -256,6 +256,19 @@ def test_a_user_who_has_reacted_before_joining_sees_all_that_they_have_not_clear
     assert store.texts("bob", GROUP) == ["m2", "m3", "m4"]
 
 
+def test_an_update_writes_no_text_of_an_erased_author(store: Source) -> None:
+    def written(number: int, text: bytes) -> dict:
+        return item(number, "cy", GROUP, message={"payload": text})
+
+    store.run(GROUP, written(1, b"secret"), written(2, b"old"))
+    store.run(GROUP, update=True, deleted_message_ids=["m1"])
+    store.erase("cy")
+    for each in (written(1, b"secret"), written(2, b"secret")):
+        assert store.run(GROUP, each, update=True) is Reason.IMPORT_REFUSED
+    assert not store.contains("secret")
+    assert store.outcomes(GROUP, written(2, b"old"), update=True) == ["present"]
+
+
 class WithFiles(Source, MediaStore):
     """Ada can upload."""
 
