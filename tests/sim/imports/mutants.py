@@ -73,6 +73,7 @@ MUTANTS = (
     _mutant(
         "an update returns a member who has left",
         _edit(group_merge, "merge", "if is_lost or", "if not role or"),
+        _edit(group_merge, "has_left_in_app", "return is_announced", "return False and is_announced"),
     ),
     _mutant(
         "a deleted test message ends the import",

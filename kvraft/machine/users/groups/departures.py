@@ -100,6 +100,12 @@ def last_join_revision(state: StateReader, group_id: str, user_id: str) -> int:
     return ended[-1].join_revision if ended else 0
 
 
+def last_leave_revision(state: StateReader, group_id: str, user_id: str) -> int:
+    """Returns when a user's last membership ended according to the group, or 0."""
+    ended = decode_memberships(state.get(_group_key(group_id, user_id)))
+    return ended[-1].leave_revision if ended else 0
+
+
 def was_member(state: StateReader, group_id: str, user_id: str, revision: int) -> bool:
     """Returns whether one of a user's ended memberships includes a revision."""
     return _covers(state.get(_group_key(group_id, user_id)), revision)

@@ -126,6 +126,15 @@ def _may_have_changed(
     # Only a change of members leaves an event. A field is surely the import's if a join was the last write.
     if result.group != group and group.mod_revision > max(each.join_revision for each in members.values()):
         return True
+    # A run that has only imported messages may have followed the change.
+    state, group_id = space.state, group.group_id
+    joins = (each.join_revision for user_id, each in members.items() if user_id not in result.roles)
+    if any(group_merge.is_announced(state, group_id, each) for each in joins):
+        return True
+    if any(
+        group_merge.has_left_in_app(state, group_id, each) for each in result.roles if each not in members
+    ):
+        return True
     later = islice(entries.scan(space.state, log, after, thread.last_revision), _ENTRIES_AT_ONCE)
     return any(each.kind == EVENT for each in later)
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from kvraft.machine.users.accounts import settings
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.groups import departures
+from kvraft.machine.users.history import entries, history_rows
 from kvraft.machine.users.history.import_rows import Baseline, encode_baseline
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.group_pb2 import GROUP_ROLE_UNSPECIFIED, Group, GroupRole
@@ -60,13 +61,26 @@ def with_fields(group: Group, source: Group, baseline: Baseline | None = None) -
     return result
 
 
+def is_announced(state: StateReader, group_id: str, revision: int) -> bool:
+    """Returns whether a change of members has left an event, which that of an import never does."""
+    entry = entries.find(state, history_rows.group_log(group_id), revision) if revision else None
+    return entry is not None and entry.kind == history_rows.EVENT
+
+
+def has_left_in_app(state: StateReader, group_id: str, user_id: str) -> bool:
+    """Returns whether a user's last membership is known to have been ended in the app."""
+    return is_announced(state, group_id, departures.last_leave_revision(state, group_id, user_id))
+
+
 def merge(state: StateReader, current: Version, source: Version, baseline: Baseline) -> Version:
     """Returns a group with the source's value wherever it still has that of the `baseline`."""
-    roles = {}
+    group_id, roles = current.group.group_id, {}
     for user_id in dict.fromkeys((*source.roles, *current.roles)):
         role, given = current.roles.get(user_id, _NO_MEMBER), source.roles.get(user_id, _NO_MEMBER)
+        if not role and has_left_in_app(state, group_id, user_id):
+            continue
         # A member who has vanished without a departure was lost in the restore of a cell.
-        is_lost = not role and not departures.is_listed(state, current.group.group_id, user_id)
+        is_lost = not role and not departures.is_listed(state, group_id, user_id)
         if is_lost or baseline.has(user_id, _role(role)):
             role = given
         elif baseline.has(user_id, b""):  # they have joined in the app, and perhaps in the source

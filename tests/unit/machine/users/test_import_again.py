@@ -269,6 +269,34 @@ def test_an_update_writes_no_text_of_an_erased_author(store: Source) -> None:
     assert store.outcomes(GROUP, written(2, b"old"), update=True) == ["present"]
 
 
+@pytest.mark.parametrize("change", ["leave", "join"])
+def test_an_update_keeps_a_change_of_members_from_before_the_upgrade(change: str) -> None:
+    store = Source()
+    store.level = RELEASED_LEVEL
+    store.register("dee", "phone")
+    store.load_group("ada", "bob", membership_events=True)
+    if change == "leave":
+        store.leave("bob")
+    else:
+        store.join("dee")
+    store.run(GROUP, *lines(GROUP, 1))
+    store.level = features.LATEST
+    members = group_rows.member_ids(store.state, GROUP)
+    assert store.update_group_line("ada", "bob") is Reason.IMPORT_REFUSED
+    assert group_rows.member_ids(store.state, GROUP) == members
+
+
+def test_an_update_adds_nobody_who_has_joined_and_left_in_the_app() -> None:
+    store = Source()
+    store.register("dee", "phone")
+    store.load_group("ada", "bob", membership_events=True)
+    store.update_group_line("ada")
+    store.join("dee")
+    store.leave("dee")
+    store.update_group_line("ada", "bob", "dee")
+    assert group_rows.member_ids(store.state, GROUP) == ["ada", "bob"]
+
+
 class WithFiles(Source, MediaStore):
     """Ada can upload."""
 
