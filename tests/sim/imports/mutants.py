@@ -47,7 +47,7 @@ MUTANTS = (
     ),
     _mutant(
         "a restored group hides its messages from its members",
-        _edit(group_import, "import_group", "if request.update else []", "if False else []"),
+        _edit(group_import, "_may_lack_history", "if is_update else 0", "if False else 0"),
     ),
     _mutant(
         "the peer's side is not pruned",

@@ -72,12 +72,12 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
     if request.validate_only:
         return ImportGroupResponse(group=before)
     staying = [current[each] for each in result.roles if each in current and each in source.roles]
-    if restored := _may_have_lost_history(space, log, staying) if request.update else []:
+    if lacking := _may_lack_history(space, log, staying, is_update=request.update):
         yield work.ENDLESS
     if is_changed:
         yield from _write(space, result, current)
-    if restored:
-        yield from _show_history(space, log, group_id, restored)
+    if lacking:
+        yield from _show_history(space, log, group_id, lacking)
     if space.level >= features.COMPARED_IMPORTS and (record := import_rows.Record(state, log)).row:
         record.put_group_baseline(
             space, group_merge.next_baseline(source, result.group, record.group_baseline())
@@ -139,14 +139,30 @@ def _may_have_changed(
     return any(each.kind == EVENT for each in later)
 
 
-def _may_have_lost_history(space: UserSpace, log: Place, members: list[GroupMember]) -> list[str]:
-    """Returns the members who have joined after the first message and before a restore. Its repair shows them
-    only the messages since they joined. No live message may be revealed instead."""
-    thread, incarnation = _thread(space, log), placement.latest_incarnation(space.state)
+def _may_lack_history(
+    space: UserSpace, log: Place, members: list[GroupMember], *, is_update: bool
+) -> list[str]:
+    """Returns the members who see only the messages since they joined: those who have joined in the app and
+    are new in the source and, for an update, those whom the repair of a restore has added. No live message
+    may be revealed instead."""
+    if space.level < features.COMPARED_IMPORTS:
+        return []
+    thread, record = _thread(space, log), import_rows.Record(space.state, log)
     first = next(entries.scan(space.state, log, thread.floor_revision(), thread.last_revision), None)
-    found = [each.user_id for each in members if first and first.revision < each.join_revision < incarnation]
-    last_revision = import_rows.Record(space.state, log).last_revision
-    return [] if found and import_rows.live_refusal(space.state, log, last_revision, space.level) else found
+    restore_revision = placement.latest_incarnation(space.state) if is_update else 0
+    baseline = record.group_baseline()
+    found = [
+        each.user_id
+        for each in members
+        if first
+        and first.revision < each.join_revision
+        and (each.join_revision < restore_revision or (baseline and baseline.has(each.user_id, b"")))
+    ]
+    return (
+        []
+        if found and import_rows.live_refusal(space.state, log, record.last_revision, space.level)
+        else found
+    )
 
 
 def _write(space: UserSpace, version: Version, current: Mapping[str, GroupMember]) -> Iterator[int]:

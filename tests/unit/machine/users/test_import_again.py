@@ -297,6 +297,23 @@ def test_an_update_adds_nobody_who_has_joined_and_left_in_the_app() -> None:
     assert group_rows.member_ids(store.state, GROUP) == ["ada", "bob"]
 
 
+@pytest.mark.parametrize("has_events", [False, True])
+def test_a_user_who_has_joined_in_the_app_gets_the_history_once_the_source_lists_them(
+    has_events: bool,
+) -> None:
+    store = Source()
+    store.register("dee", "phone")
+    store.load_group("ada", "bob", membership_events=has_events)
+    store.run(GROUP, *lines(GROUP, 2))
+    store.join("dee")
+    store.update_group_line("ada", "bob")
+    assert not any(store.texts("dee", GROUP))
+    store.update_group_line("ada", "bob", "dee")
+    store.run(GROUP, *lines(GROUP, 3), update=True)
+    assert list(filter(None, store.texts("dee", GROUP))) == ["m1", "m2", "m3"]
+    assert (store.unread("dee", GROUP), store.findings()) == (0, [])
+
+
 class WithFiles(Source, MediaStore):
     """Ada can upload."""
 
