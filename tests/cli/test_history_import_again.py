@@ -121,6 +121,13 @@ def test_a_group_without_members_has_a_remedy(node: Served) -> None:
     assert (result.exit_code, "give it a valid `group` line" in result.stderr) == (10, True)
 
 
+def test_a_dry_run_refuses_a_group_that_neither_the_file_nor_the_cluster_has(node: Served) -> None:
+    message, options = line(1, to=None, group="g"), (*UPDATE, "--dry-run")
+    assert counts(node, message, options=options) == {"refused": ["group g"], "exit": 10}
+    load(node, {"kind": "group", "group": "g", "members": ["ann", "bob"]})
+    assert counts(node, message, options=options) == {"imported": 1, "exit": 0}
+
+
 def test_conversations_are_listed_by_their_last_message(node: Served) -> None:
     """The oldest conversation needs the most requests."""
     group = {"kind": "group", "group": "g", "members": ["ann", "bob"]}

@@ -151,6 +151,8 @@ class HistoryImporter:
             group = ImportGroupRequest.FromString(line.encoded)
             group.update, group.validate_only = options.update, options.dry_run
             await self._write("import_group", group)
+        elif options.dry_run and "\t" not in conversation:  # a validation accepts a missing group
+            await self._call(partial(self._client.groups.get, conversation))
         for batch in batches(self._spool, conversation):
             if batch.is_last and not options.dry_run:
                 await turn.wait()
