@@ -5,6 +5,7 @@ import { Code } from "@connectrpc/connect";
 import { itemError, KvraftError } from "./errors.js";
 import {
   type Delivery,
+  NackSchema,
   type ReceiveCommand,
   ReceiveCommand_AcknowledgeSchema,
   ReceiveCommandSchema,
@@ -115,12 +116,7 @@ export class Inbox {
       }
       message.needsSend = false;
       if (verdict.is === "refused") {
-        ack.nacks.push({
-          $typeName: "kvraft.v1.Nack",
-          seq,
-          delay: durationFromMs(verdict.delayMs),
-          reason: verdict.reason,
-        });
+        ack.nacks.push(create(NackSchema, { seq, delay: durationFromMs(verdict.delayMs), reason: verdict.reason }));
       } else if (hasGap) {
         ack.seqs.push(seq);
       } else {
