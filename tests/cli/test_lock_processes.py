@@ -160,6 +160,13 @@ def test_a_command_need_not_read_its_input() -> None:
     assert children.run(["true"], {}, stdin=bytes(1 << 20)).exit_code == 0
 
 
+def test_a_command_runs_if_stdin_is_closed(served: Served) -> None:
+    kvctl = [sys.executable, "-m", "kvctl", "lock", "name", "sh", "-c", "exit 42"]
+    command = ["sh", "-c", 'exec "$@" <&-', "sh", *kvctl]
+    result = subprocess.run(command, env=served.environment, capture_output=True, check=False)
+    assert (result.returncode, result.stderr) == (42, b"")
+
+
 def test_a_command_gets_the_default_action_of_sigpipe() -> None:
     assert children.run(["sh", "-c", "kill -PIPE $$"], {}, stdin=b"").exit_code == 128 + signal.SIGPIPE
 

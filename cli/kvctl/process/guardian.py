@@ -123,7 +123,8 @@ def _start(command: list[str], reports: int) -> int:
     os.setsid()
     if signal.SIGINT in signal.sigpending():  # a Ctrl-C from before the command existed
         os.kill(pid, signal.sigwait([signal.SIGINT]))
-    os.close(0)  # otherwise a write to a command that has closed its stdin would block
+    with suppress(OSError):  # kvctl may have started without stdin
+        os.close(0)  # otherwise a write to a command that has closed its stdin would block
     return pid
 
 
