@@ -167,6 +167,15 @@ def test_a_command_runs_if_stdin_is_closed(served: Served) -> None:
     assert (result.returncode, result.stderr) == (42, b"")
 
 
+def test_an_ignored_sigchld_does_not_reach_the_guardian_or_the_command() -> None:
+    script = "import signal, sys; sys.exit(1 if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN else 42)"
+    before = signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+    try:
+        assert children.run([sys.executable, "-S", "-c", script], {}, stdin=b"").exit_code == 42
+    finally:
+        signal.signal(signal.SIGCHLD, before)
+
+
 def test_a_command_gets_the_default_action_of_sigpipe() -> None:
     assert children.run(["sh", "-c", "kill -PIPE $$"], {}, stdin=b"").exit_code == 128 + signal.SIGPIPE
 

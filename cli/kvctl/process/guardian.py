@@ -118,6 +118,7 @@ def _report(reports: int, event: str, number: int = 0) -> None:
 
 def _start(command: list[str], reports: int) -> int:
     """Starts the command and leaves its process group. Returns its process ID."""
+    signal.signal(signal.SIGCHLD, lambda *_: None)  # if it is ignored, an exit leaves no status
     if not (pid := os.fork()):
         _execute(command, reports)
     os.setsid()
@@ -173,7 +174,6 @@ def _guard(command_pid: int, deadlines: int, reports: int) -> bool:
     woken, wake = os.pipe()
     os.set_blocking(wake, False)
     signal.set_wakeup_fd(wake)
-    signal.signal(signal.SIGCHLD, lambda *_: None)
     deadline_s: float | None = None
     while _reap(command_pid, reports):
         left_s = None if deadline_s is None else max(0.0, deadline_s - time.monotonic())
