@@ -140,6 +140,20 @@ def test_a_signal_for_the_parent_of_the_script_reaches_kvctl(served: Served) -> 
         assert process.wait(PATIENCE_S) == 128 + signal.SIGTERM
 
 
+def test_a_nested_command_gets_a_signal_once(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    script = "trap 'trap : TERM; sleep 0.5; exit $?' TERM; echo $$ $PPID; while :; do sleep 0.05; done"
+    inner = sys.executable, "-m", "kvctl", "lock", "inner", "sh", "-c", script
+    with started(served, "lock", "outer", *inner, child_count=0) as job:
+        table, signaled = guardian._from_proc(), []
+        inner_kvctl = table[job.guardian][0]
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "kill", lambda pid, _: signaled.append(pid))
+            guardian.Descendants(table[inner_kvctl][0]).send(signal.SIGTERM)
+        assert signaled == [inner_kvctl]
+        job.kvctl.terminate()
+        assert job.kvctl.wait(PATIENCE_S) == 0
+
+
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGKILL])
 def test_the_children_of_a_watch_command_end_with_kvctl(served: Served, signum: int) -> None:
     served.run("put", "k", "v")

@@ -20,6 +20,8 @@ from contextlib import suppress
 
 BLOCKED = [each for each in signal.Signals if each.name in ("SIGINT", "SIGTERM", "SIGHUP", "SIGQUIT")]
 """kvctl starts the guardian with these signals blocked."""
+MARK = "# guardian of a command"
+"""The first line of the program on a guardian's command line."""
 _PR_SET_CHILD_SUBREAPER = 36
 _KILL_INTERVAL_S = 0.005
 
@@ -44,9 +46,15 @@ class Descendants:
         return bool(self._known and self._find())
 
     def send(self, *signums: int) -> int:
-        """Signals each process, and returns their number. It skips those of other users."""
+        """Signals each process, and returns their number. It skips those of other users. A nested kvctl
+        forwards the signal to its own command, whose cleanup a second one could interrupt."""
+        pids = self._find()
+        if signal.SIGKILL not in signums:
+            for nested in filter(_is_guardian, tuple(pids)):
+                guarded = {nested, *Descendants(nested)._find()}
+                pids = [pid for pid in pids if pid not in guarded]
         reached = 0
-        for pid in self._find():
+        for pid in pids:
             with suppress(ProcessLookupError, PermissionError):
                 for signum in signums:
                     os.kill(pid, signum)
@@ -73,6 +81,14 @@ class Descendants:
             pending += new
         self._known = {pid: table[pid][1] for pid in found}
         return list(found)
+
+
+def _is_guardian(pid: int) -> bool:
+    """Returns False on a platform without /proc. A command that is about to start has the same arguments as
+    its guardian, but leads no session."""
+    with suppress(OSError), open(f"/proc/{pid}/cmdline", "rb") as arguments:
+        return os.getsid(pid) == pid and f"\0-c\0{MARK}\n".encode() in arguments.read()
+    return False
 
 
 def _processes() -> Table:

@@ -115,7 +115,8 @@ def _start_guardian(
 ) -> subprocess.Popen[bytes]:
     with open(guardian.__file__, "rb") as source:
         # Not by its path, which `pkill -9 -f kvctl` would match.
-        program = f"with open({source.fileno()}, 'rb') as guardian: source = guardian.read()\nexec(source)"
+        read = f"with open({source.fileno()}, 'rb') as guardian: source = guardian.read()"
+        program = f"{guardian.MARK}\n{read}\nexec(source)"
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, guardian.BLOCKED)
         try:
             return subprocess.Popen(  # noqa: S603 - the user's
