@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import gzip
 import os
+import sys
 from pathlib import Path
 
 import pytest
 
 from kvctl.arguments.command_lines import split_exec
-from kvctl.process.files import open_output
+from kvctl.process.files import STDOUT, open_output
 from kvraft.client.media.local import output_to
 from tests.cli.conftest import Run
 from tests.cli.served import Served
@@ -51,6 +52,14 @@ def test_a_descriptor_is_written_at_its_position(prefix: str) -> None:
         asyncio.run(download(path))
         log.write(b"d")
     assert Path("log").read_bytes() == b"abcd"
+
+
+def test_stdout_is_written_before_the_next_step(monkeypatch: pytest.MonkeyPatch) -> None:
+    with Path("log").open("w") as log, monkeypatch.context() as patch:
+        patch.setattr(sys, "stdout", log)
+        with open_output(STDOUT) as out:
+            out.write(VALUE)
+        assert Path("log").read_bytes() == VALUE
 
 
 def test_a_neighboring_file_is_left_alone(run: Run, node: FakeNode) -> None:

@@ -34,6 +34,7 @@ def open_output(
     file's name that ends in `.gz` selects gzip, if `may_compress`."""
     if file is None or file == STDOUT:
         yield sys.stdout.buffer
+        sys.stdout.buffer.flush()  # the caller may now delete the original
     elif output_files.is_stream(file):
         with output_files.open_stream(file) as stream:
             yield stream
