@@ -43,7 +43,18 @@ class _Output(FileType):
             warn("writing a file named '-'; specify /dev/stdout for stdout, or ./- for that file")
         elif value == "-" or own_descriptor(Path(value)) == 1:
             return STDOUT
+        elif (descriptor := own_descriptor(Path(value))) is not None and not _is_open(descriptor):
+            # Later, one of kvctl's own connections could have that number.
+            self.fail(f"{value} is not open.", param, ctx)
         return super().convert(value, param, ctx)
+
+
+def _is_open(descriptor: int) -> bool:
+    try:
+        os.fstat(descriptor)
+    except (OSError, OverflowError):
+        return False
+    return True
 
 
 INPUT = _Input()

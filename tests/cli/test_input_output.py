@@ -62,6 +62,12 @@ def test_stdout_is_written_before_the_next_step(monkeypatch: pytest.MonkeyPatch)
         assert Path("log").read_bytes() == VALUE
 
 
+def test_a_descriptor_that_the_shell_has_not_opened_is_refused(server: FakeServer, node: FakeNode) -> None:
+    node.put(b"k", VALUE)
+    result = shell(server, "$K export -f /dev/fd/4")
+    assert (result.returncode, "/dev/fd/4 is not open" in result.stderr) == (2, True)
+
+
 def test_a_neighboring_file_is_left_alone(run: Run, node: FakeNode) -> None:
     node.put(b"k", VALUE)
     Path("out.part").write_text("mine")
