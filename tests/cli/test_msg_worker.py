@@ -108,6 +108,19 @@ def test_another_consumer_ends_the_running_command(served: Served) -> None:
         assert (job.kvctl.wait(PATIENCE_S), job.running()) == (1, [])
 
 
+@pytest.mark.parametrize("command", ["echo a | false", "true && false", "echo a>out", "true ;false"])
+def test_an_operator_of_the_shell_consumes_nothing(served: Served, command: str) -> None:
+    result = served.run(*RECEIVE, "--exec", command)
+    assert (result.exit_code, "sh -c" in result.stderr, len(queued(served))) == (2, True, 3)
+    assert served.run(*RECEIVE, "--exec", "true '|' \"a&b\" \\;").exit_code == 0
+
+
+def test_watch_only_warns_about_an_operator(served: Served) -> None:
+    served.run("put", "k", "v")
+    result = served.run("watch", "k", "--start-revision=1", "--exec", "false | cat")
+    assert (result.exit_code, "without a shell" in result.stderr) == (7, True)
+
+
 @pytest.mark.parametrize("options", [["--retry-delay", "1"], ["--count", "0"], ["--exec", ""]])
 def test_invalid_options_consume_nothing(served: Served, options: list[str]) -> None:
     assert served.run(*RECEIVE, *options).exit_code == 2

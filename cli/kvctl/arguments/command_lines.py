@@ -7,12 +7,26 @@ import shlex
 
 import click
 
+_OPERATORS = "|&;<>"
+
 
 def split_exec(text: str) -> list[str]:
     """Splits the value of `--exec` into words, as a POSIX shell would. On Windows, a backslash is part of a
     path instead of an escape."""
+    return _split(text, separators="")
+
+
+def needs_shell(text: str) -> str | None:
+    """Returns an explanation if the value of `--exec` has an unquoted operator, such as a pipe."""
+    if split_exec(text) == _split(text, separators=_OPERATORS):
+        return None
+    return f"--exec runs without a shell, so {_OPERATORS} are not operators; quote them, or use sh -c '...'"
+
+
+def _split(text: str, *, separators: str) -> list[str]:
     lexer = shlex.shlex(text, posix=True)
     lexer.whitespace_split, lexer.commenters = True, ""
+    lexer.whitespace += separators
     if os.sep == "\\":
         lexer.escape = ""
     try:

@@ -6,7 +6,7 @@ from itertools import islice
 
 import click
 
-from kvctl.arguments.command_lines import split_exec
+from kvctl.arguments.command_lines import needs_shell, split_exec
 from kvctl.arguments.options import device_arguments
 from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect
@@ -87,6 +87,8 @@ def receive(
             raise click.UsageError("--retry-delay needs --exec")
         _print_each(settings, (user_id, device_id), follow=follow, count=count, window=window)
         return
+    if problem := needs_shell(command):  # its first part could succeed, and so delete the message
+        raise click.UsageError(problem)
     from kvctl.cluster.worker import Worker
 
     worker = Worker(settings, split_exec(command), retry_delay_s)

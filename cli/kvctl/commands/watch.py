@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.command_lines import split_exec
+from kvctl.arguments.command_lines import needs_shell, split_exec
 from kvctl.arguments.encoding import from_typed, to_cell
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.printing.output import show
+from kvctl.printing.output import show, warn
 from kvctl.process import children
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -71,6 +71,8 @@ def watch(
     kvctl watch --prefix flags/ --exec './reload --quick'
     """
     arguments = None if command is None else split_exec(command)
+    if command is not None and (problem := needs_shell(command)):
+        warn(problem)
     keys = _keys(settings, key, prefix=prefix)
     with connect(settings) as client:
         for event in client.kv.watch(keys, start_revision=start_revision or 0, previous=previous):
