@@ -61,9 +61,9 @@ def receive(
 ) -> None:
     """Print or process a device's messages.
 
-    Acknowledged messages are deleted from the queue. Without --follow, exits when the queue is drained. Opens
-    a session for the device, replacing any existing one, and exits with code 1 if the device then connects
-    elsewhere.
+    Acknowledged messages are deleted from the queue. Without --follow, exits when the messages that were
+    queued at its start are gone. Opens a session for the device, replacing any existing one, and exits with
+    code 1 if the device then connects elsewhere.
 
     A printed message is acknowledged at once, even if the program that reads the pipe then fails. Use --exec
     for messages that must not be lost.
