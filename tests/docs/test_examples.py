@@ -123,7 +123,9 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     (tmp_path / "old").mkdir()
     for file in ("messages.jsonl.gz", "old/1.gz"):
         (tmp_path / file).write_bytes(gzip.compress(message))
-    (tmp_path / "chat.jsonl").write_text(json.dumps(json.loads(message) | {"time": "2020-07-01T12:00:00Z"}))
+    # Other examples send live messages to bob, after which his conversation accepts no import.
+    imported = json.loads(message) | {"to": "ivy", "time": "2020-07-01T12:00:00Z"}
+    (tmp_path / "chat.jsonl").write_text(json.dumps(imported))
     (tmp_path / "keys.jsonl.gz").write_bytes(gzip.compress(b'{"key": "a", "value": "b"}\n'))
     shutil.copy(JWKS, tmp_path)
     (tmp_path / "avatar.png").write_bytes(b"\x89PNG")

@@ -28,6 +28,9 @@ CORRECTIONS: dict[str, dict[str, Correction]] = {
     "kvctl": {
         "cli.test_single_endpoint.test_an_alarm_of_another_member_is_reported": _ALL_MEMBERS,
         "cli.test_single_endpoint.test_the_json_of_status_lists_other_members_only_on_request": _ALL_MEMBERS,
+        "cli.test_failures.test_the_manual_names_every_exit_code": Correction(
+            "The released manual lacks a code that only a new option returns.", "`kvctl lock --wait SECONDS`"
+        ),
     },
     "servers": {
         f"cluster.development.test_dev_defaults.{test}": Correction(
