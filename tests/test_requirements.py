@@ -109,6 +109,7 @@ def test_no_test_searches_for_programs() -> None:
     }
     assert found - {"requirements.py", "test_requirements.py"} == {
         "clients/languages.py",
+        "clients/windows/__main__.py",
         "cluster/drills/faults/__main__.py",
         "crashpoints/strace.py",
         *(f"kube/{name}.py" for name in ("cluster", "images")),
@@ -116,6 +117,7 @@ def test_no_test_searches_for_programs() -> None:
         *(f"machines/{name}.py" for name in ("file_server", "manual", "site", "test_scaling")),
         "deploy/image.py",
         "docs/console_pictures.py",
+        *(f"docs/{name}.py" for name in ("test_messenger_webkit", "webkit_window")),  # the system's Python
         "powerloss/strace.py",
         *(f"unit/commands/apply/{name}.py" for name in ("machines", "test_changes")),
     }

@@ -25,7 +25,7 @@ JOB = """
 echo $$ $PPID
 sh -c 'echo $$; exec sleep 600' &
 timeout 600 sh -c 'echo $$; exec sleep 600' &
-(env -i nohup /bin/sh -c 'echo $$; exec /bin/sleep 600' &)
+(env -i PATH="$PATH" nohup sh -c 'echo $$; exec sleep 600' &)
 sh -c 'trap "sleep 0.2; exit" INT TERM HUP; echo $$; while :; do sleep 0.05; done'
 """
 """Its children: a background job, one in another process group, an orphan, and one that is slow to exit."""
