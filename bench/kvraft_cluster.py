@@ -51,8 +51,9 @@ class Cells:
 def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
     """Returns the flags that give a node the recommended settings. A benchmark enables auth later, if at all.
     A release without `--defaults` gets the settings that it knows, so that a comparison is fair."""
-    if tuple(program) == PROGRAM or "--defaults" in (usage := _usage(*program)):
-        return [DEFAULTS, "--no-require-auth"]
+    if defaults := defaults_flags(program):
+        return [*defaults, "--no-require-auth"]
+    usage = _output(*program, "serve", "--help")
     values = recommended.values("node", recommended.LATEST)
     return [
         flag(key) if value is True else f"{flag(key)}={value}"
@@ -61,9 +62,17 @@ def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
     ]
 
 
+def defaults_flags(program: Sequence[str]) -> list[str]:
+    """Returns the flag that selects the newest defaults of a `kvraft` command, if it has any."""
+    if tuple(program) == PROGRAM:
+        return [DEFAULTS]
+    release = _output(*program, "--version").split()[1].rpartition(".")[0]
+    return [f"--defaults={release}"] if release in recommended.RELEASES else []
+
+
 @cache
-def _usage(*program: str) -> str:
-    return subprocess.check_output([*program, "serve", "--help"], text=True)
+def _output(*command: str) -> str:
+    return subprocess.check_output(command, text=True)
 
 
 @contextlib.contextmanager
