@@ -76,7 +76,7 @@ groups:
           runbook: docs/operating/monitoring.md#kvraftnodebehind
 
       # For `no-space`, [free disk space](disk-space.md#freeing-space). For `diverged`,
-      # [reseed the node](recovery.md#diverged-state).
+      # [reseed the node](damaged-state.md).
       - alert: KvraftAlarm
         expr: max by (job, kind, member) (kvraft_alarm{kind=~"diverged|no-space"}) == 1
         labels: {severity: critical}
@@ -224,7 +224,7 @@ groups:
           summary: "{{ $labels.job }}: {{ $value | humanize }} devices are attached; the limit is 100k."
           runbook: docs/operating/monitoring.md#kvraftdevicesnearlimit
 
-      # No [scan for damage](recovery.md#diverged-state) has completed for 3 intervals. Run `kvctl scrub`, which names the cause.
+      # No [scan for damage](damaged-state.md) has completed for 3 intervals. Run `kvctl scrub`, which names the cause.
       - alert: KvraftScanOld
         expr: kvraft_state_scan_age_seconds > 3 * (kvraft_state_scan_interval_seconds > 0)
         for: 10m
@@ -365,7 +365,7 @@ groups:
           summary: "{{ $labels.instance }}: the gateway reaches a leader only through a follower."
           runbook: docs/operating/monitoring.md#kvraftgatewayleaderunreachable
 
-      # A gateway has been [refusing requests](../clients/rest.md#overload) for 5 minutes. The nodes never see them, and may raise no alarm.
+      # A gateway has been [refusing requests](gateway.md#overload) for 5 minutes. The nodes never see them, and may raise no alarm.
       # Add workers or gateways if its CPU is busy or it logs `refusing connections`. Otherwise reduce the load or add a cell.
       - alert: KvraftGatewayRefuses
         expr: sum by (job, instance) (rate(kvraft_gateway_admission_refusals_total[2m])) > 0

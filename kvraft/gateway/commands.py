@@ -107,7 +107,7 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "
-    "docs/clients/rest.md). Reloaded on SIGHUP. Default: no policy.",
+    "docs/operating/gateway.md). Reloaded on SIGHUP. Default: no policy.",
 )
 @click.option(
     "--hook-url",

@@ -162,7 +162,7 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
         shutil.rmtree(shell.root / "hosts" / machine)
     (shell.root / "hosts/127.0.0.12/pid").unlink()
     commands = commands_of(
-        re.sub(r"--restore \S+", "--restore latest", documented("recovery.md", "media adopt"))
+        re.sub(r"--restore \S+", "--restore latest", documented("restoring.md", "media adopt"))
     )
     assert len(commands) <= 6
     for command, shown in commands:
@@ -181,7 +181,7 @@ def test_two_cells_return_after_the_loss_of_their_machines(shell: Workstation) -
         old.auth.who_am_i()
 
     shell.archived(1)
-    for command, shown in commands_of(documented("recovery.md", "--cell 1")):
+    for command, shown in commands_of(documented("restoring.md", "--cell 1")):
         printed = shell.run(command)
         assert looks_like(shown, printed), printed
     assert texts(service, "bob") == ["before", "after"]
@@ -197,7 +197,7 @@ def test_a_mistake_is_undone_on_one_machine(shell: Workstation) -> None:
     before = shell.archived(0)
     old.kv.delete(b"key")
     assert "stop the node" in shell.run(f"kvraft init chat --restore {before}", exit_code=2)
-    ((preview, _),) = commands_of(documented("recovery.md", "--dry-run"))
+    ((preview, _),) = commands_of(documented("restoring.md", "--dry-run"))
     assert "Lost: the writes after" in shell.run(re.sub(r"--restore \S+", f"--restore {before}", preview))
     shell.kill()
     for flag in ("--dry-run", "--help"):
@@ -240,7 +240,7 @@ def test_a_rehearsal_beside_the_original_changes_nothing_there(shell: Workstatio
     before = shell.archived(0, 1)
     folders = sorted(shell.root.glob("backups/*/*/*"))
 
-    page = documented("recovery.md", "--from").replace("/mnt/backups", "backups")
+    page = documented("restoring.md", "--from").replace("/mnt/backups", "backups")
     page = page.replace("backup.key", "chat/backup.key --metrics-port 0").replace(":8001", f":{ports[0]}")
     commands = commands_of(page)
     assert len(commands) <= 5

@@ -9,7 +9,9 @@ from tests.kube.cache import ROOT
 from tests.kube.kubectl import get, helm, kubectl
 from tests.lab.commands import eventually, run
 
-KUBERNETES, RECOVERY = (ROOT / "docs" / "operating" / name for name in ("kubernetes.md", "recovery.md"))
+KUBERNETES = ROOT / "docs" / "operating" / "kubernetes.md"
+MAINTENANCE = KUBERNETES.with_name("kubernetes-maintenance.md")
+RECOVERY = KUBERNETES.with_name("kubernetes-recovery.md")
 CHART = ROOT / sources.CHART
 NAMESPACE = "messages"
 TRAEFIK = "traefik.ingress.kubernetes.io"

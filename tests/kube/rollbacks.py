@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from tests.kube.kubectl import get
-from tests.kube.messenger import KUBERNETES
+from tests.kube.messenger import MAINTENANCE
 from tests.lab.reader import Reader
 
 
 def roll_back(reader: Reader, revision: int) -> None:
-    reader.follow(KUBERNETES, "Rollback", 0, replacing={"REVISION": str(revision)})
+    reader.follow(MAINTENANCE, "Rollback", 0, replacing={"REVISION": str(revision)})
 
 
 def refused_rollback(reader: Reader, revision: int) -> str:
@@ -23,6 +23,6 @@ def refused_rollback(reader: Reader, revision: int) -> str:
     with pytest.raises(AssertionError, match="chat-pre-rollback"):
         roll_back(reader, revision)
     assert workloads() == before
-    reason = reader.follow(KUBERNETES, "Rollback", 1)
+    reason = reader.follow(MAINTENANCE, "Rollback", 1)
     assert workloads() == before
     return reason

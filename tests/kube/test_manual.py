@@ -1,4 +1,4 @@
-"""kubernetes.md and the Kubernetes part of recovery.md, as written, under a checked load."""
+"""The manual's three pages on Kubernetes, as written, under a checked load."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from tests.kube.kubectl import get, kubectl
 from tests.kube.messenger import (
     ARCHIVE_LAG_S,
     KUBERNETES,
+    MAINTENANCE,
     NAMESPACE,
     PAUSE_MAX_S,
     RECOVERY,
@@ -28,14 +29,12 @@ from tests.lab.commands import eventually, run
 from tests.lab.load import Issuer, Load
 from tests.lab.reader import Reader, blocks_under
 
-IN_OTHER_TESTS = ("Lost keys", "Inside another chart", "Upgrade", "Securing an existing release")
+IN_OTHER_TESTS = {
+    KUBERNETES: ("Lost keys", "Inside another chart"),
+    MAINTENANCE: ("Upgrade", "Securing an existing release"),
+    RECOVERY: (),
+}
 """test_parent.py and test_open_release.py follow these sections."""
-PROCEDURES = (
-    "Kubernetes",
-    "Quorum loss on Kubernetes",
-    "Restore on Kubernetes",
-    "Restoring one cell on Kubernetes",
-)
 
 
 def lose_volumes(*pods: str) -> None:
@@ -63,21 +62,21 @@ def stop_until_archived(load: Load) -> None:
 def maintain(reader: Reader, load: Load) -> None:
     of_three_nodes = revision()
     with load.phase("adding and removing a member", PAUSE_MAX_S):
-        reader.follow(KUBERNETES, "Scaling", 0)
+        reader.follow(MAINTENANCE, "Scaling", 0)
         assert members() == [1, 2, 3, 4]
-        reader.follow(KUBERNETES, "Scaling", 1)
+        reader.follow(MAINTENANCE, "Scaling", 1)
     with load.phase("another member with the same pod name", PAUSE_MAX_S):
-        reader.follow(KUBERNETES, "Scaling", 0)
+        reader.follow(MAINTENANCE, "Scaling", 0)
         assert members() == [1, 2, 3, 5]
         assert "chat-4 is still a member" in refusal("replicas=3,invitations.4=")
         assert "chat-4 is still a member" in refused_rollback(reader, of_three_nodes)
-        reader.follow(KUBERNETES, "Scaling", 1)
+        reader.follow(MAINTENANCE, "Scaling", 1)
     assert members() == [1, 2, 3]
     assert "kvctl member remove" in refusal("replicas=1")
     assert "needs no recovery" in refusal("recover.pod=1")
     assert "must be deleted first" in refusal("restore.until=latest")
     with load.phase("a lost volume, and larger ones", PAUSE_MAX_S):
-        reader.follow(KUBERNETES, "Volumes")
+        reader.follow(MAINTENANCE, "Volumes")
         await_pods()
     eventually(lambda: kvctl("status", "--check"))
 
@@ -127,7 +126,7 @@ def restore_after_losing_all_volumes(reader: Reader, load: Load, issuer: Issuer)
 def add_a_cell(reader: Reader, load: Load) -> None:
     of_one_cell = revision()
     with load.phase("a second cell", PAUSE_MAX_S):
-        reader.follow(KUBERNETES, "Cells")
+        reader.follow(MAINTENANCE, "Cells")
         assert "chat-cell1 is still serving" in refusal("cells=1")
         assert "chat-cell1 is still serving" in refused_rollback(reader, of_one_cell)
 
@@ -135,7 +134,7 @@ def add_a_cell(reader: Reader, load: Load) -> None:
 def enable_the_autoscaler_and_roll_back(reader: Reader, load: Load) -> None:
     without_autoscaler = revision()
     with load.phase("enabling the autoscaler, and a rollback", PAUSE_MAX_S):
-        reader.follow(KUBERNETES, "Gateway autoscaling")
+        reader.follow(MAINTENANCE, "Gateway autoscaling")
         assert get("horizontalpodautoscalers")
         roll_back(reader, without_autoscaler)
     assert get("horizontalpodautoscalers") == []
@@ -173,15 +172,14 @@ def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
             enable_the_autoscaler_and_roll_back(reader, load)
             reader.follow(KUBERNETES.with_name("placement.md"), "Kubernetes")
             stop_until_archived(load)
-            reader.follow(KUBERNETES, "Uninstalling")
+            reader.follow(MAINTENANCE, "Uninstalling")
             assert get("persistentvolumeclaims") == []
             assert get("secrets", "chat-backup-key", "chat-signing-key")
             restore_after_losing_the_namespace(reader, load)
-            reader.follow(KUBERNETES, "Removing a cell")
+            reader.follow(MAINTENANCE, "Removing a cell")
             load.verify_stored()
         prober.verify()
     reader.follow(KUBERNETES, "Further values")  # test_argo.py uses these files
-    elsewhere = [str(block) for each in IN_OTHER_TESTS for block in blocks_under(KUBERNETES, each)]
-    assert reader.skipped(KUBERNETES) == elsewhere
-    assert [block for each in PROCEDURES for block in reader.skipped(RECOVERY, each)] == []
+    for page, headings in IN_OTHER_TESTS.items():
+        assert reader.skipped(page) == [str(block) for each in headings for block in blocks_under(page, each)]
     print(f"{load.ledger.acknowledged} messages were acknowledged; the longest pauses: {load.pauses}")

@@ -6,7 +6,7 @@ from kvraft.machine.features import LATEST
 from tests.kube import sources
 from tests.kube.cache import ROOT
 from tests.kube.kubectl import get, helm, kubectl
-from tests.kube.messenger import CHART, KUBERNETES, NAMESPACE, kvctl, refusal, revision
+from tests.kube.messenger import CHART, MAINTENANCE, NAMESPACE, kvctl, refusal, revision
 from tests.kube.rollbacks import refused_rollback
 from tests.lab.reader import Reader
 
@@ -33,13 +33,13 @@ def test_an_open_release_of_the_last_version_is_upgraded_and_secured(reader: Rea
     helm("install", "chat", old / sources.CHART, values, "--wait")
     kvctl("put", "greeting", "hello")
     kvctl("device", "add", "ann", "phone")
-    assert "gives anonymous callers full access" in reader.follow(KUBERNETES, "Upgrade")
+    assert "gives anonymous callers full access" in reader.follow(MAINTENANCE, "Upgrade")
     assert f"level {LATEST}" in kvctl("upgrade", "finalize")
     assert "all must restart together" in refusal("tls.enabled=true")
     add_and_remove_a_cell_without_defaults()
     helm("upgrade", "chat", CHART, "--reuse-values", "--set=guardJob=true")
     without_tls = revision()
-    lacking = reader.follow(KUBERNETES, "Securing an existing release")
+    lacking = reader.follow(MAINTENANCE, "Securing an existing release")
     assert "--absent-after" in lacking, "a policy that deletes data is only named"
     assert "with and without TLS" in refused_rollback(reader, without_tls)
     assert "hello" in kvctl("get", "greeting")

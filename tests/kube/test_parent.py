@@ -10,7 +10,7 @@ import yaml
 from tests.kube import sources
 from tests.kube.cache import ROOT
 from tests.kube.kubectl import get, helm, kubectl
-from tests.kube.messenger import KUBERNETES, NAMESPACE, RECOVERY, kvctl
+from tests.kube.messenger import KUBERNETES, MAINTENANCE, NAMESPACE, RECOVERY, kvctl
 from tests.lab.commands import eventually, run
 from tests.lab.reader import Reader
 
@@ -102,7 +102,7 @@ def test_the_manual_leaves_the_parents_objects_alone(reader: Reader) -> None:
     assert applications_objects() == before
 
     removal = {"helm uninstall chat": "helm upgrade chat ./app --reuse-values --set kvraft.enabled=false"}
-    reader.follow(KUBERNETES, "Uninstalling", replacing=removal)
+    reader.follow(MAINTENANCE, "Uninstalling", replacing=removal)
     assert get("statefulsets") == []
     assert len(get("persistentvolumeclaims")) == 2
     assert applications_objects() == before

@@ -15,10 +15,15 @@ from tests.lab.reader import Reader
 from tests.machines import site
 from tests.machines.cache import SITES
 
-DEPLOYING, UPGRADES, RECOVERY, BACKUPS = (
-    ROOT / "docs" / "operating" / f"{name}.md" for name in ("deploying", "upgrades", "recovery", "backups")
-)
-PAGES = (DEPLOYING, UPGRADES, RECOVERY)
+_OPERATING = ROOT / "docs" / "operating"
+DEPLOYING = _OPERATING / "deploying.md"
+CHANGING = _OPERATING / "changing-a-deployment.md"
+UPGRADES = _OPERATING / "upgrades.md"
+RECOVERY = _OPERATING / "recovery.md"
+RESTORING = _OPERATING / "restoring.md"
+DAMAGE = _OPERATING / "damaged-state.md"
+BACKUPS = _OPERATING / "backups.md"
+PAGES = (DEPLOYING, CHANGING, UPGRADES, RECOVERY, RESTORING, DAMAGE, _OPERATING / "after-a-restore.md")
 """Those that the drill follows whole."""
 PROGRAMS = (
     *(

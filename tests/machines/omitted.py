@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.machines.manual import DEPLOYING, RECOVERY, Command
+from tests.machines.manual import DEPLOYING, RECOVERY, RESTORING, Command
 
 
 @dataclass(frozen=True)
@@ -21,10 +21,6 @@ class Omission:
         return (command.page, command.heading) == (self.page, self.heading) and self.part in command.text
 
 
-_KUBERNETES = (
-    *("Kubernetes", "Quorum loss on Kubernetes", "Using a damaged node's log"),
-    *("Restore on Kubernetes", "Restoring one cell on Kubernetes"),
-)
 _WITHOUT_INIT = "It is for a cluster without `kvraft init`; tests/cluster/operations/test_runbooks.py runs it"
 OMISSIONS = (
     Omission(DEPLOYING, "Installation", "make release", "The drill builds only the wheels of one Python"),
@@ -32,11 +28,10 @@ OMISSIONS = (
     Omission(DEPLOYING, "Your application", "", "It needs a browser; tests/docs/test_deploying.py runs it"),
     Omission(DEPLOYING, "Production checklist", "audit export", "The sentence only names the command"),
     Omission(RECOVERY, "Lost tokens", "token rm", "The sentence only names the command"),
-    Omission(RECOVERY, "Restore to a point in time", "scp ", "The site has no back end"),
+    Omission(RESTORING, "Restore to a point in time", "scp ", "The site has no back end"),
     Omission(RECOVERY, "Quorum loss", "--endpoints 10.0.0.2:7001", _WITHOUT_INIT),
     Omission(RECOVERY, "Quorum loss", "cell rejoin CELL", "The drill recovers an unsharded cluster"),
-    Omission(RECOVERY, "Restore a backup", "cell add", "The drill restores backups of an unsharded cluster"),
-    *(Omission(RECOVERY, each, "", "It needs Kubernetes; see tests/kube") for each in _KUBERNETES),
+    Omission(RESTORING, "Restore a backup", "cell add", "The drill restores backups of an unsharded cluster"),
 )
 
 

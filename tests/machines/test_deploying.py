@@ -20,7 +20,7 @@ from tests.machines.deployment import (
     SECOND_GATEWAY,
     Deployment,
 )
-from tests.machines.manual import DEPLOYING, UPGRADES
+from tests.machines.manual import CHANGING, DEPLOYING, UPGRADES
 
 COMMANDS_MAX = 7
 UNCHANGED = "... Nothing to change."
@@ -94,7 +94,7 @@ def test_a_changed_configuration_restarts_only_its_processes(deployment: Deploym
     nodes, gateway = deployment.starts(*NODES), deployment.starts(GATEWAY)
     with deployment.load() as load:
         with load.phase("a change of all nodes", PAUSE_MAX_S):
-            steps = operator.read(DEPLOYING, "Changing a deployment")
+            steps = operator.read(CHANGING, "Changing a deployment")
             steps.through("--dry-run")
             assert deployment.starts(*NODES) == nodes
             steps.finish()

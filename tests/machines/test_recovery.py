@@ -1,4 +1,4 @@
-"""recovery.md as written, on one cell whose nodes have data disks. test_scaling.py has several cells."""
+"""The pages on recovery as written, on one cell with data disks. test_scaling.py has several cells."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from tests.lab.commands import eventually
 from tests.machines import file_server
 from tests.machines.deployment import GATEWAY, NODES, PAUSE_MAX_S, Deployment
 from tests.machines.machine import PATIENCE_S, boot
-from tests.machines.manual import RECOVERY
+from tests.machines.manual import DAMAGE, RECOVERY, RESTORING
 from tests.machines.restoring import A_TIME, archived_moment
 
 A_BACKUP = "/mnt/backups/chat-20261220T031500Z.kvraft"
@@ -47,7 +47,7 @@ def test_a_failed_node_is_started_and_reseeded(deployment: Deployment) -> None:
             boot(machine)
             operator.read(RECOVERY, "Moving data aside").through("systemctl stop")
             operator.follow(RECOVERY, "Reseeding")
-        operator.quote(RECOVERY, "Diverged state", "kvctl scrub")
+        operator.quote(DAMAGE, "Diverged or damaged state", "kvctl scrub")
         load.stop()
         deployment.verify(load)
 
@@ -59,11 +59,11 @@ def test_a_restore_replaces_all_machines(deployment: Deployment) -> None:
         archived_moment(deployment)
         deployment.lose(*NODES, GATEWAY)
         for each in (*NODES, "chat.example.org"):
-            operator.quote(RECOVERY, "Restore to a point in time", "ssh-keygen", {"HOST": each})
+            operator.quote(RESTORING, "Restore to a point in time", "ssh-keygen", {"HOST": each})
         deployment.add_nodes(*NODES)
         deployment.add_machines(GATEWAY)
-        operator.quote(RECOVERY, "Restore to a point in time", "--no-start")
-        steps = operator.read(RECOVERY, "Restore to a point in time", {A_TIME: "latest"})
+        operator.quote(RESTORING, "Restore to a point in time", "--no-start")
+        steps = operator.read(RESTORING, "Restore to a point in time", {A_TIME: "latest"})
         steps.skip("cell rejoin")
         steps.skip("media adopt")
         steps.before("scp")
@@ -81,7 +81,7 @@ def test_a_backup_and_the_archive_are_restored_by_hand(deployment: Deployment) -
         operator.type("kvctl audit export -f /mnt/backups/erasures.jsonl")
         operator.type("kvctl put mistake made")
         move_all_data_aside(deployment, "replaced-first")
-        steps = operator.read(RECOVERY, "Restore a backup", shell=f"ssh {NODES[0]} sudo bash")
+        steps = operator.read(RESTORING, "Restore a backup", shell=f"ssh {NODES[0]} sudo bash")
         steps.before("systemctl start")
         start(deployment, *NODES[1:])
         steps.finish()
@@ -94,7 +94,7 @@ def test_a_backup_and_the_archive_are_restored_by_hand(deployment: Deployment) -
         moment = archived_moment(deployment)
         move_all_data_aside(deployment, "replaced-second")
         as_kvraft = {"kvraft restore": f"ssh {NODES[0]} sudo -u kvraft kvraft restore", "TIME": moment}
-        operator.quote(RECOVERY, "Restore by hand", "--until", as_kvraft)
+        operator.quote(RESTORING, "Restore by hand", "--until", as_kvraft)
         start(deployment, *NODES)
         replace_the_token(deployment)
         operator.type(f"kvctl get after-{moment} # exit code 1")
@@ -106,7 +106,7 @@ def test_a_scheduled_backup_is_restored(deployment: Deployment) -> None:
     eventually((file_server.BACKUPS / "chat-erasures.jsonl").exists, PATIENCE_S)
     deployment.operator.type("kvctl put later write")
     latest = {A_BACKUP: f"/mnt/backups/{backups[-1].name}"}
-    deployment.operator.quote(RECOVERY, "Restore a backup", "--restore", latest)
+    deployment.operator.quote(RESTORING, "Restore a backup", "--restore", latest)
     deployment.await_restored_nodes()
     deployment.operator.follow(RECOVERY, "Verification")
     deployment.operator.type("kvctl get later # exit code 1")

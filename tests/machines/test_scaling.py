@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tests.lab.load import Load
 from tests.machines.deployment import GATEWAYS, NODES, PAUSE_MAX_S, SECOND_GATEWAY, Deployment, deploy
-from tests.machines.manual import DEPLOYING, RECOVERY
+from tests.machines.manual import CHANGING, RESTORING
 from tests.machines.restoring import A_TIME, archived_moment
 
 NEW_NODE = "10.0.0.4"
@@ -16,14 +16,14 @@ def grow(deployment: Deployment, load: Load) -> None:
     deployment.add_nodes(NEW_NODE, *CELL)
     deployment.add_machines(SECOND_GATEWAY)
     with load.phase("adding a node, a gateway and a cell"):  # it restarts the only gateway
-        deployment.operator.follow(DEPLOYING, "Adding a node, a cell or a gateway")
+        deployment.operator.follow(CHANGING, "Adding a node, a cell or a gateway")
     with load.phase("moving shards", PAUSE_MAX_S):
         deployment.operator.type("kvctl shard move 0-511 --to 1")
 
 
 def restore_one_cell(deployment: Deployment, load: Load) -> None:
     archived_moment(deployment)
-    deployment.operator.follow(RECOVERY, "Restore one cell")
+    deployment.operator.follow(RESTORING, "Restore one cell")
     deployment.await_restored_nodes()
     deployment.verify(load)
 
@@ -31,11 +31,11 @@ def restore_one_cell(deployment: Deployment, load: Load) -> None:
 def restore_all_cells(deployment: Deployment, load: Load) -> None:
     operator = deployment.operator
     moment = archived_moment(deployment)
-    operator.read(RECOVERY, RESTORE, {A_TIME: moment, "0,1,2": "0,1"}).before("scp")
+    operator.read(RESTORING, RESTORE, {A_TIME: moment, "0,1,2": "0,1"}).before("scp")
     deployment.await_restored_nodes()
     operator.type(f"kvctl get after-{moment} # exit code 1")
     deployment.verify(load)
-    operator.quote(RECOVERY, RESTORE, "--delete-unknown")
+    operator.quote(RESTORING, RESTORE, "--delete-unknown")
 
 
 def rehearse(deployment: Deployment) -> None:
@@ -43,8 +43,8 @@ def rehearse(deployment: Deployment) -> None:
     operator.type("kvctl put greeting hello")
     archived_moment(deployment)
     operator.type("cp chat/backup.key .")
-    operator.follow(RECOVERY, "Rehearsal or lost site")
-    assert "no violations" in operator.quote(RECOVERY, "Rehearsal or lost site", "kvctl check")
+    operator.follow(RESTORING, "Rehearsal or lost site")
+    assert "no violations" in operator.quote(RESTORING, "Rehearsal or lost site", "kvctl check")
     operator.type("kvctl get greeting", "hello")
     operator.type("kill $(jobs -p); wait; rm -r rehearsal; . chat/admin/env")
 
@@ -52,7 +52,7 @@ def rehearse(deployment: Deployment) -> None:
 def shrink(deployment: Deployment, load: Load) -> None:
     load.start()
     with load.phase("removing a node", PAUSE_MAX_S):
-        deployment.operator.follow(DEPLOYING, "Removing a node")
+        deployment.operator.follow(CHANGING, "Removing a node")
     load.stop()
     deployment.operator.type(". chat/admin/env")
     assert NODES[0] not in deployment.operator.type("echo $KVRAFT_ENDPOINTS")
@@ -66,7 +66,7 @@ def uninstall(deployment: Deployment) -> None:
         return deployment.machines[address].console(f"set +e; {script}", check=False).split()
 
     nodes = (*NODES[1:], NEW_NODE, *CELL)
-    steps = deployment.operator.read(DEPLOYING, "Uninstalling")
+    steps = deployment.operator.read(CHANGING, "Uninstalling")
     steps.before("--delete-data")
     record = ["/etc/kvraft", "/etc/kvraft/applied", "/etc/kvraft/applied/kvraft.service.json"]
     assert [leftovers(each) for each in nodes] == [[*record, "/var/lib/kvraft/state"]] * len(nodes)

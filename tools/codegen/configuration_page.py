@@ -48,7 +48,7 @@ _GUIDES = {
 _COMMANDS = {
     "init": "operating/deploying.md",
     "apply": "operating/deploying.md",
-    "gateway": "clients/rest.md",
+    "gateway": "operating/gateway.md",
     "etcd": "clients/etcd.md",
     "console": "operating/console.md",
     "dev": "operating/local-cluster.md",

@@ -32,7 +32,7 @@ strictChecks: null
 guardJob: null
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
-# is a StatefulSet of `founders` pods. Before you lower this, remove the cell (docs/operating/kubernetes.md).
+# is a StatefulSet of `founders` pods. Before you lower this, remove the cell (docs/operating/kubernetes-maintenance.md).
 cells: 1
 # Overrides for one cell other than 0: founders, replicas, invitations, config, storage, resources, affinity,
 # nodeSelector and tolerations.
@@ -145,7 +145,7 @@ media:
   # Instead of a bucket: a ReadWriteMany claim.
   claimName: ""
 
-# See docs/operating/recovery.md.
+# See docs/operating/kubernetes-recovery.md.
 restore:
   # Only tests the restore on a temporary volume, while the nodes keep running.
   dryRun: false
@@ -181,7 +181,7 @@ recover:
   # The claim of a damaged node whose log has later entries, such as data-chat-3, or a copy of it. The Job applies them too.
   logFrom: ""
 
-# The HTTP gateway (docs/clients/rest.md). It serves plaintext; terminate TLS at an ingress.
+# The HTTP gateway (docs/operating/gateway.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
   replicas: null # with autoscaling, the minimum
   ingress:
@@ -191,7 +191,7 @@ gateway:
     tlsSecret: "" # the host's certificate; defaults to RELEASE-ingress-tls
   service: {type: "", annotations: {}, appProtocol: ""}
   podDisruptionBudget: {enabled: true, maxUnavailable: 1} # or minAvailable
-  # Limits for each token (docs/clients/rest.md#policy).
+  # Limits for each token (docs/operating/gateway.md#policy).
   policy: {} # such as {streams_max: 20, request_bytes_max: 128KiB}
   # Further keys of `kvraft gateway --help`.
   config: {} # such as {sse_online: true}

@@ -38,7 +38,7 @@ _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 """Where the gateway's unit copies its PEM files."""
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
 _POLICY = """\
-# Limits for each token at this gateway; see docs/clients/rest.md. SIGHUP reloads this file.
+# Limits for each token at this gateway; see docs/operating/gateway.md. SIGHUP reloads this file.
 # streams_max = 100 # overrides the value of `defaults`; 0: unlimited
 # The nodes limit each end user's rate. These two settings also restrict services, and refuse BatchCall:
 # requests_per_second = 500

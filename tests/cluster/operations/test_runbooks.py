@@ -95,7 +95,7 @@ def test_backup_and_restore_runbook_works(machines: Machines) -> None:
     machines.run("kvctl backup create monday.kvraft; kvctl audit export -f erasures.jsonl")
     machines.destroy(1, 2, 3)
     machines.run("export KVRAFT_TOKEN_FILE=root.token")
-    machines.follow(documented("recovery.md", "kvraft restore"))
+    machines.follow(documented("restoring.md", "kvraft restore"))
     assert "CREDENTIALS_INVALID" in machines.run("! kvctl token list")
     machines.follow(documented("recovery.md", "KVRAFT_LOCAL_SOCKET"))
     machines.follow(documented("recovery.md", "token add root"))

@@ -29,7 +29,10 @@ def _environment() -> dict[str, str]:
 
 def documented(page: str, marker: str) -> str:
     """Returns the first code block of a page that contains `marker`."""
-    return next(block.code for block in blocks_of(ROOT / "docs" / "operating" / page) if marker in block.code)
+    # The tests of 0.8.0, which are rerun, look for the restore on the page that had it then.
+    pages = (page, "restoring.md") if page == "recovery.md" else (page,)
+    blocks = (block for each in pages for block in blocks_of(ROOT / "docs" / "operating" / each))
+    return next(block.code for block in blocks if marker in block.code)
 
 
 class Machines:

@@ -1,4 +1,4 @@
-"""The scenarios by name. Each module follows one section of docs/clients/devices.md."""
+"""The scenarios by name. Each module follows one section of docs/clients/devices.md or device-state.md."""
 
 from collections.abc import Callable
 

@@ -166,7 +166,7 @@ def main(target: dict[str, Any]) -> None:
     for cell in running_cells(stateful_sets, target["instance"]):
         found.extend(problems(cell, target))
     if found:
-        sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes.md)"]))
+        sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes-maintenance.md)"]))
 
 
 if __name__ == "__main__":

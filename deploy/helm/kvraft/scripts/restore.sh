@@ -12,7 +12,7 @@ has() {
 }
 # Only an interrupted restore leaves a log or a state that may be deleted.
 if has FORMAT || { ! has unfinished-restore && { has log || has state; }; }; then
-  echo "this volume already holds a node: delete the cell's claims first (docs/operating/recovery.md)" >&2
+  echo "this volume already holds a node: delete the cell's claims first (docs/operating/kubernetes-recovery.md)" >&2
   exit 4
 fi
 mkdir -p "$staging"

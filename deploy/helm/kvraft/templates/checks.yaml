@@ -161,7 +161,7 @@ Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
 {{- $hadTls := false }}
 {{- range $installed.spec.template.spec.volumes }}{{ $hadTls = or $hadTls (eq .name "peers") }}{{ end }}
 {{- if and (gt $before 1) (ne $hadTls (not (empty .Values.tls.enabled))) }}
-{{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes.md)" }}
+{{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes-maintenance.md)" }}
 {{- end }}
 {{- $isChanged := ne (dig "metadata" "annotations" "kvraft/template" "" $installed) (include "kvraft.nodeTemplate" . | sha256sum) }}
 {{- if and .Values.strictChecks $isChanged (gt $before 1) (not $ready) }}
@@ -195,7 +195,7 @@ Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
 {{- range $pod := untilStep 1 (int (add1 .Values.replicas)) 1 }}
 {{- $claim := printf "data-%s-%d" $name $pod }}
 {{- if and $source (ne $pod $source) (not (and $.Values.recover.pod (eq $claim (toString $.Values.recover.logFrom)))) (lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim) }}
-{{- fail (printf "the claim %s must be deleted first, because its data belongs to the earlier cluster (docs/operating/recovery.md)" $claim) }}
+{{- fail (printf "the claim %s must be deleted first, because its data belongs to the earlier cluster (docs/operating/kubernetes-recovery.md)" $claim) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -70,7 +70,7 @@ spec:
 {{- range $pod := untilStep 2 (int (add1 .Values.replicas)) 1 }}
 {{- $name := printf "data-%s-%d" (include "kvraft.name" $) $pod }}
 - object: {{ merge (dict "metadata" (dict "name" $name)) (deepCopy $claim) | toJson }}
-  ifPresent: "the claim {{ $name }} still exists: delete the cell's claims first (docs/operating/recovery.md)"
+  ifPresent: "the claim {{ $name }} still exists: delete the cell's claims first (docs/operating/kubernetes-recovery.md)"
 {{- end }}
 - object: {{ toJson $claim }}
 {{- end }}
