@@ -32,7 +32,7 @@ BYTES = ", ".join(map(str, EVENT))
 
 
 def _documented(language: str) -> list[str]:
-    page = (ROOT / "docs/operating/upgrades.md").read_text()
+    page = (ROOT / "CHANGELOG.md").read_text()
     return re.findall(rf"(?m)^\| [\w, ]*{language}[\w, ]* \| `(\w+)`", page)
 
 
