@@ -48,12 +48,9 @@ NOT_RUN = {
     "expo.md: clients/chat/test/expo does",
     "expo.md: needs Android's or Apple's tools",
     "python.md: it installs, as make install does",
-    "recovery.md: tests/kube/test_manual.py does",
-    "recovery.md: tests/docs/test_restoring.py does",
     "backups.md: needs several machines",
     "backups.md: tests/cluster/backups/test_locations.py does",
     "backups.md: tests/cluster/backups/test_partial_backups.py does",
-    "deploying.md: tests/cluster/operations/test_init.py does",
     "grpc.md: tests/clients/test_one_channel.py does",
     "README.md: each has a test of its own",
     "README.md: tests/clients/chat/test_package.py does",
@@ -78,7 +75,6 @@ NOT_RUN = {
     "jwts.md: tests/cluster/security/test_keycloak.py does",
     "kvctl-commands.md: tests/docs/test_examples.py does",
     "kubernetes.md: tests/kube/test_manual.py does",
-    "kubernetes.md: tests/kube/test_open_release.py does",
     "kubernetes.md: tests/kube/test_parent.py does",
     "operations.md: needs systemd",
     "deploying.md: tests/docs/test_deploying.py does",
@@ -98,15 +94,12 @@ NOT_RUN = {
     "quickstart.md: tests/docs/test_messenger.py does",
     "recovery.md: tests/cluster/operations/test_runbooks.py does",
     "rest.md: tests/cluster/gateway/test_gateway.py does",
-    "rest.md: tests/cluster/gateway/test_gateway_cache.py does",
     "rest.md: tests/cluster/gateway/test_gateway_reload.py starts a gateway with these flags",
     "rest.md: tests/clients/test_connect.py does nearly the same",
-    "rest.md: tests/unit/proxy/test_policy.py reads it",
     "security.md: tests/cluster/security/test_auth.py does",
     "local-cluster.md: the cluster runs until it is stopped",
     "migrations.md: needs systemd",
     "upgrades.md: needs systemd",
-    "deploying.md: tests/machines does",
     "recovery.md: tests/machines does",
     "upgrades.md: tests/machines does",
     "sharding.md: needs several cells",
@@ -114,6 +107,15 @@ NOT_RUN = {
     "sharding.md: tests/cluster/cells/test_cell_operations.py does",
     "testing.md: it runs the tests",
     "tutorial.md: tests/docs/test_tutorial.py does",
+    "changing-a-deployment.md: tests/cluster/operations/test_init.py does",
+    "changing-a-deployment.md: tests/machines does",
+    "gateway.md: tests/cluster/gateway/test_gateway_cache.py does",
+    "gateway.md: tests/unit/proxy/test_policy.py reads it",
+    "kubernetes-maintenance.md: tests/kube/test_manual.py does",
+    "kubernetes-maintenance.md: tests/kube/test_open_release.py does",
+    "kubernetes-recovery.md: tests/kube/test_manual.py does",
+    "restoring.md: tests/cluster/operations/test_runbooks.py does",
+    "restoring.md: tests/docs/test_restoring.py does",
 }
 
 
@@ -168,9 +170,26 @@ def test_documentation_links_resolve(page: Path) -> None:
 
 @cache
 def anchors_of(page: Path) -> set[str]:
-    """The headings of a page as they stand in a link."""
-    headings = HEADING.findall(page.read_text())
-    return {re.sub(r"[^\w\- ]", "", heading).strip().lower().replace(" ", "-") for heading in headings}
+    """The headings of a page as they stand in a link, and the anchors of sections that have moved."""
+    text = page.read_text()
+    headings = {
+        re.sub(r"[^\w\- ]", "", each).strip().lower().replace(" ", "-") for each in HEADING.findall(text)
+    }
+    return headings | set(re.findall(r'<a id="([^"]+)">', text))
+
+
+@pytest.mark.parametrize(
+    "address",
+    [
+        "clients/rest.md#policy",
+        "operating/backups.md#log-archive",
+        "operating/recovery.md#diverged-state",
+        "operating/sharding.md#failures",
+    ],
+)
+def test_a_section_that_a_release_names_is_still_found(address: str) -> None:
+    page, _, anchor = address.partition("#")
+    assert anchor in anchors_of(ROOT / "docs" / page)
 
 
 def test_the_index_names_every_page() -> None:

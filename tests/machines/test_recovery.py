@@ -47,7 +47,7 @@ def test_a_failed_node_is_started_and_reseeded(deployment: Deployment) -> None:
             boot(machine)
             operator.read(RECOVERY, "Moving data aside").through("systemctl stop")
             operator.follow(RECOVERY, "Reseeding")
-        operator.quote(DAMAGE, "Diverged or damaged state", "kvctl scrub")
+        operator.quote(DAMAGE, "Detection", "kvctl scrub")
         load.stop()
         deployment.verify(load)
 

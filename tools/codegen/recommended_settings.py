@@ -60,8 +60,8 @@ _SECTIONS: dict[Component, tuple[str, str]] = {
     ),
     "gateway": (
         "Gateway",
-        "`defaults` also applies if the [policy file](../operating/gateway.md#policy) omits `streams_max`. There, "
-        "0 disables the limit.",
+        "`defaults` also applies if the [policy file](../operating/gateway.md#policy) omits `streams_max`. "
+        "There, 0 disables the limit.",
     ),
     "push": ("Push worker", "See [Push notifications](../guides/push.md#the-worker)."),
     "cluster": (

@@ -37,7 +37,9 @@ def test_a_caller_is_admitted_as_the_policy_says() -> None:
 def test_documented_policy_file_is_parsed(tmp_path: Path) -> None:
     path = tmp_path / "policy.toml"
     (example,) = [
-        block.code for block in blocks_of(ROOT / "docs" / "operating" / "gateway.md") if block.language == "toml"
+        block.code
+        for block in blocks_of(ROOT / "docs" / "operating" / "gateway.md")
+        if block.language == "toml"
     ]
     path.write_text(example)
     assert read_policy(path) == Policy(
