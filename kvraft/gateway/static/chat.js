@@ -428,7 +428,7 @@ request_id\x07 (\v2.kvraft.v1.RequestIdB
 MarkReadResponse)
 header (\v2.kvraft.v1.ResponseHeader
 \rread_revision (
-\funread_count ("\xFD
+\funread_count ("\xAD
 ImportHistoryRequest
 \x07user_id (	
 \x07peer_id (	
@@ -443,7 +443,9 @@ request_id (\v2.kvraft.v1.RequestId
 \rvalidate_only	 (\b\x1B
 deleted_message_ids
  (	 
-list_after_revision\v (H\0\x88\x85
+list_after_revision\v (H\0\x88
+\fupdate_views\f (\b
+follows_conflict\r (\b\x85
 Item#
 \x07message (\v2.kvraft.v1.Message\x1B
 reply_to_message_id (	;

@@ -113,7 +113,7 @@ MUTANTS = (
     ),
     _mutant(
         "an import ignores live messages",
-        _edit(imports, "import_history", "space.level) for each in sides)", "0) for each in ())"),
+        _edit(imports, "_live_refusal", "for side in sides:", "for side in ():"),
     ),
     _mutant(
         "an import leaves a group's messages unread",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from kvctl.import_export.history_import import HistoryImporter
 from kvctl.import_export.history_report import Demand
-from kvraft.machine.users.groups import group_import, group_merge
-from kvraft.machine.users.history import import_rows
+from kvraft.machine.users.groups import group_merge
+from kvraft.machine.users.history import import_rows, versions
 from kvraft.machine.users.messages import (
     import_limits,
     import_plan,
@@ -47,7 +47,15 @@ MUTANTS = (
     ),
     _mutant(
         "a restored group hides its messages from its members",
-        _edit(group_import, "_may_lack_history", "if is_update else 0", "if False else 0"),
+        _edit(imports, "_late_members", "if is_due(each)", "if is_due(each) and not may_be_lost"),
+    ),
+    _mutant(
+        "a member who has joined in the app lacks earlier messages",
+        _edit(imports, "_late_members", "if is_due(each)", "if may_be_lost"),
+    ),
+    _mutant(
+        "a shifted ID duplicates the last message",
+        _edit(import_plan, "shifted_id", "if follows_conflict and", "if False and"),
     ),
     _mutant(
         "the peer's side is not pruned",
@@ -73,11 +81,23 @@ MUTANTS = (
     _mutant(
         "an update returns a member who has left",
         _edit(group_merge, "merge", "if is_lost or", "if not role or"),
-        _edit(group_merge, "has_left_in_app", "return is_announced", "return False and is_announced"),
+        _edit(group_merge, "has_left_in_app", "return _is_announced", "return False and _is_announced"),
+    ),
+    _mutant(
+        "an update removes a member who has joined in the app",
+        _edit(group_merge, "merge", "and not is_invited", ""),
+    ),
+    _mutant(
+        "an update edits a direct message of a blocked user",
+        _edit(import_updates, "edit", "if log.name and blocks", "if False and blocks"),
+    ),
+    _mutant(
+        "an update edits a group's message of a blocked user",
+        _edit(versions, "as_seen", "(block_ms is None or edit.write_ms < block_ms)", "True"),
     ),
     _mutant(
         "a deleted test message ends the import",
-        _edit(import_rows, "live_refusal", "if entry.kind == MESSAGE:", "if entry.kind != EVENT:"),
+        _edit(import_rows, "_refusal_for", "if entry.kind == MESSAGE:", "if entry.kind != EVENT:"),
     ),
     # Limits.
     _mutant(
@@ -95,6 +115,6 @@ MUTANTS = (
     ),
     _mutant(
         "a dry run writes",
-        _edit(imports, "import_history", "if request.validate_only or is_closed:", "if is_closed:"),
+        _edit(imports, "import_history", "if request.validate_only or (is_closed", "if (is_closed"),
     ),
 )

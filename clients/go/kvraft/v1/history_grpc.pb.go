@@ -116,8 +116,8 @@ type HistoryServiceClient interface {
 	// even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
 	// one conversation one at a time.
 	//
-	// A conversation with a message that was not imported changes only with `update`, and takes no new message.
-	// From feature level 8, a message that was deleted for everyone does not count. If a message is
+	// A conversation with a message that was not imported changes only with `update` or `update_views`, and
+	// takes no new message. From feature level 8, one that was deleted for everyone does not count. If a message is
 	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(ctx context.Context, in *ImportHistoryRequest, opts ...grpc.CallOption) (*ImportHistoryResponse, error)
@@ -358,8 +358,8 @@ type HistoryServiceServer interface {
 	// even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
 	// one conversation one at a time.
 	//
-	// A conversation with a message that was not imported changes only with `update`, and takes no new message.
-	// From feature level 8, a message that was deleted for everyone does not count. If a message is
+	// A conversation with a message that was not imported changes only with `update` or `update_views`, and
+	// takes no new message. From feature level 8, one that was deleted for everyone does not count. If a message is
 	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(context.Context, *ImportHistoryRequest) (*ImportHistoryResponse, error)

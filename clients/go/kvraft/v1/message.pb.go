@@ -5328,7 +5328,8 @@ type ImportHistoryRequest struct {
 	// Optional request ID. Messages are already deduplicated by `message_id`.
 	RequestId *RequestId `protobuf:"bytes,6,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Gives the messages that were imported before their new content and reactions, and adds those that one
-	// user of a direct conversation lacks. What users have edited, deleted, cleared or reacted stays as it is.
+	// user of a direct conversation lacks. What users have edited, deleted, cleared or reacted stays as it is,
+	// and a user who blocks the sender keeps the earlier content.
 	// Devices reload the conversation. There is no event, and `edit_time` is not set.
 	//
 	// If a message has a known ID and is later than all imported ones, the request is refused, so that the
@@ -5346,8 +5347,16 @@ type ImportHistoryRequest struct {
 	// If set, the response lists imported messages after this revision, from the history of the group or of
 	// `user_id`. Begin with 0. It needs `validate_only`.
 	ListAfterRevision *uint64 `protobuf:"varint,11,opt,name=list_after_revision,json=listAfterRevision,proto3,oneof" json:"list_after_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Applies `read_times` even if the conversation has a message that was not imported. In a group, it also
+	// shows the request's messages to the members who joined after their import: to all until the group has
+	// such a message, and then to those whom the last ImportGroup listed. `update` includes this.
+	UpdateViews bool `protobuf:"varint,12,opt,name=update_views,json=updateViews,proto3" json:"update_views,omitempty"`
+	// Whether a message of this run was a conflict or out of order, and none has been present or added since. The
+	// request is refused if its first new message has the time of the last imported one and follows such a
+	// message, here or in the request itself, because it is probably that one under another ID.
+	FollowsConflict bool `protobuf:"varint,13,opt,name=follows_conflict,json=followsConflict,proto3" json:"follows_conflict,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ImportHistoryRequest) Reset() {
@@ -5455,6 +5464,20 @@ func (x *ImportHistoryRequest) GetListAfterRevision() uint64 {
 		return *x.ListAfterRevision
 	}
 	return 0
+}
+
+func (x *ImportHistoryRequest) GetUpdateViews() bool {
+	if x != nil {
+		return x.UpdateViews
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetFollowsConflict() bool {
+	if x != nil {
+		return x.FollowsConflict
+	}
+	return false
 }
 
 // Response from ImportHistory.
@@ -10297,7 +10320,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xe4\x06\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xbe\a\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
@@ -10312,7 +10335,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\rvalidate_only\x18\t \x01(\bB\x04л\x18\bR\fvalidateOnly\x124\n" +
 	"\x13deleted_message_ids\x18\n" +
 	" \x03(\tB\x04л\x18\bR\x11deletedMessageIds\x129\n" +
-	"\x13list_after_revision\x18\v \x01(\x04B\x04л\x18\bH\x00R\x11listAfterRevision\x88\x01\x01\x1a\xab\x01\n" +
+	"\x13list_after_revision\x18\v \x01(\x04B\x04л\x18\bH\x00R\x11listAfterRevision\x88\x01\x01\x12'\n" +
+	"\fupdate_views\x18\f \x01(\bB\x04ػ\x18\bR\vupdateViews\x12/\n" +
+	"\x10follows_conflict\x18\r \x01(\bB\x04ػ\x18\bR\x0ffollowsConflict\x1a\xab\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
 	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from itertools import islice
 
 from kvraft.api.limits import GROUPS_MAX, MEMBERS_MAX
@@ -12,7 +12,7 @@ from kvraft.machine import features, work
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, keys, placement
+from kvraft.machine.users.core import group_rows, keys
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import find_user
@@ -61,7 +61,7 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
             group_merge.with_fields(Group(group_id=group_id), request.group), roles
         )
     else:
-        result = _next_version(space, before, current, source, is_update=request.update)
+        result = yield from _next_version(space, before, current, source, is_update=request.update)
     if isinstance(result, Failed):
         return result
     is_changed = result != (before, {user_id: each.role for user_id, each in current.items()})
@@ -71,13 +71,8 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
             return Failed(Reason.TOO_MANY_GROUPS, name=user_id)
     if request.validate_only:
         return ImportGroupResponse(group=before)
-    staying = [current[each] for each in result.roles if each in current and each in source.roles]
-    if lacking := _may_lack_history(space, log, staying, is_update=request.update):
-        yield work.ENDLESS
     if is_changed:
         yield from _write(space, result, current)
-    if lacking:
-        yield from _show_history(space, log, group_id, lacking)
     if space.level >= features.COMPARED_IMPORTS and (record := import_rows.Record(state, log)).row:
         record.put_group_baseline(
             space, group_merge.next_baseline(source, result.group, record.group_baseline())
@@ -87,7 +82,7 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
 
 def _next_version(
     space: UserSpace, group: Group, members: Mapping[str, GroupMember], source: Version, *, is_update: bool
-) -> Version | Failed:
+) -> Generator[int, None, Version | Failed]:
     """Returns what an existing group becomes, or why it cannot change."""
     log = history_rows.group_log(group.group_id)
     record = import_rows.Record(space.state, log)
@@ -103,7 +98,8 @@ def _next_version(
         return current
     if not record.row:
         return import_rows.refusal("the group exists and was not imported; import only its messages")
-    if (refusal := import_rows.live_refusal(space.state, log, record.last_revision, space.level)) is not None:
+    refusal = yield from import_rows.live_refusal(space.state, log, record.last_revision, space.level)
+    if refusal is not None:
         return refusal
     if undoes_change:
         return _CHANGED
@@ -128,8 +124,9 @@ def _may_have_changed(
         return True
     # A run that has only imported messages may have followed the change.
     state, group_id = space.state, group.group_id
-    joins = (each.join_revision for user_id, each in members.items() if user_id not in result.roles)
-    if any(group_merge.is_announced(state, group_id, each) for each in joins):
+    if any(
+        group_merge.has_joined_in_app(state, group_id, each) for each in members if each not in result.roles
+    ):
         return True
     if any(
         group_merge.has_left_in_app(state, group_id, each) for each in result.roles if each not in members
@@ -137,32 +134,6 @@ def _may_have_changed(
         return True
     later = islice(entries.scan(space.state, log, after, thread.last_revision), _ENTRIES_AT_ONCE)
     return any(each.kind == EVENT for each in later)
-
-
-def _may_lack_history(
-    space: UserSpace, log: Place, members: list[GroupMember], *, is_update: bool
-) -> list[str]:
-    """Returns the members who see only the messages since they joined: those who have joined in the app and
-    are new in the source and, for an update, those whom the repair of a restore has added. No live message
-    may be revealed instead."""
-    if space.level < features.COMPARED_IMPORTS:
-        return []
-    thread, record = _thread(space, log), import_rows.Record(space.state, log)
-    first = next(entries.scan(space.state, log, thread.floor_revision(), thread.last_revision), None)
-    restore_revision = placement.latest_incarnation(space.state) if is_update else 0
-    baseline = record.group_baseline()
-    found = [
-        each.user_id
-        for each in members
-        if first
-        and first.revision < each.join_revision
-        and (each.join_revision < restore_revision or (baseline and baseline.has(each.user_id, b"")))
-    ]
-    return (
-        []
-        if found and import_rows.live_refusal(space.state, log, record.last_revision, space.level)
-        else found
-    )
 
 
 def _write(space: UserSpace, version: Version, current: Mapping[str, GroupMember]) -> Iterator[int]:

@@ -61,15 +61,20 @@ def with_fields(group: Group, source: Group, baseline: Baseline | None = None) -
     return result
 
 
-def is_announced(state: StateReader, group_id: str, revision: int) -> bool:
+def _is_announced(state: StateReader, group_id: str, revision: int) -> bool:
     """Returns whether a change of members has left an event, which that of an import never does."""
     entry = entries.find(state, history_rows.group_log(group_id), revision) if revision else None
     return entry is not None and entry.kind == history_rows.EVENT
 
 
+def has_joined_in_app(state: StateReader, group_id: str, user_id: str) -> bool:
+    """Returns whether a user is known to have become a member in the app."""
+    return _is_announced(state, group_id, group_rows.join_revision(state, group_id, user_id) or 0)
+
+
 def has_left_in_app(state: StateReader, group_id: str, user_id: str) -> bool:
     """Returns whether a user's last membership is known to have been ended in the app."""
-    return is_announced(state, group_id, departures.last_leave_revision(state, group_id, user_id))
+    return _is_announced(state, group_id, departures.last_leave_revision(state, group_id, user_id))
 
 
 def merge(state: StateReader, current: Version, source: Version, baseline: Baseline) -> Version:
@@ -81,7 +86,8 @@ def merge(state: StateReader, current: Version, source: Version, baseline: Basel
             continue
         # A member who has vanished without a departure was lost in the restore of a cell.
         is_lost = not role and not departures.is_listed(state, group_id, user_id)
-        if is_lost or baseline.has(user_id, _role(role)):
+        is_invited = not given and has_joined_in_app(state, group_id, user_id)
+        if is_lost or (baseline.has(user_id, _role(role)) and not is_invited):
             role = given
         elif baseline.has(user_id, b""):  # they have joined in the app, and perhaps in the source
             role = max(role, given)

@@ -1,7 +1,8 @@
 """The record of a log's imported messages, by which an import can be repeated and continued.
 
     04 <S> 01 <user> 00 91 <log 8>              the head: the deadline, the time and revision of the last
-                                                message, and the ID and revision of each of the first ones
+                                                message, from feature level 8 `unmarked_revision`, and the ID
+                                                and revision of each of the first messages
     04 <S> 01 <user> 00 91 <log 8> <ID 12>      the revision of a later message, or the `Mark` of any
                                                 message that needs more than its revision
     04 <S> 07 <group> 00 91                     the same for a group
@@ -14,7 +15,7 @@ therefore hold nothing that is derived from a message's text: an import compares
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -22,25 +23,26 @@ from xxhash import xxh3_64_digest, xxh3_128_digest
 
 from kvraft.api.limits import IMPORT_REMEMBERED_MS
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
+from kvraft.machine import features, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import group_rows, keys, timers
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries
-from kvraft.machine.users.history.history_rows import EVENT, MESSAGE, Place, decode_thread
+from kvraft.machine.users.history.history_rows import EVENT, MESSAGE, Entry, Place, decode_thread
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import Message
 
 TAG = b"\x91"
 _HEAD = struct.Struct(">QqQ")
-_MARK = struct.Struct(">QQ??")
+_MARK = struct.Struct(">QQ???")
 _GROUP = b"g"
 _LOG_BYTES, _ID_BYTES, _REVISION_BYTES = 8, 12, 8
 _NAME_BYTES, _VALUE_BYTES = 8, 4
 _HEAD_BYTES_MAX = 1_024
 _ROWS_AT_ONCE = 200
+_SEARCHED_AT_ONCE = 500
 _IN_USE = "the conversation has a message that was not imported, or was imported over 90 days ago"
 
 
@@ -73,6 +75,8 @@ class Mark(NamedTuple):
     """Whether it was kept out of the log, because its user blocked the sender."""
     is_deleted: bool = False
     """Whether an import, and not a user, has deleted it."""
+    has_baseline: bool = True
+    """False if it was imported below feature level 8, and its `reactions` have not been recorded since."""
     reactions: bytes = b""
     """The encoded `Baseline` of its reactions, by user ID."""
 
@@ -123,6 +127,12 @@ class Record:
         self.row = state.get(self._key)
         _, self.last_us, self.last_revision = _HEAD.unpack_from(self.row) if self.row else (0, 0, 0)
 
+    def unmarked_revision(self) -> int:
+        """Returns the revision of the last message that was imported below feature level 8, which recorded
+        neither blocks nor reactions."""
+        listed = (self.row or b"")[_HEAD.size :]
+        return int.from_bytes(listed[:_REVISION_BYTES]) if _is_marking(listed) else int(self.last_revision)
+
     def revision_of(self, message_id: str) -> int:
         """Returns the revision of an imported message, or 0."""
         if not self.row:
@@ -137,15 +147,13 @@ class Record:
             return None
         row = self._state.get(self._key + _digest(message_id)) or b""
         if len(row) <= _REVISION_BYTES:
-            return Mark(revision)
-        _, edit_revision, is_blocked, is_deleted = _MARK.unpack_from(row)
-        return Mark(revision, edit_revision, is_blocked, is_deleted, row[_MARK.size :])
+            return Mark(revision, has_baseline=revision > self.unmarked_revision())
+        return Mark._make((*_MARK.unpack_from(row), row[_MARK.size :]))
 
     def put_mark(self, space: UserSpace, message_id: str, mark: Mark) -> None:
         """Writes the mark of an imported message, if it has changed."""
         if mark != self.mark_of(message_id):
-            head = _MARK.pack(mark.revision, mark.edit_revision, mark.is_blocked, mark.is_deleted)
-            space.write(self._key + _digest(message_id), head + mark.reactions)
+            space.write(self._key + _digest(message_id), _MARK.pack(*mark[:-1]) + mark.reactions)
 
     def group_baseline(self) -> Baseline | None:
         """Returns a group as it was last imported, or None if that was below feature level 8."""
@@ -161,6 +169,8 @@ class Record:
         """Records messages, and postpones the expiry."""
         due_ms = space.clock_ms + IMPORT_REMEMBERED_MS
         listed = (self.row or b"")[_HEAD.size :]
+        if space.level >= features.COMPARED_IMPORTS and not _is_marking(listed):
+            listed = self.last_revision.to_bytes(_REVISION_BYTES) + listed
         for each in messages:
             # A message that this side alone has lacked can be older than its last one.
             if each.revision > self.last_revision or space.level < features.COMPARED_IMPORTS:
@@ -174,6 +184,11 @@ class Record:
             timers.delete(space, _deadline(previous), TAG, self._key)
         space.put(self._key, self.row, previous)
         timers.put(space, due_ms, TAG, self._key)
+
+
+def _is_marking(listed: bytes) -> bool:
+    """Returns whether the variable part of a head begins with `Record.unmarked_revision`."""
+    return len(listed) % (_ID_BYTES + _REVISION_BYTES) == _REVISION_BYTES
 
 
 def forget_reaction(space: UserSpace, log: Place, revision: int, user_id: str) -> None:
@@ -197,25 +212,42 @@ def has_any_record(state: StateReader, log: Place) -> bool:
     return next(state.scan(log.owner + TAG, prefix_end(log.owner + TAG)), None) is not None
 
 
-def live_refusal(state: StateReader, log: Place, last_revision: int, level: int) -> Failed | None:
-    """Returns the refusal of new messages if a log has a live one after `last_revision`, its last import."""
+def live_refusal(
+    state: StateReader, log: Place, last_revision: int, level: int
+) -> Generator[int, None, Failed | None]:
+    """Returns the refusal of new messages if a log has a live one after `last_revision`, its last import. It
+    searches a group's log in steps, before any change. That of a direct conversation may be in another cell,
+    and gets only one step."""
     thread = decode_thread(state.get(log.thread()) or b"")
     after = max(last_revision, thread.floor_revision())
+    if level < features.COMPARED_IMPORTS and log.name:  # only a group's log has events
+        return refusal(_IN_USE) if thread.last_revision > after else None
+    while True:
+        searched = 0
+        for entry in islice(entries.scan(state, log, after, thread.last_revision), _SEARCHED_AT_ONCE):
+            if (found := _refusal_for(entry, level)) is not None:
+                return found
+            searched, after = searched + 1, entry.revision
+        if searched < _SEARCHED_AT_ONCE:
+            return None
+        if log.name:
+            return refusal(f"the conversation has {searched} or more deleted messages that were not imported")
+        yield work.ENDLESS
+
+
+def _refusal_for(entry: Entry, level: int) -> Failed | None:
+    """Returns why no message can be imported after an entry that the record does not know."""
     if level < features.COMPARED_IMPORTS:
-        if log.name:  # only a group's log has events, and this one may be in another cell
-            return refusal(_IN_USE) if thread.last_revision > after else None
-        kinds = (each.kind for each in entries.scan(state, log, after, thread.last_revision))
-        return refusal(_IN_USE) if any(kind != EVENT for kind in kinds) else None
-    for entry in entries.scan(state, log, after, thread.last_revision):
-        message = Message.FromString(entry.message)
-        if message.HasField("original_time"):  # even if deleted, or the import would bring it back
-            return refusal("the conversation was imported over 90 days ago")
-        if entry.kind == MESSAGE:
-            return refusal(
-                f"the conversation has a message that was not imported ({message.message_id!r} from "
-                f"{message.sender_id!r}, at revision {entry.revision}); delete each such message for "
-                "everyone, and import again"
-            )
+        return None if entry.kind == EVENT else refusal(_IN_USE)
+    message = Message.FromString(entry.message)
+    if message.HasField("original_time"):  # even if deleted, or the import would bring it back
+        return refusal("the conversation was imported over 90 days ago")
+    if entry.kind == MESSAGE:
+        return refusal(
+            f"the conversation has a message that was not imported ({message.message_id!r} from "
+            f"{message.sender_id!r}, at revision {entry.revision}); delete each such message for "
+            "everyone, and import again"
+        )
     return None
 
 

@@ -77,8 +77,11 @@ def change_entry(space: UserSpace, log: Place, event: message_pb2.Message) -> No
 
 def replace_imported(space: UserSpace, log: Place, entry: history_rows.Entry, message: bytes) -> None:
     """Replaces the encoded message of an imported entry or its placeholder, as if it had been imported so.
-    The caller notifies the readers."""
-    change = len(message) - len(entry.message)
+    The caller notifies the readers. In a group, each call needs a revision of its own."""
+    size_bytes = sizes.of_entry(space.state, log, entry)
+    if not log.name:
+        author_id = message_pb2.Message.FromString(message).sender_id
+        entry.has_versions = versions.keep(space, log, entry, author_id)
     if entry.kind == history_rows.DELETED and entry.is_numbered:
         space.delete(log.key(history_rows.SILENT, entry.number), keys.NO_ROW)
         thread, previous = threads.load(space, log)
@@ -87,7 +90,7 @@ def replace_imported(space: UserSpace, log: Place, entry: history_rows.Entry, me
             space.put(log.thread(), thread.encode(), previous)
     entry.kind, entry.message = history_rows.MESSAGE, message
     entries.replace(space, log, entry)
-    _resize(space, log, entry.revision, change)
+    _resize(space, log, entry.revision, sizes.of_entry(space.state, log, entry) - size_bytes)
 
 
 def _resize(space: UserSpace, place: Place, revision: int, change: int) -> None:

@@ -3,6 +3,8 @@
 A group's log is stored once, and its entries have their latest text. A user sees an edit only if they were a
 member at the time and did not block the author. Otherwise they get the last version that they could see or,
 if that is no longer kept, an earlier one.
+
+The update of an import has no `edit_time`. Later members see it too, and a block hides it while it lasts.
 """
 
 from __future__ import annotations
@@ -18,6 +20,7 @@ from kvraft.machine.users.core import group_rows, keys, pending_effects, placeme
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import journal
 from kvraft.machine.users.history.history_rows import (
+    DELETED,
     MEMBERSHIPS,
     MISSED,
     VERSION,
@@ -184,7 +187,16 @@ def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
         0 if block_ms is None else pending_effects.first_in_transit(state, user_id, message.group_id)
     )
 
+    def is_of_import(edit: Version) -> bool:
+        if not message.HasField("original_time"):
+            return False
+        row = state.get(log.key(VERSION, edit.revision))
+        return not (message if row is None else Message.FromString(row)).HasField("edit_time")
+
     def is_visible(edit: Version) -> bool:
+        if is_of_import(edit):
+            is_reader = member is not None or edit.revision < max(memberships, default=0)
+            return is_reader and (block_ms is None or edit.write_ms < block_ms)
         is_member = member is not None and member.join_revision < edit.revision
         if not is_member and not bisect_right(memberships, edit.revision) % 2:
             return False
@@ -198,10 +210,14 @@ def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
 
     versions = listed(state, log, entry.revision)
     for version in filter(lambda each: each is versions[0] or is_visible(each), reversed(versions)):
-        if version is versions[-1] and version.write_ms == message.edit_time.ToMilliseconds():
+        if version is versions[-1] and (
+            version.write_ms == message.edit_time.ToMilliseconds() or is_of_import(version)
+        ):
             return entry
         if (row := state.get(log.key(VERSION, version.revision))) is not None:
-            return replace(entry, message=row)
+            # An import can bring back a message that it has deleted, whose placeholder has no content type.
+            is_placeholder = message.HasField("original_time") and not Message.FromString(row).content_type
+            return replace(entry, message=row, kind=DELETED if is_placeholder else entry.kind)
     # The rows of another cell changed between two reads.
     message.ClearField("payload")
     return replace(entry, message=message.SerializeToString())

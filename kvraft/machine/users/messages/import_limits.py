@@ -8,12 +8,12 @@ from typing import NamedTuple
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import import_rows, reaction_rows, reaction_writes, retention, sizes
-from kvraft.machine.users.history.history_rows import BLOCK_BYTES
+from kvraft.machine.users.history.history_rows import BLOCK_BYTES, VERSION
 from kvraft.machine.users.history.import_rows import Mark
 from kvraft.machine.users.messages import import_updates, imported_copies
 from kvraft.machine.users.messages.import_updates import Edit, Item
 from kvraft.machine.users.messages.imported_copies import Side
-from kvraft.v1.message_pb2 import ImportHistoryResponse
+from kvraft.v1.message_pb2 import ImportHistoryResponse, Message
 
 Limit = ImportHistoryResponse.Limit
 _REPLY_BYTES, _FORWARD_BYTES = 12, 128
@@ -46,7 +46,7 @@ def growth_of(side: Side, edits: Sequence[Edit], reacted: Sequence[Item], *, is_
     given = [each.message for each in edits]
     for message, copy in zip(given, side.copies(given), strict=True):
         if copy.message:
-            edit_bytes += max(0, message.ByteSize() - copy.message.ByteSize())
+            edit_bytes += max(0, message.ByteSize() - _freed_by_edit(side, copy.message))
     for item in reacted:
         mark = side.record.mark_of(item.message.message_id) or Mark(0)
         if is_update:
@@ -61,6 +61,11 @@ def growth_of(side: Side, edits: Sequence[Edit], reacted: Sequence[Item], *, is_
         if values and not reaction_rows.size_of_message(side.state, side.log, mark.revision):
             reaction_bytes += reaction_rows.SUMMARY_BYTES
     return Growth(edit_bytes, reaction_bytes)
+
+
+def _freed_by_edit(side: Side, stored: Message) -> int:
+    """Returns the bytes that an edit frees. A group may keep the earlier version, in a row of its own."""
+    return stored.ByteSize() if side.log.name else -len(side.log.key(VERSION, 0))
 
 
 def limits_of(side: Side, message_sizes: Sequence[int], growth: Growth) -> list[Limit]:

@@ -13,7 +13,6 @@ from kvraft.api import media_uris
 from kvraft.machine import features
 from kvraft.machine.users.core import placement
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import reaction_rows
 from kvraft.machine.users.history.import_rows import Imported, encode_baseline
 from kvraft.machine.users.messages import import_updates, imported_copies
 from kvraft.machine.users.messages.import_updates import Edit, Item
@@ -38,8 +37,26 @@ class Plan:
     reused_ids: list[str] = field(default_factory=list)
     """The known IDs of messages that are later than all imported ones. Under a new ID, each can still be
     added, but only until a later message is."""
+    stored: list[Copy] = field(default_factory=list)
+    """In a group: the messages that its log already has."""
+    late_ids: list[str] = field(default_factory=list)
+    """The members who may not see those yet."""
     has_different_sides: bool = False
     """Whether one side has missed an earlier import of these messages."""
+
+
+def shifted_id(plan: Plan, last_us: int, *, follows_conflict: bool) -> str:
+    """Returns the ID of a new message that is probably the last imported one, or an empty string. It has the
+    same time, and the lines before it do not match their messages."""
+    times = {each.message.message_id: each.message.original_time.ToMicroseconds() for each in plan.new}
+    for message_id, outcome in plan.outcomes.items():
+        if message_id in times and times[message_id] >= last_us:
+            return message_id if follows_conflict and times[message_id] == last_us else ""
+        if message_id in times or outcome == _Response.OUTCOME_CONFLICT:
+            follows_conflict = True
+        elif outcome == _Response.OUTCOME_PRESENT:
+            follows_conflict = False
+    return ""
 
 
 def revision_of(sides: Sequence[Side], message_id: str) -> int:
@@ -66,6 +83,8 @@ def make(space: UserSpace, request: ImportHistoryRequest, sides: Sequence[Side],
             space.looked_at += 4 * len(copies) + len(item.reactions)
             known = _Known(space, sides, item, copies)
             plan.outcomes[item.message.message_id] = known.add_to(plan, request, is_live=is_live)
+            if request.group_id and copies[0].message:
+                plan.stored.append(copies[0])
     # The reactions of a conflicting message are not those of the stored one.
     conflicts = {name for name, outcome in plan.outcomes.items() if outcome == _Response.OUTCOME_CONFLICT}
     plan.reacted = [each for each in plan.reacted if each.message.message_id not in conflicts]
@@ -85,8 +104,9 @@ class _Known:
             self._given.reply_to_revision = target if target < self._revision else 0
         self._statuses = {self._status(side, copy) for side, copy in zip(sides, copies, strict=True)}
         self._changeable = [each for each in copies if each.is_changeable()]
+        self._editable = [each for each in self._changeable if not each.is_frozen]
         self._readable = [
-            (side, copy.mark, copy.message)
+            (side, copy, copy.message)
             for side, copy in zip(sides, copies, strict=True)
             if copy.message and copy.status is Status.STORED and side.is_in(space)
         ]
@@ -116,7 +136,7 @@ class _Known:
         # A user's edit or deletion counts for both sides, even if a restore has undone it on one.
         is_kept = Status.CHANGED_BY_USER in self._statuses
         is_lacking = not is_kept and Status.UNKNOWN in self._statuses
-        has_missed_edit = len({each.mark.edit_revision for each in self._changeable}) > 1
+        has_missed_edit = len({each.mark.edit_revision for each in self._editable}) > 1
         has_missed_reactions = len({each.mark.reactions for each in self._changeable}) > 1
         plan.has_different_sides |= is_lacking or has_missed_edit or has_missed_reactions
         needs_edit = not is_kept and (is_lacking or has_missed_edit or self._has_other_content())
@@ -129,7 +149,9 @@ class _Known:
             return _Response.OUTCOME_MISSING
         if is_outdated:
             return _Response.OUTCOME_UPDATED if request.update else _Response.OUTCOME_OUTDATED
-        if is_kept or Status.HIDDEN_BY_USER in self._statuses:
+        if is_kept or Status.HIDDEN_BY_USER in self._statuses or self._has_blocked_edit():
+            return _Response.OUTCOME_CHANGED_BY_USER
+        if (request.update or is_live) and self._has_unexplained_reactions():
             return _Response.OUTCOME_CHANGED_BY_USER
         return _Response.OUTCOME_PRESENT
 
@@ -141,8 +163,29 @@ class _Known:
         return any(imported_copies.updated(message, given) is None for _, _, message in self._readable)
 
     def _has_other_content(self) -> bool:
-        return Status.DELETED_BY_IMPORT in self._statuses or any(
-            imported_copies.updated(message, self._given) != message for _, _, message in self._readable
+        return any(self._differs(each) for each in self._editable)
+
+    def _has_blocked_edit(self) -> bool:
+        """Returns whether a user's block keeps the source's content from them."""
+        frozen = [each for each in self._changeable if each.is_frozen]
+        edit_revisions = {each.mark.edit_revision for each in self._changeable}
+        return any(len(edit_revisions) > 1 or self._differs(each) for each in frozen)
+
+    def _differs(self, copy: Copy) -> bool:
+        """Returns whether a changeable copy is known to have other content."""
+        return copy.status is Status.DELETED_BY_IMPORT or any(
+            imported_copies.updated(message, self._given) != message
+            for _, readable, message in self._readable
+            if readable is copy
+        )
+
+    def _has_unexplained_reactions(self) -> bool:
+        """Returns whether the reactions differ, and no baseline shows that this is the source's doing."""
+        given = import_updates.given_reactions(self._item)
+        return any(
+            not import_updates.with_baseline(side.state, side.log, copy.mark).has_baseline
+            and import_updates.stored_reactions(side.state, side.log, copy.mark.revision) != given
+            for side, copy, _ in self._readable
         )
 
     def _plan_update(self, plan: Plan, *, is_lacking: bool, needs_edit: bool, is_kept: bool) -> None:
@@ -151,19 +194,20 @@ class _Known:
             encoded = given.SerializeToString(deterministic=True)
             plan.restored.append(Imported(self._revision, given.sender_id, given.message_id, encoded))
         # If only a peer in another cell has an entry, it must compare the content itself.
-        is_unseen = not is_kept and bool(self._changeable) and not self._readable
+        is_compared = any(not copy.is_frozen for _, copy, _ in self._readable)
+        is_unseen = not is_kept and bool(self._editable) and not is_compared
         if needs_edit or is_unseen:
             plan.edits.append(Edit(message=given, is_needed=needs_edit))
         reactions = encode_baseline(import_updates.given_reactions(self._item))
         baselines = [each.mark.reactions for each in self._copies if each.message or is_lacking]
-        if any(each != reactions for each in baselines):
+        if any(each != reactions for each in baselines) or any(self._reaction_changes()):
             plan.reacted.append(self._item)
 
     def _reaction_changes(self) -> list[dict[str, bytes]]:
         """Returns what an update changes in each readable log."""
         return [
-            import_updates.reaction_changes(side.state, side.log, mark, self._item)
-            for side, mark, _ in self._readable
+            import_updates.reaction_changes(side.state, side.log, copy.mark, self._item)
+            for side, copy, _ in self._readable
         ]
 
     def _leaves_reactions(self, is_live: bool, has_missed_reactions: bool) -> bool:
@@ -171,8 +215,4 @@ class _Known:
         none in a conversation with a live message."""
         if not is_live:
             return any(b"" in changes.values() for changes in self._reaction_changes())
-        for (side, mark, _), changes in zip(self._readable, self._reaction_changes(), strict=True):
-            # Without a baseline, as from below feature level 8, a user may have removed the reaction.
-            if changes and (mark.reactions or not reaction_rows.summary(side.state, side.log, mark.revision)):
-                return True
-        return has_missed_reactions
+        return has_missed_reactions or any(self._reaction_changes())

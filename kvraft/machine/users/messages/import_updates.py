@@ -9,8 +9,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
+from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys
+from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries, eviction, reaction_rows, revisions
 from kvraft.machine.users.history.history_rows import Entry, Place, decode_thread
@@ -39,6 +40,8 @@ def _find(space: UserSpace, log: Place, mark: Mark | None) -> tuple[Entry, Copy]
 def edit(space: UserSpace, log: Place, record: Record, change: Edit, edit_revision: int) -> int:
     """Gives a message new content. Returns its revision if it has changed, and otherwise 0."""
     given = change.message
+    if log.name and blocks.rejects(space.state, keys.owner_of_row(log.owner), given):
+        return 0
     if (found := _find(space, log, record.mark_of(given.message_id))) is None:
         return 0
     entry, copy = found
@@ -69,7 +72,7 @@ def delete(space: UserSpace, log: Place, record: Record, message_id: str) -> int
     event = Message(sender_id=copy.message.sender_id)
     event.event.deleted.message_id, event.event.deleted.revision = message_id, entry.revision
     revisions.change_entry(space, log, event)
-    record.put_mark(space, message_id, copy.mark._replace(is_deleted=True, reactions=b""))
+    record.put_mark(space, message_id, copy.mark._replace(is_deleted=True, has_baseline=True, reactions=b""))
     if owner_id == (copy.message.group_id or copy.message.user_id):  # the destination has the file's link
         media_grants.withdraw(space, copy.message, entry.revision)
     return entry.revision
@@ -80,14 +83,39 @@ def given_reactions(item: Item) -> dict[str, bytes]:
     return {each.user_id: each.value for each in item.reactions}
 
 
+def stored_reactions(state: StateReader, log: Place, revision: int) -> dict[str, bytes]:
+    """Returns the reactions to a message by user."""
+    start, end = reaction_rows.range_of(log, reaction_rows.VALUE, revision)
+    return {keys.last_part(row_key, start): value for row_key, value in state.scan(start, end)}
+
+
+def with_baseline(state: StateReader, log: Place, mark: Mark) -> Mark:
+    """Takes the stored reactions for a missing baseline, if they are surely those of the first import."""
+    if mark.has_baseline:
+        return mark
+    summary = reaction_rows.summary(state, log, mark.revision)
+    if summary is not None and not _is_same_import(state, log, mark.revision, summary.reactions.version):
+        return mark
+    stored = stored_reactions(state, log, mark.revision)
+    return mark._replace(has_baseline=True, reactions=encode_baseline(stored))
+
+
+def _is_same_import(state: StateReader, log: Place, revision: int, later_revision: int) -> bool:
+    """Returns whether every revision from one to another is that of an entry, so that no user has reacted in
+    between. In another cell, the two sides of a direct conversation would not agree."""
+    if log.name and not placement.is_served(state, log.name[1:].decode()):
+        return False
+    first, last = entries.find(state, log, revision), entries.find(state, log, later_revision)
+    return first is not None and last is not None and last.number - first.number == later_revision - revision
+
+
 def reaction_changes(state: StateReader, log: Place, mark: Mark, item: Item) -> dict[str, bytes]:
     """Returns the reactions that the source has changed since the last import, and their users have not. A
     removed one has an empty value."""
-    given = given_reactions(item)
-    if encode_baseline(given) == mark.reactions:
+    given, mark = given_reactions(item), with_baseline(state, log, mark)
+    if not mark.has_baseline or encode_baseline(given) == mark.reactions:
         return {}
-    start, end = reaction_rows.range_of(log, reaction_rows.VALUE, mark.revision)
-    current = {keys.last_part(row_key, start): value for row_key, value in state.scan(start, end)}
+    current = stored_reactions(state, log, mark.revision)
     baseline, changes = Baseline(mark.reactions), {}
     for user_id in sorted(given | current):
         old, new = current.get(user_id, b""), given.get(user_id, b"")
@@ -104,6 +132,8 @@ def reactions_to_set(
         mark = record.mark_of(item.message.message_id)
         if mark is None or reactions.message_at(space.state, log, mark.revision) is None:
             continue
+        if space.level >= features.COMPARED_IMPORTS and not mark.has_baseline:
+            record.put_mark(space, item.message.message_id, mark := with_baseline(space.state, log, mark))
         if is_update:
             values = list(reaction_changes(space.state, log, mark, item).items())
         else:
@@ -133,7 +163,8 @@ def note_reactions(
             baseline.update(given_reactions(item))
             if refused and mark.revision in refused:
                 baseline.update(refused[mark.revision])
-            record.put_mark(space, item.message.message_id, mark._replace(reactions=baseline.encode()))
+            mark = mark._replace(has_baseline=True, reactions=baseline.encode())
+            record.put_mark(space, item.message.message_id, mark)
 
 
 def evict_for_reactions(space: UserSpace, log: Place) -> None:

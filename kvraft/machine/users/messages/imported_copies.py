@@ -42,6 +42,10 @@ class Copy(NamedTuple):
     mark: Mark = Mark(0)
     message: Message | None = None
     """As stored. From another cell, it has only its IDs and times (`entries.without_content`)."""
+    number: int = 0
+    """That of its entry."""
+    is_frozen: bool = False
+    """Whether it takes no edit, because the user of its log blocks the sender."""
 
     def is_changeable(self) -> bool:
         """Returns whether the entry exists, and only imports have written it."""
@@ -89,13 +93,17 @@ class Side:
         return {each.revision: each for each in scanned}
 
     def _copy(self, message: Message, mark: Mark, entry: Entry | None) -> Copy:
+        is_blocked = self._blocks_peer and message.sender_id == self._peer_id
         if entry is not None:
             stored = Message.FromString(entry.message)
-            return Copy(status_of(entry, stored, mark), mark, stored)
+            return Copy(status_of(entry, stored, mark), mark, stored, entry.number, is_blocked)
+        if mark.is_blocked:
+            return Copy(Status.HIDDEN_BY_USER, mark)
+        if (status := self.status_if_added(mark.revision)) is not Status.STORED:
+            return Copy(status, mark)
         # Below feature level 8, a block left no mark.
-        is_blocked = mark.is_blocked or (self._blocks_peer and message.sender_id == self._peer_id)
-        is_hidden = is_blocked or mark.revision <= self._cleared_revision
-        return Copy(Status.HIDDEN_BY_USER if is_hidden else Status.EVICTED, mark)
+        was_kept_out = is_blocked and mark.revision <= self.record.unmarked_revision()
+        return Copy(Status.HIDDEN_BY_USER if was_kept_out else Status.EVICTED, mark)
 
     def status_if_added(self, revision: int) -> Status:
         """Returns the status that a message of the other side would have here, at its revision there."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence, Set
-from itertools import groupby, islice
+from itertools import chain, groupby, islice
 
 from kvraft.api.limits import READ_RECEIPT_MESSAGES_MAX
 from kvraft.internal.v1 import cell_pb2
@@ -23,12 +23,21 @@ from kvraft.machine.users.history import (
     journal,
     reaction_rows,
     reaction_writes,
+    recent,
     removals,
     threads,
     unread,
 )
-from kvraft.machine.users.history.history_rows import SPAN, Place, Thread, decode_thread
-from kvraft.machine.users.history.import_rows import Imported, Mark
+from kvraft.machine.users.history.history_rows import (
+    SPAN,
+    Place,
+    Span,
+    Thread,
+    current_span,
+    decode_span,
+    decode_thread,
+)
+from kvraft.machine.users.history.import_rows import Imported, Mark, Record
 from kvraft.machine.users.messages import cleared_rows, import_limits, import_updates, reactions
 from kvraft.machine.users.messages.import_plan import Plan
 from kvraft.machine.users.messages.imported_copies import Side
@@ -228,8 +237,41 @@ def send_to_group(
     if others := sorted(reacting - set(member_ids)):
         thread = threads.load(space, log)[0]
         last = Entry(number=thread.last_number, revision=thread.last_revision)
+        if space.level >= features.COMPARED_IMPORTS:  # a later member may see this entry, but no live one
+            imported = entries.find(space.state, log, Record(space.state, log).last_revision)
+            last = last if imported is None else Entry(number=imported.number, revision=imported.revision)
         body = cell_pb2.Effect.GroupImport(group_id=group_id, entries=[last])
         yield from Route(space, group_id, others).send(Effect(space, "group_import", body))
+
+
+def show_to_late_members(
+    space: UserSpace, request: ImportHistoryRequest, log: Place, plan: Plan
+) -> Iterator[int]:
+    """Sends the messages that a group's log already had to the members who may not see them."""
+    if not plan.late_ids or (row := space.get(log.thread())) is None:
+        return
+    floor = decode_thread(row).floor_revision()
+    stored = sorted((each.mark.revision, each.number, each.message) for each in plan.stored if each.message)
+    shown = [
+        Entry(
+            revision=revision,
+            number=number,
+            sender_id="" if message.system else message.sender_id,
+            floor_revision=floor,
+        )
+        for revision, number, message in stored
+        if revision > floor
+    ]
+    if not shown:
+        return
+    positions = _read_positions(space, log, request.read_times, shown[-1].revision)
+    readers = defaultdict[Position, list[str]](list)
+    for user_id in plan.late_ids:
+        readers[positions.get(user_id, (shown[-1].number, shown[-1].revision))].append(user_id)
+    for (number, revision), user_ids in readers.items():
+        body = cell_pb2.Effect.GroupImport(group_id=request.group_id, entries=shown, fills_view=True)
+        body.read.number, body.read.revision = number, revision
+        yield from Route(space, request.group_id, user_ids).send(Effect(space, "group_import", body))
 
 
 def announce_changes(space: UserSpace, group_id: str, revision: int) -> Iterator[int]:
@@ -270,15 +312,16 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
         seen = decode_thread(space.get(place.thread()) or b"").last_revision
         if seen and not is_member and space.level >= features.COMPARED_IMPORTS:
             continue  # a former member keeps what they have seen
-        shown = [each for each in body.entries if each.number and each.revision > seen]
-        if seen and body.fills_view:
-            _fill_view(space, user_id, group_id, body.entries[0])
-            if not shown:
-                continue
+        shown = [each for each in body.entries if each.number and (each.revision > seen or body.fills_view)]
         if devices_and_blocks(space.get(place.owner) or b"")[1]:
             shown = [each for each in shown if not _blocks_in_groups(space, user_id, each.sender_id)]
-        for _, run in groupby(enumerate(shown), lambda each: each[1].number - each[0]):
-            _extend(space, user_id, group_id, [entry for _, entry in run])
+        is_filled = _fill_view(space, user_id, group_id, [each for each in shown if each.revision <= seen])
+        later = [each for each in shown if each.revision > seen]
+        if body.fills_view and not (is_filled or later):
+            yield len(shown) // 4
+            continue
+        for run in _runs(later):
+            _extend(space, user_id, group_id, run)
         if not is_member:
             history.clear(space, place, space.revision)
         own = [each.number for each in shown if each.sender_id == user_id]
@@ -287,24 +330,58 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
         yield len(shown) // 4
 
 
-def _fill_view(space: UserSpace, user_id: str, group_id: str, first: Entry) -> None:
-    """Extends a view back to an entry, unless it could then show blocked users. Its gain counts as read."""
-    if any(each.scope == BLOCK_SCOPE_DIRECT_AND_GROUPS for each in blocks.scan(space.state, user_id)):
-        return
-    place = history_rows.group_view(user_id, group_id)
+def _runs(shown: Sequence[Entry]) -> Iterator[list[Entry]]:
+    """Yields the entries in runs with consecutive numbers."""
+    for _, run in groupby(enumerate(shown), lambda each: each[1].number - each[0]):
+        yield [entry for _, entry in run]
+
+
+def _fill_view(space: UserSpace, user_id: str, group_id: str, shown: Sequence[Entry]) -> bool:
+    """Adds entries from before its end to a view. Returns whether it has lacked any."""
+    if not shown:
+        return False
+    place, written_before = history_rows.group_view(user_id, group_id), space.written
     view, previous = threads.load(space, place)
-    if view.cleared_revision >= first.revision:  # by an import, if the user has reacted as a non-member
+    if view.cleared_revision >= shown[0].revision:  # by an import, if the user has reacted as a non-member
         own = cleared_rows.find(space.state, user_id, "", group_id).removed_revision
-        view.cleared_revision = min(view.cleared_revision, own)
-    if view.after_revision >= first.revision:
-        for row in list(space.state.scan(*place.between(SPAN, first.revision - 1, view.last_revision))):
-            space.delete(*row)
-        view.seen_number = max(view.seen_number, view.after_number)
-        view.after_number, view.after_revision = first.number - 1, first.revision - 1
-        view.trimmed_revision = min(view.trimmed_revision, view.after_revision)
+        view.cleared_revision = min(view.cleared_revision, max(own, shown[0].revision - 1))
+    for run in _runs([each for each in shown if each.revision > view.cleared_revision]):
+        first, last = run[0], run[-1]
+        span = Span(first.number - 1, first.revision - 1, last.number, last.revision)
+        _add_span(space, place, view, span, first.floor_revision)
     if view.encode() != previous:
         space.put(place.thread(), view.encode(), previous)
-        journal.add(space, place.owner, place.name, journal.RESET)
+    if space.written == written_before:
+        return False
+    recent.forget(space, user_id, group_id)
+    return True
+
+
+def _add_span(space: UserSpace, place: Place, view: Thread, new: Span, floor: int) -> None:
+    """Merges a span with those that it overlaps or adjoins. The caller writes `view`. A span up to the log's
+    `floor` may have the numbers of an earlier log."""
+    earlier = space.state.scan(*place.between(SPAN, floor, new.after_revision), reverse=True)
+    rows = chain(
+        islice(earlier, 1), space.state.scan(*place.between(SPAN, new.after_revision, view.last_revision))
+    )
+    touching = []
+    for span in chain((decode_span(row) for _, row in rows), [current_span(view)]):
+        if span.after_revision >= new.last_revision and span.after_number != new.last_number:
+            break
+        if span.last_revision > new.after_revision or span.last_number == new.after_number:
+            touching.append(span)
+    first = min([*touching, new], key=lambda each: each.after_revision)
+    last = max([*touching, new], key=lambda each: each.last_revision)
+    merged = last._replace(after_number=first.after_number, after_revision=first.after_revision)
+    if touching == [merged]:
+        return
+    for span in touching:
+        space.write(place.key(SPAN, span.last_revision), None)
+    if merged.last_revision == view.last_revision:
+        view.after_number, view.after_revision = merged.after_number, merged.after_revision
+    else:
+        space.write(place.key(SPAN, merged.last_revision), merged.encode())
+    view.trimmed_revision = min(view.trimmed_revision, merged.after_revision)
 
 
 def _blocks_in_groups(space: UserSpace, user_id: str, sender_id: str) -> bool:

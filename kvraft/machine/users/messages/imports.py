@@ -40,6 +40,7 @@ from kvraft.machine.users.messages.import_plan import Plan
 from kvraft.machine.users.messages.imported_copies import Side
 from kvraft.machine.users.messages.recipients import estimate
 from kvraft.storage.interfaces import StateReader
+from kvraft.v1.group_pb2 import GroupMember
 from kvraft.v1.message_pb2 import ImportHistoryRequest, ImportHistoryResponse, Message
 
 Entry = cell_pb2.Effect.ImportedEntry
@@ -64,7 +65,7 @@ def _reads(request: ImportHistoryRequest) -> Callable[[StateReader], None]:
             for item in request.messages:
                 if item.reply_to_message_id:
                     side.record.revision_of(item.reply_to_message_id)
-            import_rows.live_refusal(state, log, side.record.last_revision, features.COMPARED_IMPORTS)
+            list(import_rows.live_refusal(state, log, side.record.last_revision, features.COMPARED_IMPORTS))
             pending_effects.are_expected(state, request.peer_id, request.user_id)
             state.get(log.owner)
             sizes.usage(state, log.owner)
@@ -116,8 +117,7 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     # The sides whose records count.
     recorded = sides if space.level >= features.COMPARED_IMPORTS else sides[:1]
     last_revision = max(each.record.last_revision for each in recorded)
-    refusals = (import_rows.live_refusal(each.state, each.log, last_revision, space.level) for each in sides)
-    in_use = next((each for each in refusals if each is not None), None)
+    in_use = yield from _live_refusal(space, sides, last_revision)
     plan = import_plan.make(space, request, recorded, is_live=in_use is not None)
     if plan.has_different_sides and pending_effects.are_expected(space.foreign, peer_id, user_id):
         return Failed(Reason.OUTBOX_FULL)  # the same for the peer's side
@@ -127,9 +127,10 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
             return import_rows.refusal(f"user {each!r} has been erased")
     if in_use is not None and plan.new:
         return in_use
-    if plan.reused_ids and request.update and not request.validate_only:
-        return _reuse_refusal(plan.reused_ids)
-    response = _response(space, plan, max(each.record.last_us for each in recorded))
+    last_us = max(each.record.last_us for each in recorded)
+    if (refusal := _id_refusal(request, plan, last_us)) is not None:
+        return refusal
+    response = _response(space, plan, last_us)
     is_closed = in_use is not None and not request.update
     if is_closed:
         plan.reacted = []
@@ -139,16 +140,57 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
         ids, response.next_revision = sides[0].list_imported(request.list_after_revision)
         response.listed_message_ids.extend(ids)
         space.looked_at += len(ids)
-    if request.validate_only or is_closed:
+    updates_views = request.update or (request.update_views and space.level >= features.COMPARED_IMPORTS)
+    if request.validate_only or (is_closed and not updates_views):
         return response
+    if group_id and updates_views:
+        plan.late_ids = _late_members(space, request, sides[0], plan, is_live=in_use is not None)
     return (yield from _apply(space, request, plan, recorded, response, users))
 
 
-def _reuse_refusal(message_ids: Sequence[str]) -> Failed:
-    more = f" and {len(message_ids) - 1} more" if len(message_ids) > 1 else ""
-    return import_rows.refusal(
-        f"new messages have the IDs of imported ones ({message_ids[0]!r}{more}); give them unused IDs"
-    )
+def _live_refusal(
+    space: UserSpace, sides: Sequence[Side], last_revision: int
+) -> Generator[int, None, Failed | None]:
+    for side in sides:
+        refusal = yield from import_rows.live_refusal(side.state, side.log, last_revision, space.level)
+        if refusal is not None:
+            return refusal
+    return None
+
+
+def _id_refusal(request: ImportHistoryRequest, plan: Plan, last_us: int) -> Failed | None:
+    """Refuses a request whose changed IDs would duplicate a message, or leave a new one behind."""
+    if message_id := import_plan.shifted_id(plan, last_us, follows_conflict=request.follows_conflict):
+        return import_rows.refusal(
+            f"the IDs seem to have changed, because {message_id!r} has the time of the last imported message "
+            "and follows a conflicting or older one; keep the IDs of the first import"
+        )
+    if plan.reused_ids and request.update and not request.validate_only:
+        first, *others = plan.reused_ids
+        more = f" and {len(others)} more" if others else ""
+        return import_rows.refusal(
+            f"new messages have the IDs of imported ones ({first!r}{more}); give them unused IDs"
+        )
+    return None
+
+
+def _late_members(
+    space: UserSpace, request: ImportHistoryRequest, side: Side, plan: Plan, *, is_live: bool
+) -> list[str]:
+    """Returns the members whose views may lack messages that were imported before. Once the group is in use,
+    only the source can entitle a member to those from before they joined."""
+    if not plan.stored:
+        return []
+    first = min(each.mark.revision for each in plan.stored)
+    may_be_lost = request.update and placement.is_restored_since(space.state, first)
+    listed = side.record.group_baseline() or import_rows.Baseline()
+
+    def is_due(member: GroupMember) -> bool:
+        if member.join_revision < first:
+            return may_be_lost
+        return not (is_live and listed.has(member.user_id, b""))
+
+    return [each.user_id for each in group_rows.members(space.state, request.group_id) if is_due(each)]
 
 
 def _response(space: UserSpace, plan: Plan, last_us: int) -> ImportHistoryResponse:
@@ -217,7 +259,7 @@ def _apply(  # noqa: PLR0917 - the state of one command
         request.update and group_id and (plan.edits or plan.reacted or request.deleted_message_ids)
     )
     changes = len(plan.new) + len(plan.edits) + len(request.deleted_message_ids)
-    yield work.ENDLESS if is_open_ended else work.ahead_for_queues(2 * changes + 4 * size)
+    yield work.ENDLESS if is_open_ended or plan.late_ids else work.ahead_for_queues(2 * changes + 4 * size)
     logs = [each.log for each in sides if each.is_in(space)]
     evicted, floors = space.touched.evicted, _floor_numbers(space, logs)
     added = _with_revisions(space, request, sides, plan.new, with_files, response)
@@ -226,11 +268,14 @@ def _apply(  # noqa: PLR0917 - the state of one command
         last_us = plan.new[-1].message.original_time.ToMicroseconds()
     elif request.messages:
         through = import_plan.revision_of(sides, request.messages[-1].message.message_id)
+    if not (through or plan.new) and space.level >= features.COMPARED_IMPORTS:
+        through = max(each.record.last_revision for each in sides)  # live entries may follow
     if group_id:
         entries = yield from _add_to_group(space, sides[0].record, added, last_us)
         yield from _update_group(space, request, sides[0], plan)
         reacting = yield from _react_in_group(space, request, sides[0], plan.reacted, response)
         yield from imported_views.send_to_group(space, request, entries, reacting, through)
+        yield from imported_views.show_to_late_members(space, request, sides[0].log, plan)
         former = sorted(set(users) - set(participants))
         yield from Route(space, group_id, former).send(Effect(space, "imported_user", True))
     else:
@@ -314,6 +359,7 @@ def _update_group(space: UserSpace, request: ImportHistoryRequest, side: Side, p
     """Applies the edits and deletions to a group's log."""
     last_changed = 0
     for edit in plan.edits:
+        space.advance_to(space.revision + 1)  # which names the new version
         last_changed = max(
             last_changed, import_updates.edit(space, side.log, side.record, edit, space.revision)
         )
