@@ -175,6 +175,14 @@ SETTINGS = (
         "`strict_delete_range = true` on all nodes.",
     ),
     Setting(
+        component="node",
+        key="strict_import",
+        value=True,
+        release="0.9",
+        reason="Without it, a repeated import of history succeeds although messages differ from their lines.",
+        remedy="Set `strict_import = true` on all nodes.",
+    ),
+    Setting(
         component="gateway",
         key="require_auth",
         value=True,

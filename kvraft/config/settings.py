@@ -158,6 +158,8 @@ class ServerConfig:
     """The etcd proxy reads it from `recommendations`. Off by default, because it makes `Compact` fail."""
     strict_delete_range: bool = False
     """Off by default, because a client may omit the range in order to delete every key."""
+    strict_import: bool = False
+    """kvctl reads it from `recommendations`. Off by default, because a script may repeat an import."""
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
     recommendations: Mapping[str, advice.State] = field(default_factory=dict, compare=False)

@@ -320,6 +320,7 @@ KEYS: Mapping[str, ValueKind] = {
     "silence_unused_tokens": _BOOLEAN,
     "strict_etcd_compaction": _BOOLEAN,
     "strict_delete_range": _BOOLEAN,
+    "strict_import": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }
 """Every key, and how its value is read."""

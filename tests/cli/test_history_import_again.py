@@ -38,7 +38,7 @@ def succeeds(node: Served, command: str) -> None:
 def test_an_edit_is_named_and_an_update_carries_over_edits_and_deletions(node: Served) -> None:
     load(node, line(1), line(2), line(3))
     changed = line(1, text="edited"), line(3), line(4)
-    plain = load(node, *changed)
+    plain = load(node, *changed, options=("--no-evict",))
     assert (plain.exit_code, json.loads(plain.stdout)["present"]) == (10, 1)
     assert "line 1 differs from the imported message" in plain.stderr
     expected = {"present": 2, "updated": 1, "deleted": 1, "exit": 0}
@@ -47,6 +47,50 @@ def test_an_edit_is_named_and_an_update_carries_over_edits_and_deletions(node: S
     assert counts(node, *changed, options=UPDATE) == expected
     assert texts(node) == ["edited", "", "text 3", "text 4"]
     assert counts(node, *changed) == {"present": 3, "exit": 0}
+
+
+@pytest.mark.parametrize(("state", "exit_code"), [("missing", 0), ("set", 10)])
+def test_an_edit_fails_a_plain_run_only_with_strict_import(node: Served, state: str, exit_code: int) -> None:
+    node.report_settings({"strict_import": state})
+    load(node, line(1), line(2))
+    plain = load(node, line(1, text="edited"), line(2))
+    assert (plain.exit_code, json.loads(plain.stdout)["outdated"]) == (exit_code, 1)
+    assert "line 1 differs from the imported message" in plain.stderr
+
+
+@pytest.mark.parametrize("options", [(), UPDATE, (*UPDATE, "--dry-run")])
+@pytest.mark.parametrize("imported", [3, 101])
+def test_ids_after_an_inserted_line_duplicate_nothing(
+    node: Served, imported: int, options: tuple[str, ...]
+) -> None:
+    """The last of 101 messages begins a request."""
+    lines = [line(each) for each in range(1, imported + 2)]
+    load(node, *lines[:-1])
+    result = load(node, *(each | {"id": f"m{at}"} for at, each in enumerate(lines, 2)), options=options)
+    assert (result.exit_code, "keep the IDs of the first import" in result.stderr) == (10, True)
+    assert counts(node, *lines) == {"present": imported, "imported": 1, "exit": 0}
+    assert texts(node) == [each["text"] for each in lines]
+
+
+def test_a_plain_run_advances_read_state_after_a_live_message(node: Served) -> None:
+    def read(number: int) -> dict[str, Any]:
+        return {"kind": "read", "user": "bob", "peer": "ann", "time": line(number)["time"]}
+
+    load(node, line(1), line(2), line(3), read(1))
+    succeeds(node, "msg send ann bob live --keep-history")
+    assert counts(node, line(1), line(2), line(3), read(2)) == {"present": 3, "exit": 0}
+    with node.client() as client:
+        assert client.history.unread_total("bob").unread_count == 2
+
+
+def test_a_plain_run_shows_the_messages_to_a_member_of_a_group_of_the_app(node: Served) -> None:
+    load(node, line(1), line(2, to="cy"))
+    with node.client() as client:
+        client.groups.create("g", "ann", member_ids=["bob"])
+        load(node, line(1, to=None, group="g"))
+        client.groups.add("g", ["cy"])
+    assert load(node, line(1, to=None, group="g"), line(2, to=None, group="g")).exit_code == 0
+    assert ids(node, "cy", group="g") == ["m1", "m2"]
 
 
 @pytest.mark.parametrize("options", [(), UPDATE, (*UPDATE, "--dry-run")])

@@ -16,6 +16,12 @@ from tests.launcher import relay
 pytestmark = [*NEEDS_CHROMIUM]
 
 SCRIPT_LINES_MAX = 40
+AS_IMPORTER = """
+    kvctl role set importer write:users:
+    kvctl principal set importer importer
+    kvctl token add importer > importer.token
+    export KVRAFT_TOKEN_FILE=importer.token
+"""
 TABLES = """
     CREATE TABLE rooms (id, title);
     CREATE TABLE members (room, user, last_read_at);
@@ -40,11 +46,11 @@ def test_the_example_messenger_shows_a_converted_table(tmp_path: Path) -> None:
 
     async def story(stack: AsyncExitStack) -> None:
         cluster = await stack.enter_async_context(secured_cluster(tmp_path / "cluster"))
-        settings = {"ENDPOINTS": cluster.endpoints, "TOKEN_FILE": cluster.auth.service_token_file}
+        settings = {"ENDPOINTS": cluster.endpoints, "TOKEN_FILE": cluster.auth.admin_token_file}
         settings |= {"CA_FILE": cluster.tls.ca_file, "CERT_FILE": cluster.tls.cert_file}
         settings |= {"KEY_FILE": cluster.tls.key_file}
         environment = os.environ | {f"KVRAFT_{name}": str(value) for name, value in settings.items()}
-        shell = ["sh", "-ec", commands.code]
+        shell = ["sh", "-ec", AS_IMPORTER + commands.code]
         await asyncio.to_thread(
             subprocess.run, shell, cwd=tmp_path, env=environment | {"PATH": relay.path()}, check=True
         )

@@ -31,11 +31,18 @@ def client_port(
     members: Mapping[int, MemberAddresses] = MEMBERS,
     log: LogStorage | None = None,
     reader_timeout_s: float = READER_TIMEOUT_S,
+    recommended_settings: Mapping[str, str] | None = None,
 ) -> ClientPort:
     """Adds everything that clients are served. `members`: what the node tells of the addresses of all."""
     address_book = AddressBook(IDENTITY.founders, members)
     headers = ResponseHeaders(node, CLUSTER_ID, address_book)
-    cluster = ClusterServicer(node, headers, log or MemoryLog(IDENTITY), address_book=address_book)
+    cluster = ClusterServicer(
+        node,
+        headers,
+        log or MemoryLog(IDENTITY),
+        address_book=address_book,
+        recommended_settings=recommended_settings,
+    )
     port = ClientPort(
         server,
         node=node,

@@ -24,6 +24,8 @@ class OneNode:
         self.node = FakeNode()
         self.members = members
         """What the node tells of the addresses of all."""
+        self.recommended_settings: dict[str, str] = {}
+        """What the node reports at the addresses that are served from now on."""
         self.servers: list[grpc.aio.Server] = []
         self.addresses: list[str] = []
 
@@ -34,7 +36,7 @@ class OneNode:
     async def serve(self, address: str | None = None) -> None:
         """At one more address, or again at one of them."""
         server = new_server()
-        client_port(server, self.node, members=self.members)
+        client_port(server, self.node, members=self.members, recommended_settings=self.recommended_settings)
         if address is None:
             address = "127.0.0.1:0" if self.servers else node_address()
         served_at = reached_at(f"127.0.0.1:{server.add_insecure_port(address)}")

@@ -125,8 +125,9 @@ def import_(
     again. Ctrl-C waits for messages in flight.
 
     With --history, FILE has the conversations of another system, in any order, and each line needs a time.
-    A second run adds what is missing, and names each message that differs from its line. A refused,
-    incomplete or differing conversation gives exit code 10.
+    A second run adds what is missing, and names each message that differs from its line. A refused or
+    incomplete conversation gives exit code 10. So does a differing one, with --no-evict or if the nodes have
+    strict_import.
 
     \b
     {"id":"m1","from":"alice","to":"bob","type":"TEXT","text":"hello"}

@@ -35,7 +35,9 @@ def import_history(settings: Settings, options: Options, file: str, zone: tzinfo
             for number, cause in spool.undefined() if options.dry_run else ():
                 warn(f"line {number:,}: {cause} in this file")
             _check_bad_lines(bad, options)
-            counts = run_async(_import(settings, options, spool)) if uses_cluster else Counts()
+            counts, is_strict = (
+                run_async(_import(settings, options, spool)) if uses_cluster else (Counts(), True)
+            )
     except sqlite3.OperationalError as error:
         raise OSError(f"cannot sort the input: {error}; set TMPDIR to a directory with more space") from error
     if not spool.messages:
@@ -50,7 +52,9 @@ def import_history(settings: Settings, options: Options, file: str, zone: tzinfo
         print_note("kvctl: only the file was checked; add --no-evict to check the cluster's limits too")
     if counts.unlinked_replies:
         warn(f"{counts.unlinked_replies:,} replies name no imported message, and are plain messages")
-    if problems := counts.problems():
+    if counts.outdated and not is_strict:
+        warn(f"messages that need --update: {counts.outdated:,}; with strict_import, this gives exit code 10")
+    if problems := counts.problems(is_strict=is_strict):
         raise Failure(
             f"the import {'would be' if options.dry_run else 'is'} incomplete ({'; '.join(problems)})",
             exit_code=ExitCode.PARTIAL,
@@ -85,7 +89,8 @@ def _read(spool: Spool, file: str, zone: tzinfo | None) -> int:
     return bad
 
 
-async def _import(settings: Settings, options: Options, spool: Spool) -> Counts:
+async def _import(settings: Settings, options: Options, spool: Spool) -> tuple[Counts, bool]:
+    """Returns the results, and `HistoryImporter.is_strict`."""
     async with connect_async(settings) as client:
         importer = HistoryImporter(client, spool, options, print_note)
 
@@ -95,4 +100,4 @@ async def _import(settings: Settings, options: Options, spool: Spool) -> Counts:
         async with polled_bar(
             "comparing" if options.dry_run else "importing", lambda: spool.messages, so_far
         ):
-            return await importer.run()
+            return await importer.run(), importer.is_strict

@@ -65,6 +65,16 @@ async def create_user(client: Client, user_id: str) -> None:
     await write(client._pipeline, "import_history", ImportHistoryRequest(user_id=user_id, peer_id=user_id))
 
 
+def _ends_with_conflict(response: ImportHistoryResponse, *, follows_conflict: bool) -> bool:
+    """Returns `follows_conflict` for the next request."""
+    for outcome in reversed(response.outcomes):
+        if outcome in (_Response.OUTCOME_CONFLICT, _Response.OUTCOME_OUT_OF_ORDER):
+            return True
+        if outcome in (_Response.OUTCOME_PRESENT, _Response.OUTCOME_IMPORTED):
+            return False
+    return follows_conflict
+
+
 class HistoryImporter:
     """One run. `note` receives the lines for stderr."""
 
@@ -75,15 +85,17 @@ class HistoryImporter:
         self._incomplete: set[str] = set()
         self._written: set[str] = set()
         """The conversations that this run has changed."""
-        self._skipped: set[int] = set()
-        """The numbers of the lines whose files are too large."""
+        self._unverified: set[int] = set()
+        """The numbers of the lines that are known to be skipped or to differ, without being a problem."""
         self._is_sharded = self._has_compared_only_ids = False
+        self.is_strict = True
+        """Whether a message that differs from its line is a problem. 0.8.0 documented that it is skipped."""
         self.done = 0
         """The messages that have an outcome."""
 
     async def run(self) -> Counts:
         """Raises KvraftError if the cluster refuses all imports, or stays unavailable."""
-        await self._check_level()
+        await self._check_cluster()
         await self._for_each(self._spool.conversations(), self._import)
         if self._is_sharded and self._written:
             # An unchanged conversation can have lost messages to those of another.
@@ -98,13 +110,15 @@ class HistoryImporter:
             )
         return self._counts
 
-    async def _check_level(self) -> None:
+    async def _check_cluster(self) -> None:
         """An older node would call each request invalid, or ignore its options."""
-        level = _COMPARING_LEVEL if self._options.update or self._options.no_evict else _LEVEL
+        has_new_options = self._options.update or self._options.no_evict
+        level = _COMPARING_LEVEL if has_new_options else _LEVEL
         status = await self._call(self._client.cluster.status)
         if 0 < status.feature_level < level:
             message = f"the import needs feature level {level}; upgrade the nodes, and finalize"
             raise Failure(message, exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
+        self.is_strict = has_new_options or status.recommended_settings.get("strict_import") == "set"
 
     async def _for_each(
         self, conversations: Iterable[tuple[str, int]], step: Callable[[str, Turn], Awaitable[None]]
@@ -153,10 +167,12 @@ class HistoryImporter:
             await self._write("import_group", group)
         elif options.dry_run and "\t" not in conversation:  # a validation accepts a missing group
             await self._call(partial(self._client.groups.get, conversation))
+        follows_conflict = False
         for batch in batches(self._spool, conversation):
             if batch.is_last and not options.dry_run:
                 await turn.wait()
-            request, response = await self._send(batch)
+            request, response = await self._send(batch, follows_conflict=follows_conflict)
+            follows_conflict = _ends_with_conflict(response, follows_conflict=follows_conflict)
             if response.is_sharded and request.peer_id:
                 await self._compare_peer(request, response)
             await self._count(conversation, batch, request, response)
@@ -166,12 +182,15 @@ class HistoryImporter:
         if options.prune and conversation not in self._incomplete:
             await self._prune(conversation)
 
-    async def _send(self, batch: Batch) -> tuple[ImportHistoryRequest, ImportHistoryResponse]:
+    async def _send(
+        self, batch: Batch, *, follows_conflict: bool
+    ) -> tuple[ImportHistoryRequest, ImportHistoryResponse]:
         """Imports a batch. Its file is uploaded only if the cluster asks for it, so that no deleted file
         returns. If that is skipped, its line is removed from the batch."""
         options, request = self._options, batch.request()
         request.update, request.validate_only = options.update, options.dry_run
         request.prevent_eviction = options.no_evict and not options.dry_run
+        request.update_views, request.follows_conflict = True, follows_conflict
         try:
             return request, await self._write("import_history", request)
         except errors.NotFound as error:
@@ -196,7 +215,7 @@ class HistoryImporter:
                 self._note(f"kvctl: line {number:,}: cannot upload {line.path!r}")
                 raise
             self._note(f"kvctl: line {number:,}: skipped {line.path!r}: {error}")
-            self._skipped.add(number)
+            self._unverified.add(number)
             self._counts.skipped += 1
             self.done += 1
             return False
@@ -234,8 +253,11 @@ class HistoryImporter:
             self.done += 1
             counts.add(outcome)
             if outcome in PROBLEMS:
-                self._incomplete.add(conversation)
                 self._note(f"kvctl: line {number:,} {PROBLEMS[outcome]} (ID {line.key!r})")
+                if outcome == _Response.OUTCOME_OUTDATED and not self.is_strict:
+                    self._unverified.add(number)
+                else:
+                    self._incomplete.add(conversation)
             elif outcome in _WRITTEN and not options.dry_run:
                 self._written.add(conversation)
 
@@ -286,7 +308,7 @@ class HistoryImporter:
         """Compares a conversation again. The cell of a peer applies its part after the response, and may then
         drop messages or evict others. A cell may also have been restored meanwhile."""
         for batch in batches(self._spool, conversation):
-            batch.lines = [each for each in batch.lines if each[0] not in self._skipped]
+            batch.lines = [each for each in batch.lines if each[0] not in self._unverified]
             request = batch.request()
             request.update = request.validate_only = True
             response = await self._write("import_history", request)

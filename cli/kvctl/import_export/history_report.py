@@ -62,11 +62,11 @@ class Counts:
         parts = [f"{self.imported:,} imported", f"{self.present:,} already present"]
         return ", ".join(parts + [f"{count:,} {what}" for what, count in rare.items() if count])
 
-    def problems(self) -> list[str]:
-        """Describes everything that makes the import incomplete."""
+    def problems(self, *, is_strict: bool = True) -> list[str]:
+        """Describes everything that makes the import incomplete, as a differing message does if strict."""
         found = {
             "refused conversations": len(self.refused),
-            "messages that need --update": self.outdated,
+            "messages that need --update": self.outdated if is_strict else 0,
             "IDs of other messages": self.conflicts,
             "missing messages": self.missing,
             "messages that were too old to be appended": self.out_of_order,
