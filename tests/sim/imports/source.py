@@ -53,6 +53,22 @@ class Room:
         return {"group_id": self.group_id} if self.group_id else {user_field: self.peer_of(user_id)}
 
 
+@dataclass
+class Shift:
+    """A room whose messages each have the ID of a neighbor, as after the insertion or removal of a line."""
+
+    room: Room
+    is_insertion: bool
+
+    def names(self) -> list[tuple[str, Post]]:
+        """Returns the exported messages with their IDs."""
+        posts = self.room.posts
+        names = [each.name for each in posts]
+        if self.is_insertion:
+            return list(zip([*names[1:], "unused"], posts, strict=True))
+        return list(zip(names[:-1], posts[1:], strict=True))
+
+
 class Source:
     """Its message IDs are stable, but an export can shift them, as if they were line numbers."""
 
@@ -103,18 +119,21 @@ class Source:
         elif self._chance.random() < 0.4:
             room.users.remove(user_id)
 
-    def export(self, shifted: Room | None = None) -> Spool:
-        """Returns the checked file. In the room that is `shifted`, each message has the previous one's ID."""
+    def export(self, shift: Shift | None = None) -> Spool:
+        """Returns the checked file."""
         lines = []
         for room in self.rooms:
             if room.group_id:
                 lines.append(
                     {"kind": "group", "group": room.group_id, "title": room.title, "members": room.users}
                 )
-            for post, named_as in zip(room.posts[room is shifted :], room.posts, strict=False):
+            named = (
+                shift.names() if shift and shift.room is room else [(each.name, each) for each in room.posts]
+            )
+            for name, post in named:
                 to = {"group": room.group_id} if room.group_id else {"to": room.peer_of(post.author)}
                 content = {"text": post.text, "reply_to": post.reply_to, "reactions": post.reactions}
-                lines.append({"id": named_as.name, "from": post.author, "time": post.time_s, **to, **content})
+                lines.append({"id": name, "from": post.author, "time": post.time_s, **to, **content})
         self._chance.shuffle(lines)
         spool = Spool()
         for number, line in enumerate(lines, 1):

@@ -1,8 +1,9 @@
 """Several runs of kvctl's importer, with kills, limits, the restore of one cell, and users in between.
 
 I1  After a run without problems, every user has each line as given, unless a user has removed or changed it.
-    With --prune, they have nothing else.
-I2  No run undoes what a user has done. Only one without --update may set a reaction again.
+    That includes those who have joined in the app. With --prune, they have nothing else.
+I2  No run undoes what a user has done, or gives them text of someone whom they block. Only one without
+    --update may set a reaction again.
 I3  With --no-evict, no message disappears, and a limit that the dry run has accepted refuses nothing.
 I4  A dry run changes nothing.
 I5  Nobody has a message twice, and the rows are consistent.
@@ -26,6 +27,7 @@ from kvraft.api import limits
 from kvraft.api.shards import shard_of
 from kvraft.client import errors
 from kvraft.machine.cells import directory
+from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import group_rows, outbox
 from kvraft.machine.users.history import conversations, history_rows, reaction_rows
 from kvraft.machine.users.history.history_rows import DELETED, EVENT
@@ -38,7 +40,18 @@ from tests.sim.cells.ownership import shard_of_row
 from tests.sim.cells.site import ThreeCells
 from tests.sim.differential.cluster import Client
 from tests.sim.history import Violation
-from tests.sim.imports.source import ANN, BOB, FAR_SHARDS, REACTIONS, REGISTERED, USERS, Post, Room, Source
+from tests.sim.imports.source import (
+    ANN,
+    BOB,
+    FAR_SHARDS,
+    REACTIONS,
+    REGISTERED,
+    USERS,
+    Post,
+    Room,
+    Shift,
+    Source,
+)
 
 ROUNDS = 5
 _LATE_S = 5
@@ -66,7 +79,7 @@ class Run:
         self._touched: set[object] = set()
         """The messages, reactions, titles and memberships that a user has ever changed."""
         self._done: dict[str, dict] = defaultdict(dict)
-        """The `texts`, `reactions`, `titles` and `departures` of users, unless a restore has undone them."""
+        """The `texts`, `reactions`, `titles`, `joins` and `departures` that no restore has undone."""
         self._blocks: set[tuple[str, str]] = set()
         self._notes: list[str] = []
         """What the last run has printed."""
@@ -140,7 +153,7 @@ class Run:
             concurrency=chance.choice((1, 1_000, 1_000)),
             patience_s=20,
         )
-        shifted = chance.choice(self._rooms) if chance.random() < 0.2 else None
+        shifted = Shift(chance.choice(self._rooms), chance.random() < 0.5) if chance.random() < 0.25 else None
         if shifted and not self._can_shift(shifted):
             shifted = None
         before, predicted = self._shown(), None
@@ -161,6 +174,7 @@ class Run:
         if not options.update:
             self._done["reactions"].clear()
         self._check_users_changes()
+        self._check_blocks(before)
         if options.no_evict and (
             gone := before.keys() - self._shown().keys() - self._of_former_members(before)
         ):
@@ -170,15 +184,16 @@ class Run:
         if counts is not None and not counts.problems():
             self._check_lines(options, shifted)
 
-    def _can_shift(self, room: Room) -> bool:
+    def _can_shift(self, shift: Shift) -> bool:
         """Returns whether all shifted IDs are known. No import can tell that an unknown one is wrong."""
-        shown, index, used = self._shown(), self._rooms.index(room), room.posts[:-1]
-        return bool(used) and all((index, room.users[0], each.name) in shown for each in used)
+        shown, room = self._shown(), shift.room
+        index, used = self._rooms.index(room), room.posts if shift.is_insertion else room.posts[:-1]
+        return len(room.posts) > 1 and all((index, room.users[0], each.name) in shown for each in used)
 
     def _of_former_members(self, shown: dict[Key, Shown]) -> set[Key]:
         return {each for each in shown if each[1] not in self._readers(self._rooms[each[0]])}
 
-    async def _import(self, options: Options, shifted: Room | None = None) -> Counts | None:
+    async def _import(self, options: Options, shifted: Shift | None = None) -> Counts | None:
         """Returns None if kvctl has given up."""
         world, self._notes = self._world, []
         nodes = self._chance.choice(world.cells[:2]).nodes
@@ -187,7 +202,7 @@ class Run:
         )
 
         async def status() -> SimpleNamespace:
-            return SimpleNamespace(feature_level=world.level)
+            return SimpleNamespace(feature_level=world.level, recommended_settings={"strict_import": "set"})
 
         client = SimpleNamespace(_pipeline=pipeline, cluster=SimpleNamespace(status=status))
         try:
@@ -230,8 +245,9 @@ class Run:
             self._test,
             self._block,
             self._change_group,
+            self._join,
         )
-        for action in self._chance.choices(actions, (3, 3, 1, 5, 2, 0.7, 3), k=6):
+        for action in self._chance.choices(actions, (3, 3, 1, 5, 2, 1.5, 3, 3), k=7):
             before = self._shown()
             if visible := [each for each in before.items() if each[1].text and each[0][2][0] == "m"]:
                 await action(*self._chance.choice(visible))
@@ -338,18 +354,23 @@ class Run:
                 await self._delete(room, Shown(message=message, revision=sent.header.revision))
                 self._world.note("test message")
 
-    async def _block(self, key: Key, _: Shown) -> None:
-        """Blocks a peer until this is called again."""
+    async def _block(self, key: Key, shown: Shown) -> None:
+        """Blocks a peer or an author until this is called again."""
         room, user_id = self._rooms[key[0]], key[1]
         for blocker_id, blocked_id in self._blocks:
             await self._client.write(
                 contact_pb2.UnblockUserRequest(user_id=blocker_id, blocked_id=blocked_id)
             )
-        if not room.group_id:
-            self._blocks.add((user_id, room.peer_of(user_id)))
-            await self._client.write(
-                contact_pb2.BlockUserRequest(user_id=user_id, blocked_id=room.peer_of(user_id))
+        blocked_id = shown.message.sender_id if room.group_id else room.peer_of(user_id)
+        if blocked_id != user_id:
+            self._blocks.add((user_id, blocked_id))
+            scope = (
+                contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS if room.group_id else contact_pb2.BLOCK_SCOPE_DIRECT
             )
+            await self._client.write(
+                contact_pb2.BlockUserRequest(user_id=user_id, blocked_id=blocked_id, scope=scope)
+            )
+            await asyncio.sleep(_LATE_S)  # the clocks of the cells differ
 
     async def _change_group(self, key: Key, _: Shown) -> None:
         (index, user_id, _), group_id = key, self._rooms[key[0]].group_id
@@ -366,6 +387,22 @@ class Run:
             )
             self._touched.add((index, user_id))
             self._done["departures"][index, user_id] = True
+            self._done["joins"].pop((index, user_id), None)
+
+    async def _join(self, *_: object) -> None:
+        """Adds a user to a group, whether or not the source lists them."""
+        room, user_id = (
+            self._chance.choice([each for each in self._rooms if each.group_id]),
+            self._chance.choice(USERS),
+        )
+        if user_id in self._readers(room) or self._quota_bytes < _AMPLE_BYTES:  # its event could evict
+            return
+        request = group_pb2.AddGroupMembersRequest(group_id=room.group_id, user_ids=[user_id])
+        if not isinstance(await self._client.write(request), str):
+            index = self._rooms.index(room)
+            self._done["departures"].pop((index, user_id), None)
+            self._done["joins"][index, user_id] = next(self._numbers)
+            self._world.note("joined in the app")
 
     # --- the checks -------------------------------------------------------------------------------
 
@@ -381,7 +418,7 @@ class Run:
 
     def _shown(self) -> dict[Key, Shown]:
         """Returns what every user sees of each conversation of which they are a participant."""
-        state, shown = Rows(), {}
+        state, shown, times = Rows(), {}, set()
         for cell in self._world.cells[:2]:
             state.rows.update(
                 {key: row for key, row in cell.state.rows.items() if shard_of_row(key) is not None}
@@ -398,6 +435,10 @@ class Run:
                     }
                     if (key := (index, user_id, message.message_id)) in shown:
                         raise Violation(f"I5: {key} is there twice")
+                    if message.HasField("original_time"):
+                        if (time := (index, user_id, message.original_time.seconds)) in times:
+                            raise Violation(f"I5: {key} is also there under another ID")
+                        times.add(time)
                     shown[key] = Shown(
                         revision=entry.revision,
                         message=message,
@@ -426,15 +467,31 @@ class Run:
                 del self._done["departures"][index, user_id]
             elif user_id in self._readers(self._rooms[index]):
                 raise Violation(f"I2: {user_id} is a member of {self._rooms[index].group_id} again")
+        for index, user_id in self._done["joins"]:
+            if user_id not in self._readers(self._rooms[index]):
+                raise Violation(f"I2: {user_id} is no longer a member of {self._rooms[index].group_id}")
 
-    def _check_lines(self, options: Options, shifted: Room | None) -> None:
+    def _is_blocked(self, user_id: str, entry: Shown) -> bool:
+        return blocks.rejects(self._state_of(user_id), user_id, entry.message)
+
+    def _check_blocks(self, before: dict[Key, Shown]) -> None:
+        for key, entry in self._shown().items():
+            is_new_text = entry.text is not None and (key not in before or before[key].text != entry.text)
+            if is_new_text and self._is_blocked(key[1], entry):
+                raise Violation(f"I2: {key} has new text of a blocked user")
+
+    def _check_lines(self, options: Options, shifted: Shift | None) -> None:
         shown = self._shown()
         if shifted:
             raise Violation(f"I1: the shifted IDs of {shifted} were accepted")
         for index, room in enumerate(self._rooms):
             if room.group_id:
                 self._check_group(index, room)
-            for user_id in set(room.users) & set(self._readers(room)):
+            is_live = any(
+                key[0] == index and key[2].startswith("test") and each.text is not None
+                for key, each in shown.items()
+            )
+            for user_id in (each for each in self._readers(room) if each in room.users or not is_live):
                 for post in room.posts:
                     self._check_line((index, user_id, post.name), post, shown)
         names = [{post.name for post in room.posts} for room in self._rooms]
@@ -454,14 +511,13 @@ class Run:
 
     def _check_line(self, key: Key, post: Post, shown: dict[Key, Shown]) -> None:
         index, user_id, name = key
-        room, entry = self._rooms[index], shown.get(key)
-        is_direct = not room.group_id
-        if key in self._touched or (entry is None and is_direct and (user_id, post.author) in self._blocks):
+        entry = shown.get(key)
+        if key in self._touched or (entry is None and (user_id, post.author) in self._blocks):
             return
         if entry is None:
             raise Violation(f"I1: {key} is missing")
         found = (entry.message.sender_id, entry.message.original_time.seconds, entry.text)
-        if found != (post.author, post.time_s, post.text):
+        if found != (post.author, post.time_s, post.text) and not self._is_blocked(user_id, entry):
             raise Violation(f"I1: {key} is {found} instead of {post}")
         for reactor_id in USERS:
             is_excused = (index, name, reactor_id, "reaction") in self._touched or (
