@@ -7,6 +7,7 @@
     ejabberd    starts it on `postgresql`, both from the packages that `debian` unpacks
     redis       starts Centrifugo's engine
     hook        a back end for the authorization hook
+    offline     fills the queues of offline devices
     generator   controls the simulated users (`bench/generator/chat`)
     report      medians, ratios and tables
 

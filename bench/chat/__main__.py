@@ -17,6 +17,7 @@ import click
 from bench.chat import report
 from bench.chat.contenders import BEFORE, CONTENDERS, Contender, before
 from bench.chat.generator import GeneratorError
+from bench.chat.offline import DEEP_QUEUE_MESSAGES
 from bench.chat.report import Result
 from bench.chat.scenarios import SCENARIOS, Options, Round
 from bench.load import machine
@@ -64,7 +65,7 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
     multiple=True,
     default=("saturation", "realistic", "fan-out", "idle"),
     type=click.Choice(list(SCENARIOS)),
-    help="Scenario to run. Only kvraft takes part in reconnect.",
+    help="Scenario to run. Only kvraft takes part in offline and reconnect.",
 )
 @click.option(
     "--contender",
@@ -92,6 +93,12 @@ def _rounds(name: str, rounds: int, contenders: Sequence[Contender], options: Op
 @click.option("--delivery-receipts", is_flag=True, help="Also request a delivery receipt from kvraft.")
 @click.option("--workers", default=1, type=_COUNT, help="Worker processes of each kvraft gateway.")
 @click.option("--pids", is_flag=True, help="Print the PIDs before each measurement, for a profiler.")
+@click.option(
+    "--waiting",
+    default=DEEP_QUEUE_MESSAGES,
+    type=click.IntRange(0),
+    help="offline: messages in the queue of each offline device at the start.",
+)
 @click.option(
     "--members",
     multiple=True,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
@@ -97,7 +97,7 @@ class Cluster:
     def mixed(self, users: Sequence[str]) -> Iterator[None]:
         """Gives each user an offline device with a push token, and two blocks. Runs the workers of the push
         feed and of a subscription."""
-        asyncio.run(self._equip(users))
+        self.run(partial(_equip, users=users))
         with self.admin() as client:
 
             def work() -> None:
@@ -107,17 +107,15 @@ class Cluster:
             with self._subscribed(), _repeating(work):
                 yield
 
-    async def _equip(self, users: Sequence[str]) -> None:
-        endpoints = endpoints_of(self._nodes.cells[0])
-        async with Client(endpoints, tls=self._auth.admin_tls, timeout_s=START_S) as client:
+    def run(self, work: Callable[[Client], Awaitable[None]]) -> None:
+        """Runs work with an administrator's asyncio client."""
 
-            async def equip(user: str) -> None:
-                await client.sessions.register_device(user, _TABLET)
-                await client.push.set_token(user, _TABLET, f"offline-{user}", provider="example")
-                await client.contacts.block(user, "spammer", scope=BlockScope.DIRECT_AND_GROUPS)
-                await client.contacts.block(user, "stranger")
+        async def connected() -> None:
+            endpoints = endpoints_of(self._nodes.cells[0])
+            async with Client(endpoints, tls=self._auth.admin_tls, timeout_s=START_S) as client:
+                await work(client)
 
-            await asyncio.gather(*map(equip, users))
+        asyncio.run(connected())
 
     def admin(self) -> SyncClient:
         return SyncClient(endpoints_of(self._nodes.cells[0]), tls=self._auth.admin_tls, timeout_s=START_S)
@@ -130,6 +128,16 @@ class Cluster:
             with SyncClient(member.client_address, tls=self._auth.admin_tls, timeout_s=START_S) as node:
                 statuses[pid] = node.cluster.status()
         return {pid: status for pid, status in statuses.items() if status.role is Role.LEADER}
+
+
+async def _equip(client: Client, users: Sequence[str]) -> None:
+    async def equip(user: str) -> None:
+        await client.sessions.register_device(user, _TABLET)
+        await client.push.set_token(user, _TABLET, f"offline-{user}", provider="example")
+        await client.contacts.block(user, "spammer", scope=BlockScope.DIRECT_AND_GROUPS)
+        await client.contacts.block(user, "stranger")
+
+    await asyncio.gather(*map(equip, users))
 
 
 @contextmanager

@@ -6,12 +6,13 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from statistics import median
 
 import click
 
-from bench.chat import generator, kvraft
+from bench.chat import generator, kvraft, offline
 from bench.chat.contenders import Contender
 from bench.chat.generator import Generator, Report
 from bench.chat.servers import CpuMeter, Servers
@@ -39,6 +40,7 @@ class Options:
     delivery_receipts: bool
     workers: int
     pids: bool
+    waiting: int
     members: Sequence[int]
     idle_devices: tuple[int, int]
     idle_seconds: float
@@ -128,6 +130,19 @@ def realistic(run: Round) -> Cases:
         load.do("connect", users=options.users)
         load.do("teams")
         yield _saturated(run, servers, load)
+
+
+def offline_devices(run: Round) -> Cases:
+    """Like `saturation`, but each user also has an offline device with a deep queue."""
+    options, users = run.options, generator.user_ids(run.options.users)
+    with kvraft.cluster(run.directory, program=run.contender.kvraft) as cluster:
+        cluster.run(partial(offline.fill, users=users, depth=options.waiting))
+        with (
+            cluster.gateway(options.users, options.workers) as servers,
+            run.generator(servers, options.users) as load,
+        ):
+            load.do("connect", users=options.users)
+            yield _saturated(run, servers, load)
 
 
 def _saturated(run: Round, servers: Servers, load: Generator) -> tuple[str, Figures]:
@@ -274,6 +289,7 @@ SCENARIOS = {
     "realistic": Scenario(
         realistic, 5, ("kvraft-device", "centrifugo"), ("total, µs", "leader, µs", "messages/s")
     ),
+    "offline": Scenario(offline_devices, 5, _KVRAFT, ("total, µs", "leader, µs", "messages/s")),
     "fan-out": Scenario(fan_out, 1, (*_KVRAFT, "centrifugo"), ("total, ms", "all receipts, ms")),
     "idle": Scenario(idle, 1, (*_KVRAFT, "centrifugo"), ("memory, KiB",)),
     "reconnect": Scenario(reconnect, 1, _KVRAFT),
