@@ -15,6 +15,7 @@ cpdef bytes queue_key(str user_id, str device_id)
 cpdef bytes entry_key(bytes queue, uint64_t seq)
 cpdef uint64_t seq_of_row(bytes row_key) except? 0
 cpdef bytes collapse_row_key(bytes queue, str collapse_key)
+cpdef bytes source_usage_key(bytes queue, bytes source)
 cpdef bytes group_key(str group_id)
 cpdef bytes member_key(str group_id, str user_id)
 cpdef bytes body_key(str owner, uint64_t body_id)

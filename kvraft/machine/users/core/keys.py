@@ -290,7 +290,7 @@ def collapse_row_key(queue: bytes, collapse_key: str) -> bytes:
 
 
 def source_usage_key(queue: bytes, source: bytes) -> bytes:
-    return queue + b"s" + source
+    return binary.joined(queue, b"s", source)
 
 
 def scheduled_key(queue: bytes, due_ms: int, revision: int) -> bytes:

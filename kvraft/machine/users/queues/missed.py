@@ -49,7 +49,7 @@ def new_entry(
 ) -> EntryRow:
     """Returns the event to append. It covers the one that it will replace."""
     earlier = _find(space, queue_key, conversation)
-    count = queue_quotas.decode(space.get(keys.source_usage_key(queue_key, _SOURCE)))[0]
+    count = queue_quotas.decode(space.get(keys.source_usage_key(queue_key, _SOURCE))).messages
     if earlier is None and count >= SYNCHRONIZE_EVENTS_MAX:
         # These events bypass the quota, so beyond a limit one event stands for all further conversations.
         conversation, earlier = ANY, _find(space, queue_key, ANY)

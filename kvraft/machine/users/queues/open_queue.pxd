@@ -5,8 +5,8 @@ from kvraft.api cimport binary
 from kvraft.machine.plain cimport Outgoing, Times
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.queues cimport bodies, collapse_keys, queues
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, with_locator
+from kvraft.machine.users.queues cimport bodies, collapse_keys, queue_quotas, queues
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, with_locator, with_sources
 
 cdef int64_t _DEFAULT_TTL_MS
 

@@ -7,8 +7,6 @@ number is accounted for. A queue must not be open twice at the same time.
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 from kvraft.api import binary
 from kvraft.api.limits import QUEUE_UNCOUNTED_BYTES_MAX, QUEUE_UNCOUNTED_MESSAGES_MAX
 from kvraft.machine import features, plain
@@ -34,6 +32,7 @@ from kvraft.machine.users.queues.queue_rows import (
     decode_queue,
     failures_of,
     with_locator,
+    with_sources,
 )
 from kvraft.v1.admin_pb2 import MessageOutcome
 from kvraft.v1.message_pb2 import Message
@@ -170,11 +169,9 @@ class OpenQueue:
 
     def _count(self, entry: EntryRow, encoded: bytes) -> bytes:
         """Counts an entry against its quotas, and returns its row. Other queues may get the same entry."""
-        if self._sources:
-            entry = replace(entry, sources=self._sources)
-            encoded, self._sources = entry.encode(), b""
-        queue_quotas.add(self._space, self.key, entry.sources, 1, entry.size_bytes)
-        return encoded
+        sources, self._sources = self._sources, b""
+        queue_quotas.add(self._space, self.key, sources or entry.sources, 1, entry.size_bytes)
+        return with_sources(encoded, sources) if sources else encoded
 
     def drop(self, message: Outgoing, revision: int, accept_ms: int, is_recoverable: bool) -> None:
         """Counts a message for which there is no room, and closes the queue. The device gets a `synchronize`

@@ -62,8 +62,8 @@ class QueueCheck:
                 if self._report.state.get(locators.entry_key_of(self._key, self._key + rest)) is None:
                     self._misplaced(f"the index row {rest.hex()} refers to a missing message")
             case b"s":
-                messages, size_bytes = queue_quotas.decode(row)
-                self._usage.subtract({(name, "messages"): messages, (name, "bytes"): size_bytes})
+                usage = queue_quotas.decode(row)
+                self._usage.subtract({(name, "messages"): usage.messages, (name, "bytes"): usage.size_bytes})
             case b"t":
                 self._index_row("expiry", _U64.unpack_from(name, _U64.size)[0])
             case b"v":

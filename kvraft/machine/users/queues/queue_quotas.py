@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator
-from functools import lru_cache
+from dataclasses import dataclass
 from hashlib import blake2b
 
+from kvraft.api import binary
+from kvraft.api.binary import Layout
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
@@ -23,14 +25,33 @@ from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.storage.interfaces import StateReader
 
 _SOURCE_BYTES = 8
-_USAGE = struct.Struct(">II")
+_SENDERS: dict[str, bytes] = {}
+_GROUPS: dict[str, bytes] = {}
+"""Caches of sources. A message needs its own for each queue."""
 
 
-@lru_cache(maxsize=1024)  # a group message needs them for each queue
+@dataclass
+class Usage:
+    """The row of a source."""
+
+    messages: int
+    size_bytes: int
+
+
+_USAGE = Layout(Usage, ">II")
+_UNUSED = bytes(_USAGE.size)
+
+
 def sources_of(sender_id: str, group_id: str) -> bytes:
     """Returns `EntryRow.sources` for a message. They are digests, so no ID outlives its user."""
-    names = (f"u{sender_id}", f"g{group_id}") if group_id else (f"u{sender_id}",)
-    return b"".join(blake2b(name.encode(), digest_size=_SOURCE_BYTES).digest() for name in names)
+    sender = _source(_SENDERS, "u", sender_id)
+    return binary.joined(sender, _source(_GROUPS, "g", group_id)) if group_id else sender
+
+
+def _source(cache: dict[str, bytes], kind: str, name: str) -> bytes:
+    return cache.get(name) or binary.cached(
+        cache, name, blake2b(f"{kind}{name}".encode(), digest_size=_SOURCE_BYTES).digest()
+    )
 
 
 def split(sources: bytes) -> Iterator[bytes]:
@@ -38,10 +59,12 @@ def split(sources: bytes) -> Iterator[bytes]:
     return (sources[at : at + _SOURCE_BYTES] for at in range(0, len(sources), _SOURCE_BYTES))
 
 
-def decode(row: bytes | None) -> tuple[int, int]:
-    """Returns the messages and bytes in the row of a source. Raises struct.error."""
-    messages, size_bytes = (0, 0) if row is None else _USAGE.unpack(row)
-    return messages, size_bytes
+def decode(row: bytes | None) -> Usage:
+    """Decodes the row of a source. Raises struct.error."""
+    if row is not None and len(row) != _USAGE.size:
+        raise struct.error(f"the row of a source has {len(row)} bytes")
+    usage: Usage = _USAGE.decode(_UNUSED if row is None else row)
+    return usage
 
 
 def have_room(  # noqa: PLR0917
@@ -53,16 +76,18 @@ def have_room(  # noqa: PLR0917
     growth: tuple[int, int],
 ) -> bool:
     """Returns whether each source stays within its quota with `growth`, in messages and bytes."""
+    more_messages, more_bytes = growth
     free_messages = queues.MESSAGES_MAX - queue.live - queue.scheduled
     free_bytes = queues.BYTES_MAX - queue.live_bytes - queue.scheduled_bytes
-    # The sender of a group message gets half a quota, and the group a whole one.
-    wholes = (200, 100) if len(sources) > _SOURCE_BYTES else (100,)
-    for source, whole in zip(split(sources), wholes, strict=False):
-        messages, size_bytes = decode(state.get(keys.source_usage_key(queue_key, source)))
+    count = len(sources) // _SOURCE_BYTES
+    for position in range(count):
+        # The sender of a group message gets half a quota, and the group a whole one.
+        whole = 200 if position + 1 < count else 100
+        usage = decode(state.get(_usage_key(queue_key, sources, position)))
         # A source with nothing queued always passes.
-        if messages and (
-            whole * (messages + growth[0]) > percent * (free_messages + messages)
-            or whole * (size_bytes + growth[1]) > percent * (free_bytes + size_bytes)
+        if usage.messages and (
+            whole * (usage.messages + more_messages) > percent * (free_messages + usage.messages)
+            or whole * (usage.size_bytes + more_bytes) > percent * (free_bytes + usage.size_bytes)
         ):
             return False
     return True
@@ -70,11 +95,18 @@ def have_room(  # noqa: PLR0917
 
 def add(space: UserSpace, queue_key: bytes, sources: bytes, messages: int, size_bytes: int) -> None:
     """Changes the usage of each source. A row is deleted with its last message."""
-    for source in split(sources):
-        row_key = keys.source_usage_key(queue_key, source)
+    for position in range(len(sources) // _SOURCE_BYTES):
+        row_key = _usage_key(queue_key, sources, position)
         previous = space.get(row_key)
-        old_messages, old_bytes = decode(previous)
-        if previous is not None and old_messages + messages == 0:
+        usage = decode(previous)
+        usage.messages += messages
+        usage.size_bytes += size_bytes
+        if previous is not None and not usage.messages:
             space.delete(row_key, previous)
         else:
-            space.put(row_key, _USAGE.pack(old_messages + messages, old_bytes + size_bytes), previous)
+            space.put(row_key, _USAGE.encode(usage), previous)
+
+
+def _usage_key(queue_key: bytes, sources: bytes, position: int) -> bytes:
+    start = position * _SOURCE_BYTES
+    return keys.source_usage_key(queue_key, sources[start : start + _SOURCE_BYTES])

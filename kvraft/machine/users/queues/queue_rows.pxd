@@ -5,7 +5,7 @@ from kvraft.api cimport binary
 from kvraft.api.binary cimport Layout
 
 cdef Layout _QUEUE, _ENTRY_HEAD
-cdef int64_t _ATTEMPTS_AT, _QUEUED
+cdef int64_t _ATTEMPTS_AT, _QUEUED, _SOURCES_BITS
 
 @cython.final
 @cython.freelist(8)
@@ -51,3 +51,5 @@ cpdef EntryRow decode_entry(bytes row)
 cpdef int64_t failures_of(bytes row) except -1
 @cython.locals(head=_EntryHead)
 cpdef bytes with_locator(bytes row, uint64_t locator)
+@cython.locals(head=_EntryHead)
+cpdef bytes with_sources(bytes row, bytes sources)

@@ -114,6 +114,7 @@ class _EntryHead:
 _ENTRY_HEAD = Layout(_EntryHead, "<IQQQ?BQQBBBH")
 _ATTEMPTS_AT = struct.calcsize("<IQQQ?BQQ")
 _QUEUED = 128
+_SOURCES_BITS = 0x78
 
 
 @dataclass
@@ -202,7 +203,7 @@ def decode_entry(row: bytes) -> EntryRow:
     key_at = _ENTRY_HEAD.size + head.owner_bytes
     reason_at = key_at + head.key_bytes
     sources_at = reason_at + head.reason_bytes
-    message_at = sources_at + (head.flags & 0x78)
+    message_at = sources_at + (head.flags & _SOURCES_BITS)
     entry.body_owner = row[_ENTRY_HEAD.size : key_at].decode() if head.owner_bytes else ""
     entry.collapse_key = row[key_at:reason_at].decode() if head.key_bytes else ""
     entry.reason = row[reason_at:sources_at].decode() if head.reason_bytes else ""
@@ -222,3 +223,13 @@ def with_locator(row: bytes, locator: int) -> bytes:
     head = _ENTRY_HEAD.decode(row)
     head.dead_ms_or_locator = locator
     return binary.joined(_ENTRY_HEAD.encode(head), row[_ENTRY_HEAD.size :])
+
+
+def with_sources(row: bytes, sources: bytes) -> bytes:
+    """Returns the row of an entry with other `sources`. Only the head is encoded again."""
+    head = _ENTRY_HEAD.decode(row)
+    sources_at = _ENTRY_HEAD.size + head.owner_bytes + head.key_bytes + head.reason_bytes
+    message_at = sources_at + (head.flags & _SOURCES_BITS)
+    head.flags = head.flags & ~_SOURCES_BITS | len(sources)
+    strings = row[_ENTRY_HEAD.size : sources_at]
+    return binary.joined(_ENTRY_HEAD.encode(head), strings, sources, row[message_at:])

@@ -1,0 +1,26 @@
+cimport cython
+from libc.stdint cimport int64_t
+
+from kvraft.api cimport binary
+from kvraft.api.binary cimport Layout
+from kvraft.machine.users.core cimport keys
+from kvraft.machine.users.core.space cimport UserSpace
+from kvraft.machine.users.queues.queue_rows cimport QueueRow
+
+cdef Py_ssize_t _SOURCE_BYTES
+cdef dict _GROUPS, _SENDERS
+cdef Layout _USAGE
+cdef bytes _UNUSED
+
+@cython.final
+@cython.freelist(2)
+cdef class Usage:
+    cdef public int64_t messages, size_bytes
+
+cpdef bytes sources_of(str sender_id, str group_id)
+cdef bytes _source(dict cache, str kind, str name)
+cpdef Usage decode(bytes row)
+@cython.locals(more_messages=int64_t, more_bytes=int64_t, free_messages=int64_t, free_bytes=int64_t, whole=int64_t)
+cpdef bint have_room(state, bytes queue_key, QueueRow queue, bytes sources, int64_t percent, tuple growth) except -1
+cpdef add(UserSpace space, bytes queue_key, bytes sources, int64_t messages, int64_t size_bytes)
+cdef bytes _usage_key(bytes queue_key, bytes sources, Py_ssize_t position)
