@@ -16,7 +16,6 @@ import random
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from enum import IntEnum
-from functools import cached_property
 
 from kvraft.api.limits import (
     GATEWAY_IN_FLIGHT_MAX,
@@ -83,11 +82,13 @@ class Admission:
         """When all refused requests will have been served, if they return at the rate of completion."""
         self._expiry: asyncio.TimerHandle | None = None
         self._is_starting = False
+        self._loop: asyncio.AbstractEventLoop | None = None
 
-    @cached_property
-    def clock(self) -> Callable[[], float]:
-        """The event loop's clock. Looking up the loop for each request would cost a system call."""
-        return asyncio.get_running_loop().time
+    def clock(self) -> float:
+        """Returns the event loop's time. Looking up the loop for each request would cost a system call."""
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+        return self._loop.time()
 
     def submit(
         self,
@@ -150,7 +151,7 @@ class Admission:
         self.in_flight += 1
         return True
 
-    def release(self, *, is_completed: bool = True) -> None:
+    def release(self, is_completed: bool = True) -> None:
         """Ends one started request. `is_completed` is False if it was dropped without work."""
         self.in_flight -= 1
         self._completed += is_completed

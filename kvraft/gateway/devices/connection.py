@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, NamedTuple, Protocol
 
+from google.protobuf.message import DecodeError, Message
 from starlette.requests import ClientDisconnect
 
 from kvraft.api.errors import RequestError
@@ -30,7 +31,7 @@ from kvraft.gateway.hook.device_writes import DeviceWrites
 from kvraft.gateway.metrics import Meters
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
-from kvraft.gateway.multiplexing.methods import Method, method_named
+from kvraft.gateway.multiplexing.methods import Method, method_named, methods
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.cells import claimed_user
@@ -46,6 +47,8 @@ CONTROL_INTERVAL_S = 0.05
 """Between the token refreshes, presence subscriptions and background reports of one connection."""
 WATCHED_USERS_MAX = 500
 _FRAMES_PER_TURN = 16
+_ACKNOWLEDGEMENT = ConnectDeviceRequest.DESCRIPTOR.fields_by_name["acknowledge_through_seq"]
+_CALLS = ConnectDeviceRequest.DESCRIPTOR.fields_by_name["calls"]
 _NO_BACKGROUND = "`background` needs hello.push_when_unreachable"
 
 Frame = tuple[ConnectDeviceRequest, Mapping[int, Exception]]
@@ -67,6 +70,10 @@ class Transport(Sink, Protocol):
         argument is true after a clean close, or the error of a malformed frame."""
         ...
 
+    def offer_to(self, take: Callable[[bytes], bool]) -> None:
+        """Lets the transport offer protobuf frames while `read` waits. It skips those that are taken."""
+        ...
+
     def expect(self, call_id: int, method: Method) -> None:
         """Announces that a frame will have the response of a call."""
         ...
@@ -83,7 +90,7 @@ class Devices(NamedTuple):
 
 
 class Connection(Handle):
-    """Its transport's task runs `run`. All other methods are called by its cell's stream, and do not wait."""
+    """Its transport's task runs `run`. The methods that its cell's stream calls do not wait."""
 
     __slots__ = (
         "_acknowledged_seq",
@@ -187,6 +194,7 @@ class Connection(Handle):
             self._reading.reschedule(None)
             self._on_hello(first[0].hello)
             first[0].ClearField("hello")
+            self._transport.offer_to(self._take)
         frame: Frame | None = first
         del first
         frames = 0
@@ -219,14 +227,48 @@ class Connection(Handle):
         self.user_id = hello.user_id or claimed_user(self.token)
         self._cells.add(self)
 
+    def _take(self, encoded: bytes) -> bool:
+        """Handles a small frame with no more than an acknowledgement and one call, if that need not wait.
+        This saves waking the task. Returns False, without any effect, for other frames."""
+        if self.has_ended or len(encoded) > self._shared.backend.policy.bytes_max(TRIVIAL_BYTES_MAX):
+            return False
+        try:
+            parts = ConnectDeviceRequest.FromString(encoded).ListFields()
+        except DecodeError:
+            return False
+        through_seq, call, method = 0, None, None
+        for field, value in parts:
+            if field is _ACKNOWLEDGEMENT:
+                through_seq = value
+            elif field is _CALLS and len(value) == 1 and (method := self._prompt_method(call := value[0])):
+                continue
+            else:
+                return False
+        try:
+            self._on_acknowledgement(through_seq)
+            if call is not None and method is not None:
+                self._on_call_id(call_id := call.id)
+                self._admit_now(call_id, method, call.request)
+        except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
+            self.end(error)
+        return True
+
+    def _prompt_method(self, call: ConnectDeviceRequest.Call) -> Method | None:
+        """Returns the method of a call that needs neither room nor a look at its request."""
+        method = methods().get(call.method)
+        is_prompt = method is not None and not (
+            method.can_wait or self._is_checked(method) or self._must_wait()
+        )
+        return method if is_prompt else None
+
     async def _on_frame(self, frame: ConnectDeviceRequest, errors: Mapping[int, Exception]) -> None:
         for field, value in frame.ListFields():
-            if field.name == "calls":
+            if field is _CALLS:
                 if len(value) > FRAME_CALLS_MAX:
                     raise invalid(f"a frame may have at most {FRAME_CALLS_MAX} calls")
                 for call in value:
                     await self._on_call(call, errors)
-            elif field.name == "acknowledge_through_seq":
+            elif field is _ACKNOWLEDGEMENT:
                 self._on_acknowledgement(value)
             elif field.name == "ping":
                 while self._outbox.is_behind:
@@ -260,20 +302,27 @@ class Connection(Handle):
             )
         if through_seq > self._acknowledged_seq:
             self._acknowledged_seq = through_seq
-            if self.is_open and self.cell is not None:  # as in `_command`, without keyword arguments
-                self.cell.command(self.handle).acknowledge_through_seq = through_seq
+            if self.is_open and self.cell is not None:
+                self.cell.acknowledge(self.handle, through_seq)
+
+    def _on_call_id(self, call_id: int) -> None:
+        if call_id <= self._last_call_id:
+            raise invalid(f"the call ID {call_id} is not greater than {self._last_call_id}")
+        self._last_call_id = call_id
+
+    def _must_wait(self) -> bool:
+        """Returns whether a new call has to wait for room."""
+        return bool(self._waiting) or len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind
 
     async def _on_call(self, call: ConnectDeviceRequest.Call, errors: Mapping[int, Exception]) -> None:
         """Starts a call, or lets it wait so that pings and acknowledgements behind it are still read."""
         call_id, method, request = call.id, call.method, call.request
-        if call_id <= self._last_call_id:
-            raise invalid(f"the call ID {call_id} is not greater than {self._last_call_id}")
-        self._last_call_id = call_id
+        self._on_call_id(call_id)
         if call_id in errors:
             while self._outbox.is_behind:
                 await self._until_progress()
             await self._admit(call_id, method, request, errors[call_id])
-        elif self._waiting or len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind:
+        elif self._must_wait():
             await self._defer(call_id, method, request)
         else:
             await self._admit(call_id, method, request, None)
@@ -311,7 +360,7 @@ class Connection(Handle):
             if fault is not None:
                 raise fault
             checked = None
-            if self._writes is not None and method.request in CHECKED:
+            if self._is_checked(method):
                 while self.is_new and not self.has_ended:  # until a node has verified `user_id`
                     await self._until_progress()
                 checked = await decode(method.request, request)
@@ -324,15 +373,32 @@ class Connection(Handle):
             await asyncio.sleep(0)  # no other limit slows such calls down
             return
         if not self.has_ended:
-            pending = self.calls[call_id] = PendingCall(self, call_id, method, request, self._fail)
-            if self._writes is not None and method.operation.changes_state:
-                self._writes.submit(pending, checked)
-            elif method.operation.changes_state:
-                self._start(pending)
-            else:
-                pending.is_held = True
-                self._reads.append(pending)
-                self._start_reads()
+            self._accept(call_id, method, request, checked)
+
+    def _admit_now(self, call_id: int, method: Method, request: bytes) -> None:
+        """Like `_admit`, for a call whose request need not be decoded."""
+        try:
+            self._caller.allowance.take(method.name)
+        except KvraftError as error:
+            self._emit_error(call_id, method.name, failures.device_error(error))
+        else:
+            self._accept(call_id, method, request, None)
+
+    def _is_checked(self, method: Method) -> bool:
+        """Returns whether the authorization hook decides on a method's calls."""
+        return self._writes is not None and method.request in CHECKED
+
+    def _accept(self, call_id: int, method: Method, request: bytes, checked: Message | None) -> None:
+        pending = PendingCall(self, call_id, method, request, self._fail)
+        self.calls[call_id] = pending
+        if not method.operation.changes_state:
+            pending.is_held = True
+            self._reads.append(pending)
+            self._start_reads()
+        elif self._writes is not None:
+            self._writes.submit(pending, checked)
+        else:
+            self._start(pending)
 
     def _start(self, call: PendingCall) -> None:
         """Its timeout begins now, because until now it has waited only for this device."""
@@ -440,20 +506,26 @@ class Connection(Handle):
         if self._watched:
             self._command(watch_presence=ConnectDeviceRequest.Subscription.FromString(self._watched))
 
+    def on_response(self, call_id: int, frame: bytes) -> None:
+        call = self.calls.get(call_id)
+        if call is not None:
+            if self._lacks_receipts and call.method.name == "Synchronize":
+                self._request_synchronization()  # first, or the device would keep an advanced cursor
+            self._transport.expect(call_id, call.method)
+            self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
+            self._relay(_amended(call, frame) if call.refusals or call.is_in_doubt else frame)
+            self._forget(call)
+
+    def on_delivery(self, seq: int, frame: bytes) -> None:
+        if seq:
+            self._delivered_seq = seq
+        if seq or not self._outbox.is_behind:
+            self._relay(frame)
+        else:
+            self._note_ephemeral_loss()
+
     def on_event(self, kind: str | None, event: MultiplexResponse.Event) -> None:
-        if kind == "responded_id":
-            if (call := self.calls.get(event.responded_id)) is not None:
-                if self._lacks_receipts and call.method.name == "Synchronize":
-                    self._request_synchronization()  # first, or the device would keep an advanced cursor
-                self._transport.expect(call.call_id, call.method)
-                self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
-                needs_amending = call.refusals or call.is_in_doubt
-                self._relay(_amended(call, event.frame) if needs_amending else event.frame)
-                self._forget(call)
-        elif kind == "delivered_through_seq":
-            self._delivered_seq = event.delivered_through_seq
-            self._relay(event.frame)
-        elif kind == "failed":
+        if kind == "failed":
             self._on_failed(event.failed)
         elif kind == "refreshed":
             self._refresh = ""
@@ -462,8 +534,6 @@ class Connection(Handle):
         elif kind == "presence_status":
             error = failures.from_node(event.presence_status, "WatchPresence", writes=False)
             self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
-        elif kind == "is_ephemeral" and self._outbox.is_behind:
-            self._note_ephemeral_loss()
         elif event.frame:
             self._relay(event.frame)
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 
 from google.protobuf.message import Message
@@ -69,6 +69,10 @@ class _Socket:
         if is_text:
             raise invalid(f"the subprotocol {PROTOBUF} has binary messages, not text")
         return await decode(ConnectDeviceRequest, data), _NO_ERRORS
+
+    def offer_to(self, take: Callable[[bytes], bool]) -> None:
+        if self._websocket is not None and self.is_binary:
+            self._websocket.take_binary = take
 
     def expect(self, call_id: int, method: Method) -> None: ...
 
@@ -147,6 +151,8 @@ class _Stream:
         size_bytes_max = self._shared.backend.policy.bytes_max(FRAME_BYTES_MAX)
         data = await grpc_frames.next_message(self._upload, self._headers, size_bytes_max)
         return None if data is None else (await decode(ConnectDeviceRequest, data), _NO_ERRORS)
+
+    def offer_to(self, take: Callable[[bytes], bool]) -> None: ...
 
     def expect(self, call_id: int, method: Method) -> None: ...
 

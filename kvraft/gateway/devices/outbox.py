@@ -23,7 +23,8 @@ TOTAL_BYTES_MAX = 256 << 20
 class Total:
     """The backlog of all devices."""
 
-    size_bytes = 0
+    def __init__(self) -> None:
+        self.size_bytes = 0
 
 
 class Sink(Protocol):

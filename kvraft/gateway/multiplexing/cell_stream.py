@@ -90,6 +90,8 @@ class CellStream:
         self._slots: dict[PendingCall | Handle, float] = {}
         """Who has a slot of `admission`, and since when, oldest first."""
         self._requests = deque[MultiplexRequest]()
+        self._commands = MultiplexRequest().commands
+        """Those of the last request."""
         self._request_bytes = 0
         self._has_requests = asyncio.Event()
         self._is_serving = False
@@ -192,35 +194,46 @@ class CellStream:
 
     def _send(self, call: PendingCall) -> None:
         call.slot, call.is_sent, self._slots[call] = self, True, (now_s := time.monotonic())
-        command = self.command(call.connection.handle, len(call.request))
         left_ms = 1000 * (call.began_s + self._owner.timeout_s - now_s)
-        command.timeout_ms, sent = int(min(max(1, left_ms), _TIMEOUT_MS_MAX)), command.call
+        command = self._add_command(call.connection.handle, len(call.request))
+        command.timeout_ms, sent = int(min(max(1.0, left_ms), _TIMEOUT_MS_MAX)), command.call
         sent.id, sent.method, sent.request = call.call_id, call.method.name, call.request
 
-    def release(self, holder: PendingCall | Handle, *, is_completed: bool = True) -> None:
+    def release(self, holder: PendingCall | Handle, is_completed: bool = True) -> None:
         """Gives up a slot, or the place in the queue for one."""
         if type(holder) is PendingCall:
             holder.slot = None
         if self._slots.pop(holder, None) is not None:
-            self.admission.release(is_completed=is_completed)
+            self.admission.release(is_completed)
 
     def release_slow(self, now_s: float) -> None:
         """Frees the slots that were held for `SLOT_S`."""
         for holder in [each for each, since_s in self._slots.items() if now_s - since_s >= SLOT_S]:
             self.release(holder, is_completed=False)
 
-    def command(self, handle: int, size_bytes: int = 0, **command: Any) -> MultiplexRequest.Command:
-        """Adds a command to the next request."""
-        requests = self._requests
-        if not requests or self._request_bytes >= REQUEST_BYTES:
-            requests.append(MultiplexRequest())
-            self._request_bytes = 0
-            self._has_requests.set()
-        added: MultiplexRequest.Command = requests[-1].commands.add(handle=handle, **command)
+    def acknowledge(self, handle: int, through_seq: int) -> None:
+        """Adds an acknowledgement to the next request."""
+        self._add_command(handle, 0).acknowledge_through_seq = through_seq
+
+    def command(self, handle: int, **fields: Any) -> None:
+        """Adds any other command to the next request."""
+        command = MultiplexRequest.Command(**fields)
+        self._add_command(handle, command.ByteSize()).MergeFrom(command)
+
+    def _add_command(self, handle: int, size_bytes: int) -> MultiplexRequest.Command:
+        """Adds a command that the caller fills in."""
+        if not self._requests or self._request_bytes >= REQUEST_BYTES:
+            self._add_request(MultiplexRequest())
         # The minimum keeps a request within the limit on commands.
-        size_bytes = added.ByteSize() if command else size_bytes
         self._request_bytes += max(size_bytes, REQUEST_BYTES // MULTIPLEX_COMMANDS_MAX)
+        added: MultiplexRequest.Command = self._commands.add()
+        added.handle = handle
         return added
+
+    def _add_request(self, request: MultiplexRequest) -> None:
+        self._requests.append(request)
+        self._commands, self._request_bytes = request.commands, 0
+        self._has_requests.set()
 
     # --- events ---------------------------------------------------------------------------------
 
@@ -228,8 +241,11 @@ class CellStream:
         connection = self.connections.get(event.handle)
         if connection is None:
             return
-        kind = event.WhichOneof("kind")
-        if kind == "opened":
+        if call_id := event.responded_id:
+            connection.on_response(call_id, event.frame)
+        elif (seq := event.delivered_through_seq) or event.is_ephemeral:
+            connection.on_delivery(seq, event.frame)
+        elif (kind := event.WhichOneof("kind")) == "opened":
             self._opening.discard(connection)
             self._owner.detached.pop(connection, None)
             self.release(connection)
@@ -322,9 +338,8 @@ class CellStream:
         call = self.nodes.calls.endpoint(address, headers_for(""), is_relay=target.is_relay).relay(
             _PATH, (), None
         )
-        self._requests.append(MultiplexRequest(gateway_key=self._owner.key))
-        self._request_bytes, self._silent_s = 0, 0.0
-        self._has_requests.set()
+        self._add_request(MultiplexRequest(gateway_key=self._owner.key))
+        self._silent_s = 0.0
         parts = (
             self._read(call),
             self._write(call),
@@ -395,9 +410,7 @@ class CellStream:
             if not self._requests:
                 if not self.connections:
                     return
-                self._requests.append(MultiplexRequest())
-                self._request_bytes = 0
-                self._has_requests.set()
+                self._add_request(MultiplexRequest())
 
     async def _await_better_route(self, target: Target) -> None:
         """Returns once a silent node has a successor, or the leader no longer needs a relay."""

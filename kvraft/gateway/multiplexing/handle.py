@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import secrets
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, Protocol
@@ -24,9 +23,11 @@ class Cell(Protocol):
 
     def submit(self, call: PendingCall) -> None: ...
 
-    def release(self, holder: PendingCall, *, is_completed: bool = True) -> None: ...
+    def release(self, holder: PendingCall, is_completed: bool = True) -> None: ...
 
-    def command(self, handle: int, size_bytes: int = 0, **command: Any) -> MultiplexRequest.Command: ...
+    def acknowledge(self, handle: int, through_seq: int) -> None: ...
+
+    def command(self, handle: int, **fields: Any) -> None: ...
 
     def remove(self, connection: Handle, *, is_broken: bool = False, closes: bool = True) -> None: ...
 
@@ -93,7 +94,7 @@ class PendingCall:
         return False
 
 
-class Handle(ABC):
+class Handle:
     """A device's connection, or the session of an SSE reader. Its methods do not wait."""
 
     __slots__ = (
@@ -121,18 +122,23 @@ class Handle(ABC):
         """Whether the last leader that was asked does not serve its user."""
         self.has_ended = False
 
-    @abstractmethod
     def open_command(self) -> MultiplexRequest.Open:
         """Returns the command that opens or resumes it."""
+        raise NotImplementedError
 
-    @abstractmethod
     def on_opened(self, ready: ConnectDeviceResponse.Ready, time_ms: int) -> None:
         """Continues at a leader. Its calls are submitted afterwards."""
+        raise NotImplementedError
 
-    @abstractmethod
+    def on_response(self, call_id: int, frame: bytes) -> None:
+        """Takes the frame with the response of a call."""
+
+    def on_delivery(self, seq: int, frame: bytes) -> None:
+        """Takes the frame with a message. An ephemeral one has the sequence number 0."""
+
     def on_event(self, kind: str | None, event: MultiplexResponse.Event) -> None:
-        """Takes any event other than its opening and closing."""
+        """Takes any other event, except its closing."""
 
-    @abstractmethod
     def end(self, error: Exception) -> None:
         """Sets `has_ended`. Its owner then removes it from the multiplexer."""
+        raise NotImplementedError

@@ -25,7 +25,8 @@ class Method(NamedTuple):
 
 
 @cache
-def _methods() -> Mapping[str, Method]:
+def methods() -> Mapping[str, Method]:
+    """Returns them by name."""
     found = {}
     for method in rpcs().values():
         if not (method.client_streaming or method.server_streaming):
@@ -37,6 +38,6 @@ def _methods() -> Mapping[str, Method]:
 
 def method_named(name: str) -> Method:
     """Raises InvalidArgument if there is no such method."""
-    if (method := _methods().get(name)) is None:
+    if (method := methods().get(name)) is None:
         raise invalid(f"method {name[:50]!r} is not an RPC that a device can call, such as SendMessage")
     return method

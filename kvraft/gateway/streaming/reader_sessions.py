@@ -21,7 +21,7 @@ from kvraft.proxy.backend import Caller
 from kvraft.proxy.problems import as_node
 from kvraft.v1 import message_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceResponse
-from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
+from kvraft.v1.gateway_pb2 import MultiplexRequest
 
 PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
@@ -90,9 +90,6 @@ class _Reader(Handle):
 
     def on_opened(self, _ready: ConnectDeviceResponse.Ready, _time_ms: int) -> None:
         self.has_changed.set()
-
-    def on_event(self, _kind: str | None, _event: MultiplexResponse.Event) -> None:
-        """There are none."""
 
     def end(self, error: Exception) -> None:
         self.has_ended, self.error = True, error

@@ -15,6 +15,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+import struct
+from collections.abc import Callable
 from http import HTTPStatus
 from typing import Protocol
 
@@ -38,7 +40,7 @@ SILENT_INTERVALS_MAX = 2
 BYTES_PER_INTERVAL = 240_000
 """What a link of 128 kbit/s carries. A ping gets more time for the data ahead of it."""
 EXTENSION = "kvraft.websocket"
-"""The key in `scope["extensions"]` of the `WebSocket`, for `is_writable` and `write`."""
+"""The key in `scope["extensions"]` of the `WebSocket`, for `is_writable`, `write` and `take_binary`."""
 _BUFFERED_BYTES_MAX = 8 << 20
 """At most this much is assumed to be ahead of a ping, in the buffers of the kernel and of proxies."""
 _QUEUED_BYTES_MAX = 64 << 10
@@ -46,10 +48,13 @@ _QUEUED_BYTES_MAX = 64 << 10
 _MESSAGE_OVERHEAD_BYTES = 256
 _SLICE_BYTES, _FRAMES_PER_TURN = 4 << 10, 128
 """A flood of tiny frames must not delay other connections."""
+_OFFERS_MAX = 16
+"""Of the messages in one slice, for the same reason."""
 _WHOLE_TEXT, _WHOLE_BINARY = 0x81, 0x82
 """The first byte of a frame with FIN and no reserved bit."""
 _MASKED, _LENGTH_16, _LENGTH_64 = 0x80, 126, 127
 """In the second byte."""
+_HEAD, _HEAD_16, _HEAD_64 = (struct.Struct(each).pack for each in (">BB", ">BBH", ">BBQ"))
 
 _log = structlog.get_logger(__name__)
 _library_log = logging.Logger(__name__, logging.ERROR)  # its debug level would show tokens
@@ -105,6 +110,7 @@ class WebSocket:
         "_timer",
         "_turn",
         "_writers",
+        "take_binary",
     )
 
     def __init__(self, link: Link, key: bytes) -> None:
@@ -128,6 +134,9 @@ class WebSocket:
         """The bytes sent since the last ping."""
         self._intervals_left = 0
         """The intervals until the pong is overdue; 0 if none is expected."""
+        self.take_binary: Callable[[bytes], bool] | None = None
+        """Is offered binary messages while the application waits for one, and returns whether it has handled
+        one. That costs far less than waking the application."""
 
     async def run(self, app: ASGIApp, scope: Scope) -> None:
         """Runs the application, and then closes the connection."""
@@ -196,23 +205,27 @@ class WebSocket:
 
     def _parse(self, data: bytes) -> int:
         """Returns the number of frames."""
-        count = 0
-        while self._protocol.is_between_messages and len(data) > 1:
-            first, length, start = data[0], data[1] - _MASKED, 6
+        count = at = 0
+        while len(data) - at > 1 and self._protocol.is_between_messages:
+            first, length, start = data[at], data[at + 1] - _MASKED, at + 6
             if first not in (_WHOLE_BINARY, _WHOLE_TEXT) or not 0 <= length <= _LENGTH_16:
                 break
             if length == _LENGTH_16:
-                length, start = int.from_bytes(data[2:4]), 8
-            if (end := start + length) > len(data):
+                length, start = int.from_bytes(data[at + 2 : at + 4]), at + 8
+            if start + length > len(data):
                 break
-            count += 1
-            if not self._on_message(
-                apply_mask(data[start:end], data[start - 4 : start]), first == _WHOLE_TEXT
-            ):
+            count, at = count + 1, start + length
+            message = apply_mask(data[start:at], data[start - 4 : start])
+            if first == _WHOLE_BINARY and count <= _OFFERS_MAX and self._offer(message):
+                continue
+            if not self._on_message(message, first == _WHOLE_TEXT):
                 self._finish()
                 return count
-            data = data[end:]
-        return count + self._parse_any(data) if data else count
+        return count + self._parse_any(data[at:]) if at < len(data) else count
+
+    def _offer(self, message: bytes) -> bool:
+        """Returns whether a message was taken. It cannot overtake another, which would wake the reader."""
+        return self.take_binary is not None and self._readable is not None and self.take_binary(message)
 
     def _parse_any(self, data: bytes) -> int:
         self._protocol.receive_data(data)
@@ -291,10 +304,11 @@ class WebSocket:
         )
         self._sent_bytes += (length := len(data))
         if length < _LENGTH_16:
-            self._link.write(b"%c%c%b" % (first, length, data))
+            self._link.write(_HEAD(first, length) + data)
+        elif length < 1 << 16:
+            self._link.write(_HEAD_16(first, _LENGTH_16, length) + data)
         else:
-            code, size_bytes = (_LENGTH_16, 2) if length < 1 << 16 else (_LENGTH_64, 8)
-            self._link.write(b"%c%c%b%b" % (first, code, length.to_bytes(size_bytes), data))
+            self._link.write(_HEAD_64(first, _LENGTH_64, length) + data)
 
     async def _send(self, message: Message) -> None:
         """Returns when the connection has room for more. Raises OSError if it has ended."""
@@ -375,6 +389,7 @@ class WebSocket:
             self._disconnect = {"type": "websocket.disconnect", "code": code}
             if self._timer is not None:
                 self._timer.cancel()
+            self.take_binary = None
             self._input.clear()
             self._fragments.clear()
             self._protocol.parser.close()  # a reference cycle, which would hold an incomplete frame

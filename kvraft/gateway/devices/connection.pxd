@@ -1,0 +1,29 @@
+cimport cython
+from libc.stdint cimport uint64_t
+
+from kvraft.gateway.devices.outbox cimport Outbox
+from kvraft.gateway.multiplexing.handle cimport Handle, PendingCall
+
+cdef class Connection(Handle):
+    cdef object _caller, _cells, _meters, _shared, _transport, _writes
+    cdef object _control_s, _error, _hello, _refresh, _time_offset_s, _watched
+    cdef object _reading, _room, _starter, _waiting
+    cdef uint64_t _acknowledged_seq, _delivered_seq, _last_call_id
+    cdef Py_ssize_t _running_reads, _waiting_bytes
+    cdef bint _has_ephemeral_receipts, _is_background_unsent, _lacks_receipts
+    cdef Outbox _outbox
+    cdef list _reads
+
+    cdef _on_acknowledgement(self, uint64_t through_seq)
+    cdef _on_call_id(self, uint64_t call_id)
+    cdef bint _must_wait(self) except -1
+    cdef _prompt_method(self, call)
+    cdef _admit_now(self, call_id, method, bytes request)
+    cdef bint _is_checked(self, method) except -1
+    cdef _accept(self, call_id, method, bytes request, checked)
+    cdef _start_reads(self)
+    @cython.locals(call=PendingCall)
+    cpdef on_response(self, call_id, bytes frame)
+    cpdef on_delivery(self, uint64_t seq, bytes frame)
+    cdef _relay(self, bytes frame)
+    cdef _forget(self, PendingCall call)
