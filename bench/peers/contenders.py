@@ -98,12 +98,13 @@ CONTENDERS = (
 
 def before(program: str) -> list[Contender]:
     """Returns the contenders for another version of kvraft, given its `kvraft` command."""
-    system = kvraft.before(program)
+    plain, secured = kvraft.before(program), kvraft.before(program, is_secured=True)
     return [
         Contender(key=key, name=f"before, {way}", system=system, load=_load(load), operations=_ALL)
-        for key, way, load in (
-            ("before-unary", "generated client", "kvraft"),
-            ("before-go", "Go library", "kvraft-pipeline"),
+        for key, way, system, load in (
+            ("before-unary", "generated client", plain, "kvraft"),
+            ("before-secure", "generated client, mTLS and RBAC", secured, "kvraft"),
+            ("before-go", "Go library", plain, "kvraft-pipeline"),
         )
     ]
 
@@ -114,7 +115,7 @@ PAIRS = tuple(
     (_NAMES[key], _NAMES[reference])
     for key, references in {
         "unary": ("etcd", "jetstream", "grpcio", "before-unary"),
-        "secure": ("unary",),
+        "secure": ("unary", "before-secure"),
         "lease": ("etcd", "unary"),
         "grpcio": ("etcd", "jetstream"),
         "go": ("etcd", "jetstream", "before-go"),

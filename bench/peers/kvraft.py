@@ -32,11 +32,11 @@ def _nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
 
 
 @contextlib.contextmanager
-def _secured_nodes(directory: Path) -> Iterator[Nodes]:
+def _secured_nodes(program: Sequence[str], directory: Path) -> Iterator[Nodes]:
     """Runs nodes with mTLS on the client and peer ports, and with RBAC enabled."""
     certificates = LocalCertificates(directory / "certs", range(1, NODES + 1))
     tls, token_file = certificates.caller, directory / "load.token"
-    with kvraft_cluster.cluster(directory, flags=certificates.flags) as cluster:
+    with kvraft_cluster.cluster(directory, program=program, flags=certificates.flags) as cluster:
         write_private(token_file, asyncio.run(_enable_rbac(cluster.addresses, tls)).encode())
         files = {"ca": tls.ca_file, "cert": tls.cert_file, "key": tls.key_file, "token": token_file}
         credentials = [f"--{name}-file={path}" for name, path in files.items()]
@@ -57,11 +57,10 @@ async def _enable_rbac(endpoints: list[str], tls: TlsFiles) -> str:
     return token
 
 
-def before(program: str) -> System:
+def before(program: str, *, is_secured: bool = False) -> System:
     """Returns another version, by its `kvraft` command."""
-    return System(
-        name="kvraft before", version_command=[program, "--version"], nodes=partial(_nodes, [program])
-    )
+    nodes = partial(_secured_nodes if is_secured else _nodes, [program])
+    return System(name="kvraft before", version_command=[program, "--version"], nodes=nodes)
 
 
 async def _register(endpoints: list[str]) -> None:
@@ -71,7 +70,9 @@ async def _register(endpoints: list[str]) -> None:
 
 
 KVRAFT = System(name="kvraft", version_command=[*PROGRAM, "--version"], nodes=partial(_nodes, PROGRAM))
-SECURED = System(name="kvraft", version_command=KVRAFT.version_command, nodes=_secured_nodes)
+SECURED = System(
+    name="kvraft", version_command=KVRAFT.version_command, nodes=partial(_secured_nodes, PROGRAM)
+)
 WITH_LEASE_READS = replace(KVRAFT, nodes=partial(_nodes, ["env", "KVRAFT_LEASE_READS=true", *PROGRAM]))
 ON_GRPCIO = System(
     name="kvraft",

@@ -39,7 +39,7 @@ def core_suite() -> Iterator[tuple[Workload, Sequence[str]]]:
     loaded = (*direct, "secure", "lease", "go", "before-go")
     for operation in OPERATIONS:
         if operation != "send":
-            yield Workload(operation, 1), (*direct, "lease")
+            yield Workload(operation, 1), (*direct, "secure", "before-secure", "lease")
         yield Workload(operation, 64), (*loaded, "grpcio")
         yield Workload(operation, 64, connections=64), direct
         yield Workload(operation, 1_000), loaded
