@@ -6,6 +6,21 @@ cdef enum:
     AcknowledgeMessagesRequest_seqs=5
     AcknowledgeMessagesResponse_acknowledged=2, AcknowledgeMessagesResponse_ack_floor=3
     AcknowledgeMessagesResponse_dead=4
+    AppendEntriesRequest_term=2, AppendEntriesRequest_append=3, AppendEntriesRequest_heartbeat=4
+    AppendEntriesRequest_Append_prev_log_index=1, AppendEntriesRequest_Append_prev_log_term=2
+    AppendEntriesRequest_Append_entries=3, AppendEntriesRequest_Append_leader_commit=4
+    AppendEntriesRequest_Append_traces=5
+    AppendEntriesRequest_Heartbeat_commit_index=1, AppendEntriesRequest_Heartbeat_round=2
+    AppendEntriesRequest_Heartbeat_delay_ms=3, AppendEntriesRequest_Heartbeat_disk_ms=4
+    AppendEntriesRequest_Heartbeat_fastest_disk_ms=5, AppendEntriesRequest_Heartbeat_lag_ms=6
+    AppendEntriesRequest_Trace_index=1, AppendEntriesRequest_Trace_parent=2
+    AppendEntriesResponse_term=1, AppendEntriesResponse_accepted=2, AppendEntriesResponse_heartbeat_ack=4
+    AppendEntriesResponse_Accepted_match_index=1
+    AppendEntriesResponse_HeartbeatAck_round=1, AppendEntriesResponse_HeartbeatAck_wall_ms=2
+    AppendEntriesResponse_HeartbeatAck_follows_commits=3, AppendEntriesResponse_HeartbeatAck_diverged=4
+    AppendEntriesResponse_HeartbeatAck_fullness=5, AppendEntriesResponse_HeartbeatAck_fault=6
+    AppendEntriesResponse_HeartbeatAck_delay_ms=7, AppendEntriesResponse_HeartbeatAck_promise_ms=8
+    AppendEntriesResponse_HeartbeatAck_disk_ms=9
     CellCommand_deliver=7, CellCommand_confirm=8
     ChangeBatch_partition=1, ChangeBatch_lease_revision=2, ChangeBatch_events=3, ChangeBatch_attempt=4
     ChangeEvent_kind=1, ChangeEvent_revision=2, ChangeEvent_time=3, ChangeEvent_message=4
@@ -33,6 +48,7 @@ cdef enum:
     KeyValue_key=1, KeyValue_value=2, KeyValue_create_revision=3, KeyValue_mod_revision=4, KeyValue_version=5
     KeyValue_lease_id=6
     LeaseChangesResult_batches=1
+    LogEntry_index=1, LogEntry_term=2, LogEntry_kind=3, LogEntry_data=4
     MarkReadRequest_user_id=1, MarkReadRequest_peer_id=2, MarkReadRequest_group_id=3
     MarkReadRequest_through_revision=4, MarkReadRequest_device_id=5, MarkReadRequest_suppress_receipt=6
     MarkReadResponse_read_revision=2, MarkReadResponse_unread_count=3

@@ -3,7 +3,7 @@
 Peer messages and completed disk writes cause a turn at once. Client requests are batched first, because a
 turn with its messages and fsync costs about as much for one command as for a hundred. The node waits up to a
 few milliseconds, in proportion to the number of concurrent callers (adaptive group commit). A lone caller
-never waits.
+does not wait, except once right after a burst.
 
 Other cells send many small batches at unrelated times, which a few milliseconds do not merge. While a busy
 leader has their commands, requests therefore also wait until its previous entry is applied.
@@ -108,6 +108,8 @@ class Node:
         self._stopped: asyncio.Future[None] | None = None
         """Exists while `run` runs, and is done when turns must end."""
         self._is_turn_due = False
+        self._is_steady = False
+        """Whether the next turn may be a short one, because `wake` has not been called since the last."""
         self._context = contextvars.Context()
         """An empty context for turns, which must not inherit the caller or connection of the task that woke
         them."""
@@ -153,6 +155,11 @@ class Node:
 
     def wake(self) -> None:
         """Schedules a turn after the sockets that are ready now have been read."""
+        self._is_steady = False
+        self.advance()
+
+    def advance(self) -> None:
+        """Like `wake`, after an event for which `Replica.short_turn` is enough."""
         if not self._is_turn_due:
             self._is_turn_due = True
             self._loop.call_soon(self._turn, context=self._context)
@@ -243,8 +250,10 @@ class Node:
     async def at_least(self, revision: int) -> None:
         """Waits until the state has `revision`. Raises RequestError."""
         done: asyncio.Future[None] = self._loop.create_future()
-        # No turn is needed: the one that applies the revision completes the read.
         self.replica.read_at_least(revision, now_ms=self.now_ms(), on_fresh=partial(_resolve, done))
+        # Otherwise the turn that applies the revision completes the read.
+        if not done.done() and self.replica.has_work:
+            self.advance()
         await done
 
     async def moment(self, at_that_moment: Callable[[], None] = lambda: None) -> StateView:
@@ -436,7 +445,11 @@ class Node:
                     submit()
             if self._lease_reads:
                 replica.raft.set_boot_clock(self.boot_ms())
-            replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=take_requests)
+            is_steady, self._is_steady = self._is_steady, True
+            if is_steady:
+                replica.short_turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests)
+            else:
+                replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests)
             if is_behind:
                 self._catch_up(
                     began_s + min(CATCH_UP_S_MAX, CATCH_UP_FACTOR * (began_s - self._turn_ended_s))
@@ -448,7 +461,7 @@ class Node:
             return
         self._note_turn(began_s, time.perf_counter())
         if replica.has_work or (self._is_behind_entry and not self._awaits_entry):
-            self.wake()
+            self.advance()
         elif (deadline_s := replica.deadline_ms / 1000) < self._timer_s:
             if self._timer is not None:
                 self._timer.cancel()
@@ -494,7 +507,9 @@ class Node:
             self._end_gathering()
         elif self._gathering is None:
             delay_s = min(GATHER_S_MAX, self._concurrency * GATHER_S_PER_CALLER)
-            self._gathering = self._loop.call_later(delay_s, self._end_gathering, context=self._context)
+            self._gathering = self._loop.call_later(
+                delay_s, self._on_gathering_timeout, context=self._context
+            )
 
     def _estimate_concurrency(self, callers: int = 0) -> None:
         """Updates the decaying peak of concurrent requests (`CONCURRENCY_HALF_LIFE_S`)."""
@@ -513,7 +528,15 @@ class Node:
         if self._awaits_entry:
             self._is_behind_entry = True
         else:
-            self.wake()
+            self.advance()
+
+    def _on_gathering_timeout(self) -> None:
+        """Also forgets the recent peak of callers if they have left, so that the remaining ones stop
+        waiting."""
+        replica = self.replica
+        if self._arrived + replica.proposals.in_flight + replica.reads.in_flight <= LONE_CALLERS:
+            self._concurrency = 0.0
+        self._end_gathering()
 
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, inf

@@ -46,6 +46,8 @@ class NodeSettings:
     turn_work_max: int = 3_000
     """The work that one turn may apply (`kvraft.machine.work`), about 10 ms. The last command may exceed
     it."""
+    apply_interval_ms: int = 20
+    """How long a follower without clients collects entries before it applies them (`follower_batches`)."""
     flush_interval_ms: int = 2_000
     flush_bytes: int = 16 << 20
     """The memory table is flushed when it is this old or this large."""

@@ -9,15 +9,16 @@ reach Raft or the log. Protocol violations are rejected and reported.
 
 Modules:
 
-    network       outgoing messages and their responses; start here
-    service       handlers for incoming peer requests
-    port          the peer listener and its services
-    founding      bootstrap, once all initial members confirm that no cluster exists
-    streams       both ends of a long-lived stream
-    convert       conversion between Raft messages and protobuf
-    snapshots     sends and receives snapshots as rows
-    channels      options and limits of peer connections
-    tls_mismatch  reports a peer that uses TLS while this node does not, or the reverse
+    network        outgoing messages and their responses; start here
+    service        handlers for incoming peer requests
+    port           the peer listener and its services
+    founding       bootstrap, once all initial members confirm that no cluster exists
+    streams        both ends of a long-lived stream
+    convert        conversion between Raft messages and protobuf
+    append_frames  the faster codec of the frequent Raft messages
+    snapshots      sends and receives snapshots as rows
+    channels       options and limits of peer connections
+    tls_mismatch   reports a peer that uses TLS while this node does not, or the reverse
 
 Between the cells of a sharded cluster:
 

@@ -15,6 +15,7 @@ MESSAGE_BYTES_MAX = 16 << 20
 """The limit on a message between nodes: an AppendEntries with one entry of the maximum size, and a margin."""
 CONNECTIONS_MAX = 128
 """At the peer port: two for each peer, and room for those whose other end is gone."""
+APPEND_ENTRIES_PATH = "/kvraft.internal.v1.RaftService/AppendEntries"
 LIMITS = Limits(message_bytes_max=MESSAGE_BYTES_MAX, connections_max=CONNECTIONS_MAX, window_bytes=8 << 20)
 """The window keeps replication streaming across links with a long round-trip time."""
 

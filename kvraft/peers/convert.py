@@ -6,13 +6,11 @@ A peer's messages are validated here, before Raft sees them. One that no correct
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from dataclasses import asdict
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import raft_pb2
-from kvraft.machine.machine import TIME_MS_MAX
 from kvraft.node.protocols.divergence import DigestAnswer, DigestMessage, DigestQuestion, DivergenceFound
 from kvraft.node.protocols.forwarding import (
     Changed,
@@ -28,29 +26,14 @@ from kvraft.node.protocols.forwarding import (
 from kvraft.node.protocols.mismatches import Ruling, ScanResult, Verdict
 from kvraft.raft.configuration import Build, Configuration
 from kvraft.raft.messages import (
-    AppendEntries,
-    AppendEntriesAccepted,
     AppendEntriesRefused,
-    Heartbeat,
-    HeartbeatResponse,
     RequestVote,
     RequestVoteResponse,
     TimeoutNow,
 )
-from kvraft.raft.types import Entry, EntryKind, Fault, Fullness, Index, NodeId, Standing, Term
+from kvraft.raft.types import Index, NodeId, Term
 from kvraft.v1 import cluster_pb2
 
-StreamedRequest = AppendEntries | Heartbeat | TimeoutNow
-"""The leader's messages in the AppendEntries stream."""
-StreamedResponse = AppendEntriesAccepted | AppendEntriesRefused | HeartbeatResponse
-"""The follower's messages in that stream."""
-
-_KIND_TO_PROTO = {
-    EntryKind.NOOP: raft_pb2.LOG_ENTRY_KIND_NOOP,
-    EntryKind.COMMAND: raft_pb2.LOG_ENTRY_KIND_COMMAND,
-    EntryKind.CONFIGURATION: raft_pb2.LOG_ENTRY_KIND_CONFIGURATION,
-}
-_KIND_FROM_PROTO = {value: kind for kind, value in _KIND_TO_PROTO.items()}
 _REASON_TO_PROTO = {
     Reason.NO_LEADER: raft_pb2.REFUSAL_REASON_NOT_LEADER,
     Reason.OVERLOADED: raft_pb2.REFUSAL_REASON_OVERLOADED,
@@ -58,16 +41,6 @@ _REASON_TO_PROTO = {
     Reason.INVALID_ARGUMENT: raft_pb2.REFUSAL_REASON_INVALID,
 }
 _REASON_FROM_PROTO = {value: reason for reason, value in _REASON_TO_PROTO.items()}
-
-_FULLNESS_TO_PROTO = {
-    Fullness.ROOMY: raft_pb2.FULLNESS_UNSPECIFIED,
-    Fullness.LOW: raft_pb2.FULLNESS_LOW,
-    Fullness.FULL: raft_pb2.FULLNESS_FULL,
-    Fullness.SPENT: raft_pb2.FULLNESS_SPENT,
-    Fullness.STALLED: raft_pb2.FULLNESS_STALLED,
-}
-_FULLNESS_FROM_PROTO = {value: fullness for fullness, value in _FULLNESS_TO_PROTO.items()}
-_FAULTS = {fault.value: fault for fault in Fault}
 _VERDICTS = {verdict.value: verdict for verdict in Verdict}
 
 
@@ -135,111 +108,17 @@ def vote_response_from_proto(
     )
 
 
-def entries_from_proto(
-    prev_index: int, prev_term: int, leader_term: int, entries: Iterable[raft_pb2.LogEntry]
-) -> tuple[Entry, ...]:
-    """Returns the entries, which must be contiguous and whose terms must not fall nor exceed the leader's."""
-    converted: list[Entry] = []
-    for entry in entries:
-        kind = _KIND_FROM_PROTO.get(entry.kind)
-        if kind is None:
-            raise PeerProtocolError(f"entry {entry.index} is of unknown kind {entry.kind}")
-        if entry.index != prev_index + 1 or not prev_term <= entry.term <= leader_term:
-            raise PeerProtocolError(
-                f"entry ({entry.index}, term {entry.term}) cannot follow ({prev_index}, term {prev_term}) "
-                f"from a leader of term {leader_term}"
-            )
-        converted.append(Entry(Index(entry.index), Term(entry.term), kind, entry.data))
-        prev_index, prev_term = entry.index, entry.term
-    return tuple(converted)
+def timeout_now_to_proto(message: TimeoutNow) -> raft_pb2.AppendEntriesRequest:
+    return raft_pb2.AppendEntriesRequest(term=message.term, timeout_now={})
 
 
-def streamed_to_proto(message: StreamedRequest) -> raft_pb2.AppendEntriesRequest:
-    frame = raft_pb2.AppendEntriesRequest(term=message.term)  # filled in place: parts would be copied
-    match message:
-        case AppendEntries():
-            append = frame.append
-            append.prev_log_index, append.prev_log_term = message.prev_log_index, message.prev_log_term
-            append.leader_commit = message.leader_commit
-            for entry in message.entries:
-                append.entries.add(
-                    index=entry.index, term=entry.term, kind=_KIND_TO_PROTO[entry.kind], data=entry.data
-                )
-        case Heartbeat():
-            heartbeat = frame.heartbeat
-            heartbeat.commit_index, heartbeat.round = message.commit_index, message.round
-            heartbeat.delay_ms, heartbeat.disk_ms = message.delay_ms, message.disk_ms
-            heartbeat.fastest_disk_ms, heartbeat.lag_ms = message.fastest_disk_ms, message.lag_ms
-        case TimeoutNow():
-            frame.timeout_now.SetInParent()
-    return frame
-
-
-def streamed_from_proto(
-    request: raft_pb2.AppendEntriesRequest, sender: NodeId, target: NodeId
-) -> StreamedRequest:
-    term = Term(request.term)
-    match request.WhichOneof("frame"):
-        case "append":
-            append = request.append
-            return AppendEntries(
-                sender=sender,
-                target=target,
-                term=term,
-                prev_log_index=Index(append.prev_log_index),
-                prev_log_term=Term(append.prev_log_term),
-                entries=entries_from_proto(append.prev_log_index, append.prev_log_term, term, append.entries),
-                leader_commit=Index(append.leader_commit),
-            )
-        case "heartbeat":
-            return Heartbeat(
-                sender=sender,
-                target=target,
-                term=term,
-                commit_index=Index(request.heartbeat.commit_index),
-                delay_ms=request.heartbeat.delay_ms,
-                disk_ms=request.heartbeat.disk_ms,
-                fastest_disk_ms=request.heartbeat.fastest_disk_ms,
-                lag_ms=request.heartbeat.lag_ms,
-                round=request.heartbeat.round,
-            )
-        case "timeout_now":
-            return TimeoutNow(sender=sender, target=target, term=term)
-        case _:
-            raise PeerProtocolError("unknown kind of AppendEntries frame")
-
-
-def response_to_proto(message: StreamedResponse) -> raft_pb2.AppendEntriesResponse:
-    match message:
-        case AppendEntriesAccepted():
-            return raft_pb2.AppendEntriesResponse(
-                term=message.term,
-                accepted=raft_pb2.AppendEntriesResponse.Accepted(match_index=message.match_index),
-            )
-        case AppendEntriesRefused():
-            return raft_pb2.AppendEntriesResponse(
-                term=message.term,
-                refused=raft_pb2.AppendEntriesResponse.Refused(
-                    rejected_index=message.rejected_index,
-                    hint_index=message.hint_index,
-                    hint_term=message.hint_term,
-                ),
-            )
-        case HeartbeatResponse():
-            return raft_pb2.AppendEntriesResponse(
-                term=message.term,
-                heartbeat_ack=raft_pb2.AppendEntriesResponse.HeartbeatAck(
-                    round=message.round,
-                    wall_ms=message.wall_ms or 0,
-                    follows_commits=message.follows_commits,
-                    diverged=message.standing is not Standing.MEMBER,
-                    fullness=_FULLNESS_TO_PROTO[message.fullness],
-                    fault=message.fault or 0,
-                    delay_ms=message.delay_ms,
-                    disk_ms=message.disk_ms,
-                    promise_ms=message.promise_ms,
-                ),
-            )
+def refusal_to_proto(message: AppendEntriesRefused) -> raft_pb2.AppendEntriesResponse:
+    return raft_pb2.AppendEntriesResponse(
+        term=message.term,
+        refused=raft_pb2.AppendEntriesResponse.Refused(
+            rejected_index=message.rejected_index, hint_index=message.hint_index, hint_term=message.hint_term
+        ),
+    )
 
 
 def digest_to_proto(
@@ -260,9 +139,13 @@ def digest_to_proto(
             )
 
 
-def digest_from_request(frame: raft_pb2.AppendEntriesRequest) -> DigestMessage | None:
-    """Returns the question or verdict about digests in a frame; None if the frame is about something else."""
+def request_from_proto(
+    frame: raft_pb2.AppendEntriesRequest, sender: NodeId, target: NodeId
+) -> TimeoutNow | DigestMessage:
+    """Converts one of the leader's frames that `append_frames` does not read."""
     match frame.WhichOneof("frame"):
+        case "timeout_now":
+            return TimeoutNow(sender=sender, target=target, term=Term(frame.term))
         case "digest_question":
             question = frame.digest_question
             ruling = Ruling(
@@ -275,56 +158,30 @@ def digest_from_request(frame: raft_pb2.AppendEntriesRequest) -> DigestMessage |
         case "divergence_found":
             found = frame.divergence_found
             return DivergenceFound(Index(found.applied_index), found.digest)
+        case "append":
+            raise PeerProtocolError("an entry or a trace is empty")
         case _:
-            return None
-
-
-def digest_from_response(frame: raft_pb2.AppendEntriesResponse) -> DigestMessage | None:
-    """Returns the answer about digests in a frame; None if the frame is about something else."""
-    if frame.WhichOneof("frame") != "state_digest":
-        return None
-    answer = frame.state_digest
-    scan = ScanResult(Index(answer.scan_index), answer.scan_offset)
-    return DigestAnswer(Index(answer.applied_index), answer.digest, scan)
+            raise PeerProtocolError("unknown kind of AppendEntries frame")
 
 
 def response_from_proto(
-    response: raft_pb2.AppendEntriesResponse, sender: NodeId, target: NodeId
-) -> StreamedResponse:
-    """Returns everything but a state digest, which is not the algorithm's."""
-    term = Term(response.term)
-    match response.WhichOneof("frame"):
-        case "accepted":
-            return AppendEntriesAccepted(
-                sender=sender, target=target, term=term, match_index=Index(response.accepted.match_index)
-            )
+    frame: raft_pb2.AppendEntriesResponse, sender: NodeId, target: NodeId
+) -> AppendEntriesRefused | DigestMessage:
+    """Converts one of the follower's frames that `append_frames` does not read."""
+    match frame.WhichOneof("frame"):
         case "refused":
             return AppendEntriesRefused(
                 sender=sender,
                 target=target,
-                term=term,
-                rejected_index=Index(response.refused.rejected_index),
-                hint_index=Index(response.refused.hint_index),
-                hint_term=Term(response.refused.hint_term),
+                term=Term(frame.term),
+                rejected_index=Index(frame.refused.rejected_index),
+                hint_index=Index(frame.refused.hint_index),
+                hint_term=Term(frame.refused.hint_term),
             )
-        case "heartbeat_ack":
-            ack = response.heartbeat_ack
-            if ack.wall_ms > TIME_MS_MAX:
-                raise PeerProtocolError(f"invalid clock value: {ack.wall_ms} ms since the Unix epoch")
-            return HeartbeatResponse(
-                sender=sender,
-                target=target,
-                term=term,
-                round=ack.round,
-                standing=Standing.DIVERGED if ack.diverged else Standing.MEMBER,
-                promise_ms=ack.promise_ms,
-                wall_ms=ack.wall_ms or None,
-                follows_commits=ack.follows_commits,
-                fullness=_FULLNESS_FROM_PROTO.get(ack.fullness, Fullness.ROOMY),
-                fault=_FAULTS.get(ack.fault),
-                delay_ms=ack.delay_ms,
-                disk_ms=ack.disk_ms,
-            )
+        case "state_digest":
+            answer = frame.state_digest
+            scan = ScanResult(Index(answer.scan_index), answer.scan_offset)
+            return DigestAnswer(Index(answer.applied_index), answer.digest, scan)
         case _:
             raise PeerProtocolError("unknown kind of AppendEntries response")
 

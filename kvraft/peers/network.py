@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any
 
 import grpc
@@ -21,8 +22,8 @@ from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.node import Node
 from kvraft.node.protocols.divergence import DigestMessage
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
-from kvraft.peers import convert, snapshots
-from kvraft.peers.channels import channel
+from kvraft.peers import append_frames, convert, snapshots
+from kvraft.peers.channels import APPEND_ENTRIES_PATH, channel
 from kvraft.peers.streams import REMOVED, InboundStreams, OutboundStream
 from kvraft.peers.tls_mismatch import TlsMismatch
 from kvraft.raft.configuration import Configuration
@@ -47,7 +48,7 @@ from kvraft.wire.transports import TransportSetting
 
 logger = structlog.get_logger(__name__)
 
-AppendStream = OutboundStream[raft_pb2.AppendEntriesRequest, raft_pb2.AppendEntriesResponse]
+AppendStream = OutboundStream[bytes, bytes]
 ForwardStream = OutboundStream[raft_pb2.ForwardRequest, raft_pb2.ForwardResponse]
 
 
@@ -70,11 +71,15 @@ class _Link:
         self.channel = channel(address, network.credentials, network.transport)
         self.snapshot_channel = channel(address, network.credentials, network.transport)
         self.stub: Any = raft_pb2_grpc.RaftServiceStub(self.channel)
+        # Without codecs, the frames are bytes (`append_frames`).
+        append_entries: Any = self.channel.stream_stream(APPEND_ENTRIES_PATH)
         self.append: AppendStream = OutboundStream(
             name=f"append to node {peer}",
-            open_call=self.stub.AppendEntries,
-            first_frame=lambda: raft_pb2.AppendEntriesRequest(envelope=network.envelope(peer)),
-            on_response=lambda response: network.on_append_response(peer, response),
+            open_call=append_entries,
+            first_frame=lambda: raft_pb2.AppendEntriesRequest(
+                envelope=network.envelope(peer)
+            ).SerializeToString(),
+            on_response=partial(network.on_append_response, peer),
             on_refused=lambda error: network.on_refused(peer, error),
             on_broken=lambda: network.on_unreachable(peer),
             on_nonsense=lambda error: network.refuse(peer, f"violated the protocol: {error}"),
@@ -136,7 +141,7 @@ class PeerNetwork:
         self._snapshot_reader = ThreadPoolExecutor(1, thread_name_prefix="kvraft-snapshot")
         self._node: Node | None = None
         self._tls_mismatch = TlsMismatch(uses_tls=credentials is not None)
-        self.from_leaders = InboundStreams[raft_pb2.AppendEntriesResponse]()
+        self.from_leaders = InboundStreams[bytes]()
         """On which this node answers what leaders append."""
         self.from_followers = InboundStreams[raft_pb2.ForwardResponse]()
         """On which this node answers what followers forward."""
@@ -240,14 +245,18 @@ class PeerNetwork:
     def send(self, message: Message) -> None:
         match message:
             case AppendEntries():
-                frame = convert.streamed_to_proto(message)
-                for index, parent in self.node.replica.entry_traces.among(message.entries):
-                    frame.append.traces.add(index=index, parent=parent)
-                self._append(message.target, frame)
-            case Heartbeat() | TimeoutNow():
-                self._append(message.target, convert.streamed_to_proto(message))
-            case AppendEntriesAccepted() | AppendEntriesRefused() | HeartbeatResponse():
-                self.from_leaders.send(message.target, convert.response_to_proto(message))
+                traces = self.node.replica.entry_traces.among(message.entries)
+                self._append(message.target, append_frames.encode_append(message, traces))
+            case AppendEntriesAccepted():
+                self.from_leaders.send(message.target, append_frames.encode_accepted(message))
+            case Heartbeat():
+                self._append(message.target, append_frames.encode_heartbeat(message))
+            case HeartbeatResponse():
+                self.from_leaders.send(message.target, append_frames.encode_heartbeat_response(message))
+            case AppendEntriesRefused():
+                self.from_leaders.send(message.target, convert.refusal_to_proto(message).SerializeToString())
+            case TimeoutNow():
+                self._append(message.target, convert.timeout_now_to_proto(message).SerializeToString())
             case RequestVote():
                 self.spawn(self._request_vote(message))
             case RequestVoteResponse():
@@ -257,7 +266,7 @@ class PeerNetwork:
             case InstallSnapshot():
                 raise AssertionError("a snapshot is sent by send_snapshot")
 
-    def _append(self, peer: NodeId, frame: raft_pb2.AppendEntriesRequest) -> None:
+    def _append(self, peer: NodeId, frame: bytes) -> None:
         """Sends a frame of the leader's stream, unless the peer was removed since it was made."""
         link = self._links.get(peer)
         if link is not None:
@@ -275,9 +284,9 @@ class PeerNetwork:
     def send_digest(self, peer: NodeId, message: DigestMessage) -> None:
         frame = convert.digest_to_proto(message)
         if isinstance(frame, raft_pb2.AppendEntriesRequest):
-            self._append(peer, frame)
+            self._append(peer, frame.SerializeToString())
         else:
-            self.from_leaders.send(peer, frame)
+            self.from_leaders.send(peer, frame.SerializeToString())
 
     def log_diverged(self, node: NodeId, index: Index) -> None:
         logger.critical(
@@ -328,20 +337,30 @@ class PeerNetwork:
 
     # --- what comes back ----------------------------------------------------------------------
 
-    def on_append_response(self, peer: NodeId, response: raft_pb2.AppendEntriesResponse) -> None:
-        answer = convert.digest_from_response(response)
-        if answer is not None:
-            self.node.replica.fence.receive(peer, answer)
+    def on_append_request(self, peer: NodeId, frame: bytes) -> None:
+        """Passes on a frame of a leader's stream. Raises PeerProtocolError."""
+        traces = self.node.replica.entry_traces
+        self._receive(peer, append_frames.decode_request(frame, peer, self.node_id, traces))
+
+    def on_append_response(self, peer: NodeId, frame: bytes) -> None:
+        """Passes on a follower's response. Raises PeerProtocolError."""
+        message = append_frames.decode_response(frame, peer, self.node_id)
+        if isinstance(message, AppendEntriesAccepted):
+            self.node.replica.entry_traces.accepted(peer, message.match_index)
+        self._receive(peer, message)
+
+    def _receive(self, peer: NodeId, message: Message | DigestMessage) -> None:
+        node = self.node
+        if isinstance(message, DigestMessage):
+            node.replica.fence.receive(peer, message)
+            node.wake()
         else:
-            message = convert.response_from_proto(response, sender=peer, target=self.node_id)
-            if isinstance(message, AppendEntriesAccepted):
-                self.node.replica.entry_traces.accepted(peer, message.match_index)
-            self.node.replica.receive(message)
-        self.node.wake()
+            node.replica.receive(message)
+            node.advance()
 
     def on_forward_response(self, response: raft_pb2.ForwardResponse) -> None:
         self.node.replica.receive_answer(convert.answer_from_proto(response))
-        self.node.wake()
+        self.node.advance()
 
     def on_refused(self, peer: NodeId, error: grpc.aio.AioRpcError) -> None:
         """Records a peer's reason for refusing a call."""

@@ -24,7 +24,7 @@ class PeerPort:
         self._address = address
         self._credentials = credentials
         self._server = servers.server(channels.LIMITS, transport)
-        self._service = _Service()
+        self._service = _RaftService()
         self.migration = _Service()
         """The registration target for `MigrationService`, which is served alongside the Raft service."""
         self.cells = _Service()
@@ -35,7 +35,7 @@ class PeerPort:
     async def serve(self, service: raft_pb2_grpc.RaftServiceServicer) -> None:
         """Has `service` asked from now on, in place of the one before. Raises AddressError if the port, which
         opens with the first one, is taken."""
-        raft_pb2_grpc.add_RaftServiceServicer_to_server(service, self._service)
+        self._service.replace(service)
         await self.open()
 
     async def open(self) -> None:
@@ -64,3 +64,21 @@ class _Service(grpc.GenericRpcHandler):
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         return None if self._handler is None else self._handler.service(handler_call_details)
+
+
+class _RaftService(_Service):
+    """Passes the frames of AppendEntries on as bytes, which `kvraft.peers.append_frames` decodes faster."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._append_entries: Any = None
+
+    def replace(self, service: raft_pb2_grpc.RaftServiceServicer) -> None:
+        """Serves `service` from now on."""
+        raft_pb2_grpc.add_RaftServiceServicer_to_server(service, self)
+        self._append_entries = grpc.stream_stream_rpc_method_handler(service.AppendEntries)
+
+    def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
+        if handler_call_details.method == channels.APPEND_ENTRIES_PATH:
+            return self._append_entries
+        return super().service(handler_call_details)

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import closing
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 import grpc
 import grpc.aio
 import structlog
+from google.protobuf.message import DecodeError
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
@@ -27,7 +29,7 @@ from kvraft.peers.network import PeerNetwork
 from kvraft.peers.streams import ACCEPTED, REMOVED, InboundStreams, read_each
 from kvraft.raft import messages
 from kvraft.raft.events import Unreachable
-from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
+from kvraft.raft.types import NodeId, SnapshotMetadata, Term
 from kvraft.storage.errors import ExhaustedError, StorageError
 from kvraft.storage.interfaces import SnapshotReceiver
 from kvraft.tls.peer_names import matches_host
@@ -103,33 +105,22 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             return raft_pb2.GetLocationResponse()
         return self._describe_location(request.path)
 
-    async def AppendEntries(  # noqa: N802
-        self, request_iterator: AsyncIterator[raft_pb2.AppendEntriesRequest], context: Context
-    ) -> None:
-        sender = await self._open(request_iterator, context)
-        replica, node_id, wake = self._node.replica, self._network.node_id, self._node.wake
-
-        def on_frame(frame: raft_pb2.AppendEntriesRequest) -> None:
-            digest = convert.digest_from_request(frame)
-            if digest is not None:
-                replica.fence.receive(sender, digest)
-            else:
-                replica.receive(convert.streamed_from_proto(frame, sender=sender, target=node_id))
-                for trace in frame.append.traces:
-                    replica.entry_traces.follow(Index(trace.index), (trace.parent,))
-            wake()
-
+    async def AppendEntries(self, request_iterator: AsyncIterator[bytes], context: Context) -> None:  # noqa: N802
+        """Receives and sends encoded frames; see `kvraft.peers.port`."""
+        sender = await self._open(_envelope_of(await anext(request_iterator, b"")), context)
+        on_frame = partial(self._network.on_append_request, sender)
         try:
             await self._serve(request_iterator, context, self._network.from_leaders, sender, on_frame)
         finally:
             if not self._network.from_leaders.is_open(sender):
-                replica.enqueue(Unreachable(peer=sender))
-                wake()
+                self._node.replica.enqueue(Unreachable(peer=sender))
+                self._node.wake()
 
     async def Forward(  # noqa: N802
         self, request_iterator: AsyncIterator[raft_pb2.ForwardRequest], context: Context
     ) -> None:
-        sender = await self._open(request_iterator, context)
+        first = await anext(request_iterator, None)
+        sender = await self._open(None if first is None else first.envelope, context)
         replica, gather = self._node.replica, self._node.gather
 
         def on_frame(frame: raft_pb2.ForwardRequest) -> None:
@@ -224,13 +215,12 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
                 job.copy_bytes = copy_bytes(state_bytes) if state_bytes else job.account.state_copy_bytes
                 return await snapshots.receive(parts, metadata, self._new_receiver, check)
 
-    async def _open(self, frames: AsyncIterator[Any], context: Context) -> NodeId:
-        """Reads the first frame of a stream, which identifies the sender."""
-        first = await anext(frames, None)
-        if first is None:
+    async def _open(self, envelope: raft_pb2.Envelope | None, context: Context) -> NodeId:
+        """Checks the envelope in the first frame of a stream, and returns the sender."""
+        if envelope is None:
             await _refuse(context, "a stream must begin with its envelope")
-        await self._check(first.envelope, context)
-        return NodeId(first.envelope.sender_id)
+        await self._check(envelope, context)
+        return NodeId(envelope.sender_id)
 
     async def _serve(
         self,
@@ -328,3 +318,11 @@ async def _refuse(context: Context, why: str, *trailers: tuple[str, str]) -> NoR
     logger.warning("peer refused", peer=context.peer(), why=why)
     await context.abort(grpc.StatusCode.FAILED_PRECONDITION, why, trailers)
     raise AssertionError("abort raises")
+
+
+def _envelope_of(frame: bytes) -> raft_pb2.Envelope | None:
+    """Returns the envelope of an encoded `AppendEntriesRequest`, or None if that is empty or invalid."""
+    try:
+        return raft_pb2.AppendEntriesRequest.FromString(frame).envelope if frame else None
+    except DecodeError:
+        return None

@@ -80,6 +80,10 @@ class Configuration:
     """How the cluster began (`kvraft.backup.origin`). Raft only passes it on."""
     voters: tuple[NodeId, ...] = field(init=False, compare=False, repr=False)
     learners: tuple[NodeId, ...] = field(init=False, compare=False, repr=False)
+    members: tuple[NodeId, ...] = field(init=False, compare=False, repr=False)
+    """Voters and learners."""
+    quorum: int = field(init=False, compare=False, repr=False)
+    """The size of a majority of the voters."""
 
     def __post_init__(self) -> None:
         ids = [member.node_id for member in self.records]
@@ -91,6 +95,8 @@ class Configuration:
         object.__setattr__(self, "voters", voters)
         learners = tuple(member.node_id for member in self.records if not member.is_voter)
         object.__setattr__(self, "learners", learners)
+        object.__setattr__(self, "members", voters + learners)
+        object.__setattr__(self, "quorum", len(voters) // 2 + 1)
 
     @classmethod
     def of(cls, voters: Iterable[int], learners: Iterable[int] = ()) -> Configuration:
@@ -102,11 +108,6 @@ class Configuration:
 
     # --- members ------------------------------------------------------------------------------
 
-    @property
-    def members(self) -> tuple[NodeId, ...]:
-        """Voters and learners."""
-        return self.voters + self.learners
-
     def member(self, node_id: NodeId) -> Member | None:
         """Returns a node's record, or None if it is not a member."""
         return next((member for member in self.records if member.node_id == node_id), None)
@@ -116,11 +117,6 @@ class Configuration:
         return node_id <= self.last_id and self.member(node_id) is None
 
     # --- majorities ---------------------------------------------------------------------------
-
-    @property
-    def quorum(self) -> int:
-        """The size of a majority of the voters."""
-        return len(self.voters) // 2 + 1
 
     def has_quorum(self, nodes: Collection[NodeId]) -> bool:
         """Returns whether `nodes` hold a majority of the voters. Learners do not count."""

@@ -16,14 +16,14 @@ class TimePassed:
     """`Raft.deadline_ms` has been reached."""
 
 
-@dataclass(slots=True)
+@dataclass
 class Received:
     """A message arrived."""
 
     message: Message
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Propose:
     """A request to replicate a command. Its ticket appears once, in `Ready.proposed` or `Ready.refused`."""
 
@@ -31,7 +31,7 @@ class Propose:
     data: bytes
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class RequestRead:
     """A request for a read index. Its ticket must be unique, and appears once, in `Ready.confirmed_reads` or
     `Ready.failed_reads`."""
@@ -39,7 +39,7 @@ class RequestRead:
     ticket: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Persisted:
     """A log write is durable, including every `Ready` that was merged into it.
 
@@ -84,7 +84,7 @@ class Unreachable:
     peer: NodeId
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class CommitWanted:
     """This peer waits for the current log to commit, for its clients' commands or a read. Send it the commit
     index at once, not with the next entries or heartbeat."""

@@ -22,12 +22,12 @@ def recognize_leader(state: State, leader: NodeId) -> None:
     "If the leader's term (included in its RPC) is at least as large as the candidate's current
     term, then the candidate recognizes the leader as legitimate and returns to follower state."
     """
-    match state.role:
-        case Follower(leader=known) as follower if known == leader:
-            follower.last_contact_ms = state.now_ms
-            state.reset_election_timer()
-        case _:
-            state.become_follower(state.term, leader)
+    role = state.role
+    if isinstance(role, Follower) and role.leader == leader:
+        role.last_contact_ms = state.now_ms
+        state.reset_election_timer()
+    else:
+        state.become_follower(state.term, leader)
 
 
 def on_leader_unreachable(state: State) -> None:

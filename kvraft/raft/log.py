@@ -10,8 +10,11 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Protocol
 
+from kvraft.raft import types
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.types import Entry, EntryKind, Index, Term
+
+_CONFIGURATION = EntryKind.CONFIGURATION
 
 
 class LogReader(Protocol):
@@ -120,7 +123,7 @@ class RaftLog:
         while index < self.last_index:
             entries = self.slice(Index(index + 1), self.last_index, self._cache_bytes_max)
             for entry in entries:
-                if entry.kind is EntryKind.CONFIGURATION:
+                if entry.kind is _CONFIGURATION:
                     self.configurations.add(entry)
             index = entries[-1].index
 
@@ -136,6 +139,8 @@ class RaftLog:
         """Returns the term of the entry at `index`, or None outside `base_index..last_index`."""
         if not self.base_index <= index <= self.last_index:
             return None
+        if index >= self._run_starts[-1]:
+            return self._run_terms[-1]
         return self._run_terms[bisect_right(self._run_starts, index) - 1]
 
     def is_up_to_date(self, last_index: Index, last_term: Term) -> bool:
@@ -170,7 +175,7 @@ class RaftLog:
             self._cache[entry.index] = entry
             self._cache_bytes += entry.size_bytes
             self.last_index = entry.index
-            if entry.kind is EntryKind.CONFIGURATION:
+            if entry.kind is _CONFIGURATION:
                 self.configurations.add(entry)
 
     def truncate(self, index: Index) -> None:
@@ -222,7 +227,7 @@ class RaftLog:
             first = Index(found[-1].index + 1)
             if first < self._cache_first:
                 return found
-        size = sum(entry.size_bytes for entry in found) if found else 0
+        size = types.total_bytes(found)
         for index in range(first, last + 1):
             entry = self._cache[index]
             size += entry.size_bytes
@@ -235,7 +240,7 @@ class RaftLog:
         """Returns the entries that must be written next, each only once."""
         if self._handed_index == self.last_index:
             return ()
-        new = tuple(self._cache[index] for index in range(self._handed_index + 1, self.last_index + 1))
+        new = tuple([self._cache[index] for index in range(self._handed_index + 1, self.last_index + 1)])
         self._handed_index = self.last_index
         return new
 
@@ -251,12 +256,8 @@ class RaftLog:
     def shrink_cache(self, applied_index: Index) -> None:
         """Evicts the oldest entries down to the size limit, but only durable and applied ones."""
         until = min(self.persisted_index, applied_index)
-        first = self._cache_first
-        excess = self._cache_bytes - self._cache_bytes_max
-        while excess > 0 and first <= until:
-            excess -= self._cache[first].size_bytes
-            first = Index(first + 1)
-        self._evict_before(first)
+        while self._cache_bytes > self._cache_bytes_max and self._cache_first <= until:
+            self._evict_before(Index(self._cache_first + 1))
 
     def _evict_before(self, first: Index) -> None:
         for index in range(self._cache_first, min(first, Index(self.last_index + 1))):

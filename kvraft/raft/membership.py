@@ -36,29 +36,11 @@ from kvraft.raft.events import (
     Remove,
     Reseed,
 )
-from kvraft.raft.messages import (
-    AppendEntriesAccepted,
-    AppendEntriesRefused,
-    HeartbeatResponse,
-    Message,
-    RequestVoteResponse,
-)
 from kvraft.raft.progress import Progress
 from kvraft.raft.ready import Proposed, Refusal, Refused
 from kvraft.raft.roles import Leader
 from kvraft.raft.state import State
 from kvraft.raft.types import EntryKind, Index, Standing
-
-_RESPONSES = (AppendEntriesAccepted, HeartbeatResponse, AppendEntriesRefused, RequestVoteResponse)
-
-
-def accepts_sender(state: State, message: Message) -> bool:
-    """Returns whether to process a message. "Servers process incoming RPC requests without consulting their
-    current configurations" (4.1), because the sender may have joined in an entry that has not arrived.
-    Responses count only from members."""
-    if isinstance(message, _RESPONSES):
-        return message.sender in state.configuration.members and message.sender != state.node_id
-    return message.sender != state.node_id
 
 
 def on_change(state: State, event: ChangeMembership) -> None:

@@ -43,7 +43,7 @@ class RequestVoteResponse:
     """False if the candidate is fenced, and this voter could not take over from it."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class AppendEntries:
     """ "Invoked by leader to replicate log entries" (5.3). They are consecutive from `prev_log_index + 1`."""
 
@@ -56,7 +56,7 @@ class AppendEntries:
     leader_commit: Index
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class AppendEntriesAccepted:
     """The follower's log equals the leader's up to `match_index`, durably."""
 
@@ -82,7 +82,7 @@ class AppendEntriesRefused:
     hint_term: Term
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Heartbeat:
     """Asserts leadership, and carries the commit index."""
 
@@ -102,7 +102,7 @@ class Heartbeat:
     """How long committed entries have waited for the leader to apply them."""
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class HeartbeatResponse:
     """The response to `Heartbeat`. The node fills in the fields from `wall_ms` on when it sends the
     message."""

@@ -24,6 +24,8 @@ class ProgressMode(Enum):
     """No AppendEntries until the snapshot transfer has ended."""
 
 
+PROBE, REPLICATE, SNAPSHOT = ProgressMode
+"""The members of an enum are slow to look up."""
 RESENT_PROBE_BYTES_MAX = 16 << 10
 """The largest probe that is sent again with its entries."""
 LONG_AGO_MS = -(1 << 62)
@@ -69,7 +71,7 @@ class Progress:
         """ "index of highest log entry known to be replicated on server": durable there."""
         self.next_index = next_index
         """ "index of the next log entry to send to that server" """
-        self.mode = ProgressMode.PROBE
+        self.mode = PROBE
         self.is_distrusted = False
         """Whether the follower has sent an invalid message (`validation`). It does not count toward a commit
         until it accepts a probe."""
@@ -113,20 +115,16 @@ class Progress:
 
     def may_send(self, settings: Settings) -> bool:
         """Returns whether flow control allows another AppendEntries."""
-        match self.mode:
-            case ProgressMode.PROBE:
-                return not self.probe_sent
-            case ProgressMode.REPLICATE:
-                return (
-                    len(self._inflight) < settings.inflight_messages_max
-                    and self._inflight_bytes < settings.inflight_bytes_max
-                )
-            case ProgressMode.SNAPSHOT:
-                return False
+        if self.mode is REPLICATE:
+            return (
+                len(self._inflight) < settings.inflight_messages_max
+                and self._inflight_bytes < settings.inflight_bytes_max
+            )
+        return self.mode is PROBE and not self.probe_sent
 
     def sent(self, last_index: Index, size_bytes: int, now_ms: int) -> None:
         """Records an AppendEntries that ends with `last_index` as in flight."""
-        if self.mode is ProgressMode.PROBE:
+        if self.mode is PROBE:
             self.probe_sent = True
             if size_bytes > RESENT_PROBE_BYTES_MAX:
                 self.probe_index = self.next_index
@@ -147,8 +145,8 @@ class Progress:
         self.next_index = max(self.next_index, Index(match_index + 1))
         has_advanced = match_index > self.match_index
         self.match_index = max(self.match_index, match_index)
-        if (self.mode is ProgressMode.PROBE and self.next_index == match_index + 1) or (
-            self.mode is ProgressMode.SNAPSHOT and self.match_index >= self.snapshot_index
+        if (self.mode is PROBE and self.next_index == match_index + 1) or (
+            self.mode is SNAPSHOT and self.match_index >= self.snapshot_index
         ):
             self.become_replicate()
         return has_advanced
@@ -158,9 +156,9 @@ class Progress:
         if rejected_index <= self.match_index:
             return
         next_index = Index(max(self.match_index + 1, min(rejected_index, next_index)))
-        if self.mode is ProgressMode.REPLICATE:
+        if self.mode is REPLICATE:
             self.become_probe(next_index)
-        elif self.mode is ProgressMode.PROBE and rejected_index == self.next_index - 1:
+        elif self.mode is PROBE and rejected_index == self.next_index - 1:
             self.next_index = next_index
             self.probe_sent = False
 
@@ -172,23 +170,23 @@ class Progress:
     def distrust(self) -> None:
         """Excludes the follower from commits, and probes it again."""
         self.is_distrusted = True
-        if self.mode is not ProgressMode.SNAPSHOT:
+        if self.mode is not SNAPSHOT:
             self.become_probe(Index(self.match_index + 1))
 
     def become_probe(self, next_index: Index) -> None:
         """Stops pipelining, and searches for the last matching entry from `next_index - 1` back."""
-        self._clear(ProgressMode.PROBE)
+        self._clear(PROBE)
         self.next_index = next_index
 
     def become_replicate(self) -> None:
         """Starts pipelining after `match_index`, which the follower has just confirmed."""
-        self._clear(ProgressMode.REPLICATE)
+        self._clear(REPLICATE)
         self.is_distrusted = False
         self.next_index = Index(self.match_index + 1)
 
     def become_snapshot(self, snapshot_index: Index) -> None:
         """Suspends AppendEntries during a snapshot transfer."""
-        self._clear(ProgressMode.SNAPSHOT)
+        self._clear(SNAPSHOT)
         self.snapshot_index = snapshot_index
 
     def _clear(self, mode: ProgressMode) -> None:

@@ -59,8 +59,8 @@ from kvraft.raft.settings import Settings
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Standing, Term
 
-_SOUND = Standing.MEMBER
-"""Each request tests the standing, and looking up the member of an enum is slow."""
+_SOUND, _COMMAND = Standing.MEMBER, EntryKind.COMMAND
+"""Each request uses these, and the members of an enum are slow to look up."""
 
 
 class Raft:
@@ -188,8 +188,11 @@ class Raft:
     def deadline_ms(self) -> int:
         """When `TimePassed` is due, if nothing else happens before."""
         leader = self._state.role
-        if not isinstance(leader, Leader):
-            return self._state.election_deadline_ms
+        if isinstance(leader, Leader):
+            return self._leader_deadline_ms(leader)
+        return self._state.election_deadline_ms
+
+    def _leader_deadline_ms(self, leader: Leader) -> int:
         deadline_ms = min(leader.heartbeat_due_ms, leader.quorum_check_due_ms, leader.entries_thrift.due_ms)
         if leader.transfer is not None:
             deadline_ms = min(deadline_ms, leader.transfer.began_ms + self._state.write_timeout_ms)
@@ -240,7 +243,7 @@ class Raft:
             case _:
                 assert_never(event)
 
-    def take_ready(self, *, may_apply: bool = True) -> Ready:
+    def take_ready(self, may_apply: bool = True) -> Ready:
         """Returns the effects since the last call. `kvraft.raft.ready` prescribes their order.
 
         Without `may_apply`, committed entries are withheld, which is the state machine's backpressure.
@@ -276,9 +279,9 @@ class Raft:
         committed = tuple(state.log.slice(first, last, state.settings.committed_bytes_max))
         state.applied_index = committed[-1].index
         if isinstance(state.role, Leader):
-            state.role.uncommitted_bytes -= sum(
-                entry.size_bytes for entry in committed if entry.index >= state.role.term_start
-            )
+            for entry in committed:
+                if entry.index >= state.role.term_start:
+                    state.role.uncommitted_bytes -= entry.size_bytes
         state.log.shrink_cache(state.applied_index)
         return committed
 
@@ -334,7 +337,7 @@ class Raft:
                 if leader.uncommitted_bytes + len(data) > state.settings.uncommitted_bytes_max:
                     refusal = Refusal.OVERLOADED
                 else:
-                    index = state.append_as_leader(leader, EntryKind.COMMAND, data)
+                    index = state.append_as_leader(leader, _COMMAND, data)
                     state.outbox.proposed.append(Proposed(ticket=ticket, index=index, term=state.term))
                     return
             case Leader():
@@ -360,10 +363,10 @@ class Raft:
     def _on_message(self, message: Message) -> None:
         """Validates a message, applies the term rules of 5.1, and dispatches it."""
         state = self._state
-        if message.target != state.node_id or not membership.accepts_sender(state, message):
+        if message.target != state.node_id or not validation.accepts_sender(state, message):
             return
         # Before the term is adopted, because that is irreversible.
-        error = self.validation_error(message)
+        error = validation.validation_error(state, message)
         if error is not None:
             self._drop_invalid(message.sender, error)
             return

@@ -60,6 +60,5 @@ def confirm_rounds(state: State, leader: Leader) -> None:
     while leader.pending_rounds and leader.pending_rounds[0].round <= confirmed:
         done = leader.pending_rounds.popleft()
         leader.rounds_thrift.acknowledged(done.round, rounds)
-        state.outbox.confirmed_reads.extend(
-            ConfirmedRead(ticket=ticket, index=done.index) for ticket in done.tickets
-        )
+        for ticket in done.tickets:
+            state.outbox.confirmed_reads.append(ConfirmedRead(ticket=ticket, index=done.index))

@@ -14,8 +14,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
 
 from kvraft.raft.messages import Message
@@ -63,7 +62,7 @@ class RoleChange:
     leader: NodeId | None
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Proposed:
     """The proposal `ticket` became the entry (index, term); it may still be overwritten."""
 
@@ -80,7 +79,7 @@ class Refused:
     reason: Refusal
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class ConfirmedRead:
     """The read `ticket` is linearizable once `index` is applied."""
 
@@ -106,24 +105,40 @@ class SendSnapshot:
     snapshot: SnapshotMetadata
 
 
-@dataclass(slots=True, kw_only=True)
 class Ready:
     """The effects since the last `Raft.take_ready()`. The module's docstring prescribes their order."""
 
-    role_change: RoleChange | None = None
-    hard_state: HardState | None = None
-    entries: Sequence[Entry] = ()
-    """Consecutive entries to append. They replace any stored entries from their first index on."""
-    install_snapshot: SnapshotMetadata | None = None
-    """The staged snapshot that must replace the state and the log. `entries` follow it."""
-    messages: list[Message] = field(default_factory=list)
-    messages_after_persist: list[Message] = field(default_factory=list)
-    committed: Sequence[Entry] = ()
-    proposed: list[Proposed] = field(default_factory=list)
-    refused: list[Refused] = field(default_factory=list)
-    confirmed_reads: list[ConfirmedRead] = field(default_factory=list)
-    failed_reads: list[int] = field(default_factory=list)
-    """Tickets of reads that will not be confirmed, because this node does not lead or has too many."""
-    send_snapshots: list[SendSnapshot] = field(default_factory=list)
-    invalid_messages: list[InvalidMessage] = field(default_factory=list)
-    """Dropped messages, for logs and alarms."""
+    __slots__ = (
+        "committed",
+        "confirmed_reads",
+        "entries",
+        "failed_reads",
+        "hard_state",
+        "install_snapshot",
+        "invalid_messages",
+        "messages",
+        "messages_after_persist",
+        "proposed",
+        "refused",
+        "role_change",
+        "send_snapshots",
+    )
+
+    def __init__(self) -> None:
+        self.role_change: RoleChange | None = None
+        self.hard_state: HardState | None = None
+        self.entries: tuple[Entry, ...] = ()
+        """Consecutive entries to append. They replace any stored entries from their first index on."""
+        self.install_snapshot: SnapshotMetadata | None = None
+        """The staged snapshot that must replace the state and the log. `entries` follow it."""
+        self.messages: list[Message] = []
+        self.messages_after_persist: list[Message] = []
+        self.committed: tuple[Entry, ...] = ()
+        self.proposed: list[Proposed] = []
+        self.refused: list[Refused] = []
+        self.confirmed_reads: list[ConfirmedRead] = []
+        self.failed_reads: list[int] = []
+        """Tickets of reads that will not be confirmed, because this node does not lead or has too many."""
+        self.send_snapshots: list[SendSnapshot] = []
+        self.invalid_messages: list[InvalidMessage] = []
+        """Dropped messages, for logs and alarms."""

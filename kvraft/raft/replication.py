@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from kvraft.raft import fenced, lease, snapshotting, transfer
+from kvraft.raft import fenced, lease, snapshotting, transfer, types
 from kvraft.raft.messages import (
     AppendEntries,
     AppendEntriesAccepted,
     AppendEntriesRefused,
     HeartbeatResponse,
 )
-from kvraft.raft.progress import Progress, ProgressMode
+from kvraft.raft.progress import PROBE, REPLICATE, Progress
 from kvraft.raft.roles import Leader
 from kvraft.raft.settings import SLOW_FACTOR
 from kvraft.raft.state import State
 from kvraft.raft.types import Entry, Fault, Index, NodeId, Term
+
+_DISK_STALLED = Fault.DISK_STALLED
 
 
 def replicate(state: State, leader: Leader) -> None:
@@ -23,7 +25,7 @@ def replicate(state: State, leader: Leader) -> None:
     thrift.choose_deferred(last_index, state.now_ms, leader.uncommitted_bytes)
     for peer, progress in leader.progress.items():
         while (
-            progress.mode is ProgressMode.PROBE
+            progress.mode is PROBE
             or (progress.next_index <= last_index and (progress.is_awaited or not thrift.defers(peer)))
         ) and progress.may_send(state.settings):
             if not _send_append(state, peer, progress):
@@ -53,7 +55,7 @@ def _send_append(state: State, peer: NodeId, progress: Progress) -> bool:
     last_index = Index(prev_index + len(entries))
     _append(state, peer, prev_index, prev_term, entries)
     progress.commit_sent = max(progress.commit_sent, min(state.commit_index, last_index))
-    progress.sent(last_index, sum(entry.size_bytes for entry in entries), state.now_ms)
+    progress.sent(last_index, types.total_bytes(entries), state.now_ms)
     return True
 
 
@@ -80,7 +82,8 @@ def on_accepted(state: State, leader: Leader, message: AppendEntriesAccepted) ->
     progress.last_heard_ms = state.now_ms
     if progress.accepted(message.match_index, state.now_ms):
         # The commit comes last, because it can make a removed leader step down.
-        transfer.continue_transfer(state, leader)
+        if leader.transfer is not None:
+            transfer.continue_transfer(state, leader)
         advance_commit(state, leader)
 
 
@@ -103,14 +106,14 @@ def on_heartbeat_response(state: State, leader: Leader, message: HeartbeatRespon
     progress.last_heard_ms = state.now_ms
     progress.follows_commits = message.follows_commits
     progress.standing = message.standing
-    progress.is_stalled = message.fault is Fault.DISK_STALLED
+    progress.is_stalled = message.fault is _DISK_STALLED
     progress.acknowledged_round = max(progress.acknowledged_round, min(message.round, leader.round))
     if message.promise_ms:
         lease.on_promise(leader, message)
     progress.probe_sent = False
     idle_ms = state.now_ms - progress.advanced_ms
     if (
-        progress.mode is ProgressMode.REPLICATE
+        progress.mode is REPLICATE
         and progress.has_inflight
         and idle_ms >= state.settings.heartbeat_interval_ms
     ):
@@ -133,7 +136,7 @@ def _probe_inflight(state: State, peer: NodeId, progress: Progress) -> None:
 def on_unreachable(leader: Leader, peer: NodeId) -> None:
     """Returns to probing, because the messages in flight may be lost."""
     progress = leader.progress.get(peer)
-    if progress is not None and progress.mode is ProgressMode.REPLICATE:
+    if progress is not None and progress.mode is REPLICATE:
         progress.become_probe(Index(progress.match_index + 1))
 
 

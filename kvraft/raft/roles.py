@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 from dataclasses import dataclass, field
-from typing import ClassVar
 
 from kvraft.raft.progress import LONG_AGO_MS, Progress
 from kvraft.raft.ready import Role
@@ -12,11 +11,11 @@ from kvraft.raft.thrifty import Thrift
 from kvraft.raft.types import Index, NodeId
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Follower:
     """ "Followers are passive: they issue no requests on their own" (5.1)."""
 
-    name: ClassVar = Role.FOLLOWER
+    name = Role.FOLLOWER
     leader: NodeId | None
     last_contact_ms: int = LONG_AGO_MS
     """When the leader's last message arrived. Vote requests are ignored for an election timeout after it."""
@@ -27,7 +26,7 @@ class PreCandidate:
     """Collects pre-votes, without changing any term (dissertation 9.6). `granted` is less than a quorum,
     unless it lacks a successor."""
 
-    name: ClassVar = Role.PRE_CANDIDATE
+    name = Role.PRE_CANDIDATE
     granted: set[NodeId]
     refused: set[NodeId] = field(default_factory=set)
     candidacy: Candidate | None = None
@@ -41,12 +40,12 @@ class Candidate:
     """Has voted for itself, and collects votes. `granted` is less than a quorum, and includes its own vote
     only once that is durable."""
 
-    name: ClassVar = Role.CANDIDATE
+    name = Role.CANDIDATE
     granted: set[NodeId] = field(default_factory=set)
     refused: set[NodeId] = field(default_factory=set)
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class PendingRound:
     """Reads that get the read index `index` once a majority acknowledges `round`. All arrived before it
     began."""
@@ -65,7 +64,7 @@ class Transfer:
     began_ms: int
 
 
-@dataclass(slots=True, kw_only=True)
+@dataclass(kw_only=True)
 class Leader:
     """ "Volatile state on leaders (reinitialized after election)", and the pending reads.
 
@@ -77,7 +76,7 @@ class Leader:
     - A pending round's index is between `term_start` and the commit index.
     """
 
-    name: ClassVar = Role.LEADER
+    name = Role.LEADER
     progress: dict[NodeId, Progress]
     term_start: Index
     """The index of the no-op that began this term; reads wait until it is committed."""

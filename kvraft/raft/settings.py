@@ -9,7 +9,7 @@ SLOW_FACTOR = 4
 as long."""
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class Settings:
     """The settings of one node. The defaults suit a cluster in one region."""
 

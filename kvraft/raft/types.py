@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import NewType
@@ -44,8 +45,10 @@ class EntryKind(Enum):
     CONFIGURATION = 3
     """An encoded `Configuration`, which takes effect when it is appended (dissertation 4.1)."""
 
+    __hash__ = object.__hash__  # an enum's own is slow, and encoding looks up the kind of each entry
 
-@dataclass(frozen=True, slots=True)
+
+@dataclass(frozen=True)
 class Entry:
     """A log entry: "each entry contains command for state machine, and term when entry was received by leader
     (first index is 1)". Its index and term identify it and all earlier entries (Log Matching)."""
@@ -59,6 +62,14 @@ class Entry:
     def size_bytes(self) -> int:
         """The size that counts against byte limits: the data and a fixed overhead."""
         return len(self.data) + 32
+
+
+def total_bytes(entries: Iterable[Entry]) -> int:
+    """Returns the sum of `Entry.size_bytes`."""
+    size_bytes = 0
+    for entry in entries:
+        size_bytes += entry.size_bytes
+    return size_bytes
 
 
 class Fullness(IntEnum):
@@ -99,7 +110,7 @@ class Standing(Enum):
     """Like DAMAGED, but it can end without a snapshot."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class HardState:
     """ "Persistent state on all servers (updated on stable storage before responding to RPCs)", without the
     log."""

@@ -22,6 +22,7 @@ from kvraft.raft.messages import (
     InstallSnapshot,
     Message,
     RequestVote,
+    RequestVoteResponse,
     TimeoutNow,
 )
 from kvraft.raft.roles import Leader
@@ -34,6 +35,17 @@ FIRST_TERM_MAX = TERM_MAX // 2
 """The highest term that a node accepts while its own is 0."""
 INDEX_JUMP_MAX = 1 << 48
 """How far a snapshot's index may exceed the local commit index."""
+_CONFIGURATION = EntryKind.CONFIGURATION
+_RESPONSES = (AppendEntriesAccepted, HeartbeatResponse, AppendEntriesRefused, RequestVoteResponse)
+
+
+def accepts_sender(state: State, message: Message) -> bool:
+    """Returns whether to process a message. "Servers process incoming RPC requests without consulting their
+    current configurations" (4.1), because the sender may have joined in an entry that has not arrived.
+    Responses count only from members."""
+    if isinstance(message, _RESPONSES):
+        return message.sender in state.configuration.members and message.sender != state.node_id
+    return message.sender != state.node_id
 
 
 def validation_error(state: State, message: Message) -> str | None:
@@ -61,14 +73,16 @@ def _highest_index(message: Message) -> Index:
     match message:
         case HeartbeatResponse():
             return Index(0)
-        case AppendEntriesAccepted(match_index=index) | RequestVote(last_log_index=index):
+        case AppendEntriesAccepted(match_index=index):
             return index
         case AppendEntries(leader_commit=commit):
             return max(commit, Index(message.prev_log_index + len(message.entries)))
-        case AppendEntriesRefused(rejected_index=rejected, hint_index=hint):
-            return max(rejected, hint)
         case Heartbeat(commit_index=index) | InstallSnapshot(snapshot=SnapshotMetadata(index=index)):
             return index
+        case AppendEntriesRefused(rejected_index=rejected, hint_index=hint):
+            return max(rejected, hint)
+        case RequestVote(last_log_index=index, log_base=base):
+            return index if base is None else max(index, base[0])
         case _:
             return Index(0)
 
@@ -85,8 +99,6 @@ def _contradiction(state: State, message: Message) -> str | None:
             return _match_beyond_log(state, message.match_index)
         case HeartbeatResponse() if message.term == state.term:
             return _unsent_round(state, message.round)
-        case RequestVote(pre_vote=False, term=term, last_log_term=last_log_term) if last_log_term >= term:
-            return f"requested votes in term {term} with a log that is already in term {last_log_term}"
         case AppendEntries():
             return (
                 _other_leader(state, message)
@@ -95,6 +107,8 @@ def _contradiction(state: State, message: Message) -> str | None:
             )
         case Heartbeat(commit_index=index):
             return _other_leader(state, message) or _commit_beyond_log(state, index)
+        case RequestVote(pre_vote=False, term=term, last_log_term=last_log_term) if last_log_term >= term:
+            return f"requested votes in term {term} with a log that is already in term {last_log_term}"
         case TimeoutNow():
             return _other_leader(state, message)
         case InstallSnapshot(snapshot=snapshot):
@@ -130,7 +144,7 @@ def _overwrites_committed(state: State, message: AppendEntries) -> str | None:
 def _invalid_configuration(message: AppendEntries) -> str | None:
     """A configuration takes effect as soon as it is appended, so it must be validated before that."""
     for entry in message.entries:
-        if entry.kind is EntryKind.CONFIGURATION:
+        if entry.kind is _CONFIGURATION:
             try:
                 voters = Configuration.decode(entry.data).voters
             except ValueError as error:

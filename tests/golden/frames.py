@@ -20,7 +20,8 @@ from kvraft.node.protocols.forwarding import (
     ReadIndexAnswer,
     ReadRefused,
 )
-from kvraft.peers import convert
+from kvraft.node.writes.entry_traces import EntryTraces
+from kvraft.peers import append_frames, convert
 from kvraft.raft.configuration import Build, Configuration, Member
 from kvraft.raft.messages import (
     AppendEntries,
@@ -47,18 +48,32 @@ _MEMBER = Member(
 )
 
 
+def to_proto(message: Any) -> Message:
+    """Returns the frame that a node sends for a message of the AppendEntries stream."""
+    request, response = raft_pb2.AppendEntriesRequest.FromString, raft_pb2.AppendEntriesResponse.FromString
+    match message:
+        case AppendEntries():
+            return request(append_frames.encode_append(message, ()))
+        case Heartbeat():
+            return request(append_frames.encode_heartbeat(message))
+        case TimeoutNow():
+            return convert.timeout_now_to_proto(message)
+        case AppendEntriesAccepted():
+            return response(append_frames.encode_accepted(message))
+        case HeartbeatResponse():
+            return response(append_frames.encode_heartbeat_response(message))
+        case AppendEntriesRefused():
+            return convert.refusal_to_proto(message)
+        case _:
+            return convert.digest_to_proto(message)
+
+
 def _request_again(frame: Any) -> Message:
-    digest = convert.digest_from_request(frame)
-    if digest is not None:
-        return convert.digest_to_proto(digest)
-    return convert.streamed_to_proto(convert.streamed_from_proto(frame, _SENDER, _TARGET))
+    return to_proto(append_frames.decode_request(frame.SerializeToString(), _SENDER, _TARGET, EntryTraces()))
 
 
 def _response_again(frame: Any) -> Message:
-    digest = convert.digest_from_response(frame)
-    if digest is not None:
-        return convert.digest_to_proto(digest)
-    return convert.response_to_proto(convert.response_from_proto(frame, _SENDER, _TARGET))
+    return to_proto(append_frames.decode_response(frame.SerializeToString(), _SENDER, _TARGET))
 
 
 AGAIN: dict[type[Message], Callable[[Any], Message]] = {
@@ -104,12 +119,12 @@ def frames() -> list[Message]:
     return [
         convert.vote_to_proto(vote, envelope),
         *map(
-            convert.streamed_to_proto,
+            to_proto,
             (append, heartbeat, TimeoutNow(**_BETWEEN)),
         ),
         *map(convert.digest_to_proto, (DigestQuestion(Index(8)), DivergenceFound(Index(8), 99))),
         *map(
-            convert.response_to_proto,
+            to_proto,
             (AppendEntriesAccepted(match_index=Index(8), **_BETWEEN), refused, alive),
         ),
         convert.digest_to_proto(DigestAnswer(Index(8), 99)),

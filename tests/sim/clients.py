@@ -118,7 +118,7 @@ class Call:
         elif request.freshness is Freshness.AT_LEAST:
             replica.read_at_least(request.min_revision, now_ms=now_ms, on_fresh=self._fresh)
         else:
-            self._look()
+            self._fresh(replica.fence.refusal)  # as admission control does
         host.wake()
 
     def _answered(self, answer: Answer | RequestError) -> None:

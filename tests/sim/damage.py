@@ -4,10 +4,11 @@ digest shows, or unreadable when a command needs it. A few seconds later, an ope
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from kvraft.api.errors import RequestError
+from kvraft.machine.machine import Machine
 from kvraft.storage.errors import DamagedStateError
 from tests.fakes.memory_engine import MemoryReader
 from tests.sim.history import Violation
@@ -31,6 +32,26 @@ class _Reader:
     def walk(self, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
         hidden = self._faults.hidden if self._faults.engine is self._engine else None
         return (row for row in self._reader.walk(start, end) if row[0] != hidden)
+
+
+class _FailingTimer:
+    """Stands in for a `TurnTimer`, which the state machine calls after each step of a command."""
+
+    def __init__(self, host: Host, after: int) -> None:
+        self._host, self._timer, self._after = host, host.replica.applying.timer, after
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._timer, name)
+
+    def begin(self, machine: Machine, scan_work: Callable[[], int]) -> None:
+        self._timer.begin(machine, scan_work)
+        machine.local_work = self._local_work
+
+    def _local_work(self) -> int:
+        self._after -= 1
+        if self._after == -1 and self._host.may_be_damaged:
+            raise DamagedStateError(self._host.name, "a row is unreadable")
+        return self._timer.local_work()
 
 
 class DamageFaults:
@@ -71,17 +92,7 @@ class DamageFaults:
     @staticmethod
     def _fail_a_write(host: Host, after: int) -> None:
         """Makes a later command fail after its writes, before its entry counts as applied."""
-        applying = host.replica.applying
-        begin = applying._begin
-
-        def failing(entry: object) -> Iterator[object]:
-            nonlocal after
-            for step in begin(entry):
-                if (after := after - 1) == -1 and host.may_be_damaged:
-                    raise DamagedStateError(host.name, "a row is unreadable")
-                yield step
-
-        applying._begin = failing
+        host.replica.applying.timer = _FailingTimer(host, after)
 
     def _repair(self, host: Host) -> None:
         if host.damage and host.leads and host.replica.raft.term > host.damaged_term:

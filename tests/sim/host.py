@@ -176,6 +176,8 @@ class Host:
         self._suspended_us: int | None = None
         self._origin_ms = 0
         self._turn_due_us = NEVER_US
+        self._is_steady = False
+        """As in `Node`, but everything that clients do counts as steady."""
         self._busy_until_us = 0
         """A turn has taken so long, by the work it did."""
         self.slowdown = 1
@@ -204,7 +206,7 @@ class Host:
         self._booted_us = world.timeline.now_us
         self._suspended_us = None
         self._origin_ms = self.chance.randrange(1_000_000)
-        self._turn_due_us = NEVER_US
+        self._turn_due_us, self._is_steady = NEVER_US, False
         log, state = self.disk.boot(self._told_by_disk)
         try:
             replica = self._replica(log, state)
@@ -256,6 +258,7 @@ class Host:
         """As `Node.fail`."""
         if self.replica is not None:
             self.replica.fence.report(error)
+            self._is_steady = False
             self.wake()
 
     def _on_damage(self, finding: str) -> None:
@@ -368,8 +371,9 @@ class Host:
         assert replica is not None
         replica.raft.set_boot_clock(self.boot_ms())
         replica.machine.allowance = self.world.settings.turn_work_max  # a turn may apply nothing
+        turn, self._is_steady = replica.short_turn if self._is_steady else replica.turn, True
         try:
-            replica.turn(self.now_ms(), self.wall_ms())
+            turn(self.now_ms(), self.wall_ms())
         except Killed:
             self.crash("in a turn")
             return
@@ -409,6 +413,7 @@ class Host:
     def _told_by_disk(self, what: str) -> None:
         replica = self.replica
         assert replica is not None
+        self._is_steady &= what == "log_written"
         try:
             attrgetter(what)(replica)()
         except Killed:
@@ -538,6 +543,7 @@ class Host:
         match payload:
             case DigestQuestion() | DigestAnswer() | DivergenceFound():
                 replica.fence.receive(source, payload)
+                self._is_steady = False
                 assert not replica.fence.digests.undecided or self.world.agreement is None, (
                     f"digests of {self.name} and others differ: {replica.fence.digests.undecided}"
                 )

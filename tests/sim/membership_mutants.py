@@ -13,7 +13,7 @@ from dataclasses import replace
 import pytest
 
 from kvraft.node.protocols import levels
-from kvraft.raft import membership
+from kvraft.raft import membership, validation
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.log import LogConfigurations
 from kvraft.raft.messages import Message
@@ -42,7 +42,7 @@ def _strangers_are_not_heard(patch: Patch) -> None:
     def accepts_sender(state: State, message: Message) -> bool:
         return message.sender in state.configuration.members and message.sender != state.node_id
 
-    patch.setattr(membership, "accepts_sender", accepts_sender)
+    patch.setattr(validation, "accepts_sender", accepts_sender)
 
 
 def _snapshots_name_the_latest_members(patch: Patch) -> None:

@@ -35,6 +35,7 @@ from kvraft.node.disk import pending_write
 from kvraft.node.disk.write_admission import WriteAdmission
 from kvraft.node.reads import pending_reads
 from kvraft.node.replica.applying import Applying
+from kvraft.node.replica.follower_batches import FollowerBatches
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.watches.watching import WatchHub, WatchStream, _Place
 from kvraft.node.writes import proposals
@@ -64,6 +65,7 @@ from tests.fakes.memory_engine import MemoryEngine
 from tests.fakes.memory_log import MemoryLog
 from tests.sim import slow_disk_mutants
 from tests.sim.catching_seeds import search
+from tests.sim.cells.mutants import _edit
 from tests.sim.chat.mutants import CHAT_MUTANTS
 from tests.sim.damage_mutants import DAMAGE_MUTANTS
 from tests.sim.disk import SimulatedDisk
@@ -588,6 +590,10 @@ MUTANTS = (
     Mutant("forwarded garbage proposed", _forwarded_garbage_is_proposed),
     Mutant("one clock decides", _one_clock_decides),
     Mutant("leader without room keeps leading", _leader_without_room_keeps_leading),
+    Mutant(
+        "a follower's batch is never due",
+        _edit(FollowerBatches, "note_ready", "self._interval_ms", "(1 << 40)"),
+    ),
     *(Mutant(name, apply, Kind.KEYS) for name, apply in MEMBERSHIP_MUTANTS),
     *(Mutant(name, apply, Kind.MAIL) for name, apply in (*MAIL_MUTANTS, *CHAT_MUTANTS)),
     *(Mutant(name, apply, Kind.LEASES) for name, apply in LEASE_MUTANTS),

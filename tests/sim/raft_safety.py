@@ -99,7 +99,7 @@ class WatchedRaft(Raft):
         held = sum(voter in holders for voter in voters)
         assert 2 * held > len(voters), f"{committed}, which is on the disks of {holders}, but {voters} vote"
 
-    def take_ready(self, *, may_apply: bool = True) -> Ready:
+    def take_ready(self, may_apply: bool = True) -> Ready:
         ready = super().take_ready(may_apply=may_apply)
         if self._invariants is not None and any(_FIELDS(ready)):
             # Two of three turns owe nothing: nothing has changed since the last step, which was checked.

@@ -160,7 +160,7 @@ class DeliveryHub:
 
     # --- events of the replica -------------------------------------------------------------------
 
-    def tick(self, now_ms: int, *, has_proposals: bool = False) -> None:
+    def tick(self, now_ms: int, has_proposals: bool = False) -> None:
         """Proposes acknowledgements, starts due redeliveries and closes stalled streams. Called in every
         turn. With `has_proposals`, the turn writes a log entry anyway, so the batch joins it early."""
         self._stalled.tick(now_ms)

@@ -48,7 +48,10 @@ class PendingWrite:
         when a new leader overwrites a conflicting suffix."""
         if ready.hard_state is not None:
             self.hard_state = ready.hard_state
-        self.messages.extend(ready.messages_after_persist)
+        for message in ready.messages_after_persist:
+            if self.messages and _supersedes(message, self.messages[-1]):
+                self.messages.pop()
+            self.messages.append(message)
         if ready.entries:
             first = ready.entries[0].index
             if self.entries and first <= self.entries[-1].index:
@@ -94,3 +97,13 @@ def _promises_entries(message: Message) -> TypeGuard[AppendEntriesAccepted]:
     and the vote: a rejection's log position is a hint, and a node that installs a snapshot is no
     candidate."""
     return isinstance(message, AppendEntriesAccepted)
+
+
+def _supersedes(message: Message, earlier: Message) -> bool:
+    """Returns whether a message acknowledges all entries that an earlier one does, to the same leader."""
+    return (
+        isinstance(message, AppendEntriesAccepted)
+        and isinstance(earlier, AppendEntriesAccepted)
+        and message.term == earlier.term
+        and message.match_index >= earlier.match_index
+    )

@@ -22,8 +22,8 @@ from kvraft.node.writes.proposals import Proposals
 from kvraft.raft.events import TransferLeadership
 from kvraft.raft.types import Fullness, NodeId
 
-_STALLED = Fullness.STALLED
-"""An alias, because every write checks it and an enum attribute is slow to look up."""
+_FULL, _STALLED = Fullness.FULL, Fullness.STALLED
+"""Aliases, because every write checks them and an enum attribute is slow to look up."""
 
 
 class WriteAdmissionReplica(Core, Protocol):
@@ -82,9 +82,16 @@ class WriteAdmission:
         found[replica.node_id] = self.own
         return {voter: found[voter] for voter in replica.raft.configuration.voters if voter in found}
 
+    def _fullest(self) -> Fullness:
+        """Returns the worst of this node's fullness and of all reports, however old."""
+        fullest = self.own
+        for fullness in self._others.values():
+            fullest = max(fullest, fullness)
+        return fullest
+
     def full_voter(self) -> NodeId | None:
         """Returns the voter because of which the leader rejects growth, or None if growth is allowed."""
-        if max(self.own, *self._others.values(), Fullness.ROOMY) < Fullness.FULL:
+        if self._fullest() < _FULL:
             return None
         voters = self.voters()
         # Rejecting growth protects the reserve of a FULL voter. A fuller one has lost it and counts as down.
@@ -100,7 +107,7 @@ class WriteAdmission:
     def can_commit(self) -> bool:
         """Whether disk space permits commits. False only if a voter's log is stalled and the other responding
         voters are no majority."""
-        if self.own is not _STALLED and _STALLED not in self._others.values():
+        if self._fullest() is not _STALLED:
             return True
         voters = self.voters()
         writing = {voter for voter, fullness in voters.items() if fullness is not _STALLED}
@@ -108,17 +115,16 @@ class WriteAdmission:
 
     def refusal(self) -> RequestError | None:
         """Returns the error for any write at this node, even a delete, or None if writes are accepted."""
-        is_stalled = self.own is _STALLED
-        if not is_stalled and _STALLED not in self._others.values():
+        if self._fullest() is not _STALLED:
             return None
         if self._replica.leads and not self.can_commit:
             return errors.no_space_to_commit()
-        return errors.no_space_for_log_here() if is_stalled else None
+        return errors.no_space_for_log_here() if self.own is _STALLED else None
 
     @property
     def takes_writes(self) -> bool:
         """Whether this leader can both append and commit entries."""
-        return self.own is not _STALLED and self.can_commit
+        return self._fullest() is not _STALLED or (self.own is not _STALLED and self.can_commit)
 
     def tick(self) -> None:
         """On the leader: transfers leadership if its reserve is exhausted, and fails writes while nothing can

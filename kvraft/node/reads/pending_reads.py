@@ -20,7 +20,7 @@ OnFresh = Callable[[RequestError | None], None]
 """Called once, in the owner's thread: None when the state may be read *now*."""
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Reader:
     """A waiting read."""
 
@@ -28,7 +28,7 @@ class Reader:
     on_fresh: OnFresh
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class _Asked:
     """The reads that share one outstanding request for a read index."""
 
@@ -36,7 +36,7 @@ class _Asked:
     readers: list[Reader]
 
 
-@dataclass(order=True, slots=True)
+@dataclass(order=True)
 class _Waiting:
     """A heap item: reads that wait `until` an index or revision is applied. `number` breaks ties."""
 
@@ -126,10 +126,13 @@ class Reads:
 
     def run(self, applied_index: Index, revision: int) -> None:
         """Calls back every read whose index or revision has been reached."""
-        for heap, reached in ((self._by_index, applied_index), (self._by_revision, revision)):
-            while heap and heap[0].until <= reached:
-                for reader in heapq.heappop(heap).readers:
-                    self._answer(reader, None)
+        self._run_until(self._by_index, applied_index)
+        self._run_until(self._by_revision, revision)
+
+    def _run_until(self, heap: list[_Waiting], reached: int) -> None:
+        while heap and heap[0].until <= reached:
+            for reader in heapq.heappop(heap).readers:
+                self._answer(reader, None)
 
     def expire(self, now_ms: int, leaderless_ms: int, revision: int) -> None:
         """Retries lost requests, and fails the reads that have timed out. `leaderless_ms`: for how long no

@@ -27,6 +27,8 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Entry, EntryKind
 from kvraft.storage.interfaces import ReadableState, StateView
 
+_COMMAND, _CONFIGURATION = EntryKind.COMMAND, EntryKind.CONFIGURATION
+
 
 class ApplyingReplica(Core, Protocol):
     """The parts of a replica that are notified of applied entries."""
@@ -147,9 +149,9 @@ class Applying:
         else:
             self._steps = None
             self._entries.popleft()
-            if entry.kind is EntryKind.COMMAND:
+            if entry.kind is _COMMAND:
                 self._publish()
-            members = Configuration.decode(entry.data) if entry.kind is EntryKind.CONFIGURATION else None
+            members = Configuration.decode(entry.data) if entry.kind is _CONFIGURATION else None
             if members is not None:
                 # Stops this node before it applies commands of a feature level that it does not support.
                 levels.check(members, replica.settings.build)
@@ -165,7 +167,7 @@ class Applying:
 
     def _begin(self, entry: Entry) -> Iterator[AppliedGroup | None]:
         """Returns the steps of an entry. Only command entries reach the state machine."""
-        if entry.kind is not EntryKind.COMMAND:
+        if entry.kind is not _COMMAND:
             return iter(())
         replica = self._replica
         return replica.machine.apply(entry.data, entry.term, replica.store.applied.configuration.level)

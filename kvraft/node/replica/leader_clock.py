@@ -84,7 +84,7 @@ class LeaderClock:
         """Discards the other voters' clocks, which are from an earlier term: this node does not lead."""
         self._others.clear()
 
-    def read(self, term: Term, configuration: Configuration, *, now_ms: int, wall_ms: int) -> int | None:
+    def read(self, term: Term, configuration: Configuration, now_ms: int, wall_ms: int) -> int | None:
         """Returns milliseconds since the Unix epoch for the leader of `term`, whose wall clock is `wall_ms`,
         or None if too few voters have reported their clocks."""
         if term != self._term:

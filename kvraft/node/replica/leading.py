@@ -85,6 +85,8 @@ class Leading:
         """Proposes all waiting commands in as few entries as the size limit allows, and starts the forwarded
         reads and membership changes."""
         replica = self._replica
+        if not self._forwarded and not replica.proposals.has_waiting:
+            return
         batch = _Batch(stamp_ms)
         if correction is not None:
             batch.message.correction.CopyFrom(correction)

@@ -3,6 +3,9 @@
 Every event is put into the inbox or another queue, and `turn` processes them in the order that
 `kvraft.raft.ready` prescribes. The replica never awaits and has no clock or thread: time is an argument, and
 I/O goes through `ports`. The node and the simulator therefore run the same code.
+
+In the steady state, the events are requests, Raft messages and completed log writes. `short_turn` processes
+them with the same functions as `turn`, and leaves out the timers and the maintenance.
 """
 
 from __future__ import annotations
@@ -35,6 +38,7 @@ from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.reads.pending_reads import OnFresh, Reader, Reads
 from kvraft.node.replica.applying import Applying
 from kvraft.node.replica.expiry import Expiry
+from kvraft.node.replica.follower_batches import FollowerBatches
 from kvraft.node.replica.leader_clock import LeaderClock
 from kvraft.node.replica.leading import Leading
 from kvraft.node.scan_results import ScanResults
@@ -65,14 +69,6 @@ from kvraft.storage.interfaces import InstalledSnapshot, LogStorage, ReadableSta
 
 class Replica:
     """A member of the cluster, without an event loop or I/O."""
-
-    _applies_after_write = False
-    """Whether applying is deferred until the log write that has just begun is durable (`_handle_ready`)."""
-    is_amid_ready = False
-    """Whether a `Ready` has not reached the log yet. Raft cannot continue if an exception loses it."""
-    _has_released = False
-    """Whether the last turn has released commands from the backlog, which the next one proposes."""
-    _leader_lag_ms = 0
 
     def __init__(
         self,
@@ -125,15 +121,29 @@ class Replica:
         self.health = Health(self)
         self.leader_transfers = LeaderTransfers(self)
         self._peers, self._disk = peers, disk
+        self.applying = Applying(self)
+        self._batches = FollowerBatches(settings.apply_interval_ms)
+        self._prepare_turns(now_ms)
+        if self.raft.standing is Standing.DIVERGED:
+            self.fence.close()
+
+    def _prepare_turns(self, now_ms: int) -> None:
+        """Initializes what one turn passes on to the next."""
         self._inbox: deque[Event] = deque()
         self._heartbeat_responses: list[HeartbeatResponse] = []
-        self.applying = Applying(self)
         self._next_write = PendingWrite()
         self._current_write: PendingWrite | None = None
         self._leaderless_since_ms: int | None = now_ms
         self._checks_due_ms = now_ms
-        if self.raft.standing is Standing.DIVERGED:
-            self.fence.close()
+        self._applies_after_write = False
+        """Whether applying waits until the log write that has just begun is durable (`_handle_ready`)."""
+        self.is_amid_ready = False
+        """Whether a `Ready` has not reached the log yet. Raft cannot continue if an exception loses it."""
+        self._has_released = False
+        """Whether the last turn has released commands from the backlog, which the next one proposes."""
+        self._leader_lag_ms = 0
+        self.general_turns = self.short_turns = 0
+        """The numbers of turns since the node started."""
 
     # --- incoming events ----------------------------------------------------------------------
 
@@ -160,13 +170,15 @@ class Replica:
         else:
             if not self.proposals.in_flight:  # otherwise timeouts are checked often already
                 self._expect_requests(now_ms)
+            self._batches.note_request(now_ms)
             work = work or estimate(self.state, command) or 1
             self.proposals.accept(
                 Waiter(command, grows_state, now_ms, on_answer, work, traces, stream, requester)
             )
 
     def read(self, *, now_ms: int, on_fresh: OnFresh) -> None:
-        """Accepts a linearizable read. `on_fresh(None)` is called when the state may be read."""
+        """Accepts a client's linearizable read. `on_fresh(None)` is called when the state may be read."""
+        self._batches.note_request(now_ms)
         if self.stopping:
             on_fresh(errors.shutting_down())
         elif (refusal := self.fence.refusal or self.health.refusal) is not None:
@@ -188,6 +200,7 @@ class Replica:
 
     def read_at_least(self, revision: int, *, now_ms: int, on_fresh: OnFresh) -> None:
         """Accepts a read that must see `revision`. It needs no read index, and so no leader."""
+        self._batches.note_request(now_ms)
         if self.stopping:
             on_fresh(errors.shutting_down())
         elif self.fence.refusal is not None:
@@ -324,6 +337,11 @@ class Replica:
     @property
     def deadline_ms(self) -> int:
         """When the next turn is due if no event arrives earlier."""
+        if self.raft.has_unapplied and self._defers_applying():
+            return min(self._timers_due_ms(), self._batches.due_ms)
+        return self._timers_due_ms()
+
+    def _timers_due_ms(self) -> int:
         return min(
             self.raft.deadline_ms,
             self._checks_due_ms,
@@ -335,13 +353,27 @@ class Replica:
     @property
     def has_work(self) -> bool:
         """Whether another turn is due at once."""
-        may_apply = bool(self.applying) or (self.raft.has_unapplied and self.has_memory)
+        may_apply = bool(self.applying) or (
+            self.raft.has_unapplied and not self._defers_applying() and self.has_memory
+        )
         return bool(self._inbox) or self._has_released or (may_apply and not self._applies_after_write)
 
-    @property
+    def _defers_applying(self) -> bool:
+        """Returns whether committed entries wait for later ones (`follower_batches`)."""
+        return (
+            not self._batches.is_due(self.now_ms)
+            and self.raft.leader_id is not None
+            and not self.reads.in_flight
+            and not self._has_waiters()
+        )
+
+    def _has_waiters(self) -> bool:
+        """Returns whether a client's response or event may depend on the next entry that is applied here."""
+        return self.raft.leads or self.proposals.in_flight > 0 or self._follows_commits()
+
     def _follows_commits(self) -> bool:
-        """Whether watches, long polls or reads here wait for commits. The leader then sends each commit index
-        at once, instead of with its next entries or heartbeat."""
+        """Returns whether watches, long polls or reads here wait for commits. The leader then sends each
+        commit index at once, instead of with its next entries or heartbeat."""
         return self.watches.is_used or bool(self.queue_waiters) or self.reads.waits
 
     @property
@@ -386,23 +418,43 @@ class Replica:
         its own term, so applying one of those proves it."""
         return self.raft.leads and self.state.applied.term == self.raft.term
 
-    def turn(self, now_ms: int, wall_ms: int, *, take_requests: bool = True) -> None:
-        """Steps Raft through all pending events and handles the results.
+    def turn(self, now_ms: int, wall_ms: int, take_requests: bool = True) -> None:
+        """Steps Raft through all pending events and timers, and handles the results.
 
         `now_ms` is monotonic. `wall_ms` is Unix time, from which a new leader sets its `LeaderClock`. Without
         `take_requests`, client requests wait for a larger batch. Any exception, such as a storage error or a
         broken invariant, must stop the node. With lease reads, call `raft.set_boot_clock` first.
         """
-        raft = self.raft
+        self.general_turns += 1
+        self._step_events(now_ms, wall_ms)
+        # After the events, so that a heartbeat that has already arrived prevents an election timeout.
+        self._run_timers(now_ms, wall_ms)
+        self._advance(now_ms, wall_ms, take_requests)
+        self._maintain_state(now_ms)
+        if now_ms >= self._checks_due_ms:
+            self._run_periodic_checks(now_ms)
+
+    def short_turn(self, now_ms: int, wall_ms: int, take_requests: bool = True) -> None:
+        """Like `turn`, if only requests, Raft messages and log writes have happened since the last one."""
+        if now_ms >= self._timers_due_ms():
+            self.turn(now_ms, wall_ms, take_requests)
+            return
+        self.short_turns += 1
+        self._step_events(now_ms, wall_ms)
+        if self._advance(now_ms, wall_ms, take_requests):
+            self._maintain_state(now_ms)
+
+    def _step_events(self, now_ms: int, wall_ms: int) -> None:
         self.now_ms, self._wall_ms = now_ms, wall_ms
         if self._heartbeat_responses:
             self._note_followers(now_ms)
         while self._inbox:
-            raft.step(self._inbox.popleft(), now_ms)
-        # After the inbox, so that a heartbeat that has already arrived prevents an election timeout.
-        if now_ms >= raft.deadline_ms:
-            raft.step(TimePassed(), now_ms)
-        # Expiry and acknowledgements submit commands, so they come first and share this turn's entry.
+            self.raft.step(self._inbox.popleft(), now_ms)
+
+    def _run_timers(self, now_ms: int, wall_ms: int) -> None:
+        """Runs those that are due. The commands of the expiry share this turn's entry."""
+        if now_ms >= self.raft.deadline_ms:
+            self.raft.step(TimePassed(), now_ms)
         if now_ms >= self._expiry.due_ms:
             self._clock.pending, self._clock.is_reviewed = None, False
             stamp_ms = self._stamp_ms(now_ms, wall_ms) if self.leads else None
@@ -418,33 +470,46 @@ class Replica:
             )
         if now_ms >= self.health.due_ms:
             self.health.check(now_ms)
+
+    def _advance(self, now_ms: int, wall_ms: int, take_requests: bool) -> bool:
+        """Passes the requests to Raft, and performs its effects. Returns whether there were entries to
+        apply."""
+        raft = self.raft
+        # Acknowledgements submit commands, so they come first and share this turn's entry.
         self.deliveries.tick(now_ms, has_proposals=take_requests and self.proposals.has_waiting)
         if take_requests and self._leading.has_requests(now_ms):
             self._dispatch_requests(now_ms, wall_ms)
-        had_held, may_apply = self.proposals.has_held, not self.applying and self.has_memory
-        if not may_apply and raft.has_unapplied:
+        had_held, was_applying = self.proposals.has_held, bool(self.applying)
+        may_apply = raft.has_unapplied and not self._defers_applying()
+        if may_apply and (was_applying or not self.has_memory):
+            may_apply = False
             self.applying.withhold(now_ms)
-        self._handle_ready(raft.take_ready(may_apply=may_apply), now_ms)
+        ready = raft.take_ready(may_apply)
+        self._batches.note_ready(ready, now_ms)
+        self._handle_ready(ready, now_ms)
         self._has_released = self.proposals.advance(
             max(now_ms, self.applying.applied_ms), self.applying.committed_ms, self._leader_lag_ms
         )
         # Applying a group may have released the next commands of its stream (`Proposals.must_forward`).
-        if had_held and take_requests and not self.leads:
+        if had_held and take_requests and not raft.leads:
             self._dispatch_requests(now_ms, wall_ms)
+        return was_applying or may_apply
+
+    def _maintain_state(self, now_ms: int) -> None:
+        """Does the work that applied entries may have made due."""
         self._clock.follow(self.machine.clock_ms, now_ms)
         self.fence.answer_digest()
         self.maintenance.flush_if_due(now_ms)
-        if now_ms >= self._checks_due_ms:
-            self._run_periodic_checks(now_ms)
 
     def _dispatch_requests(self, now_ms: int, wall_ms: int) -> None:
         """Proposes the waiting commands and requests read indexes, or forwards both to the leader."""
-        if self.leads and not self.growth.takes_writes:
+        leads = self.raft.leads
+        if leads and not self.growth.takes_writes:
             # Reads need no disk space. Writes wait until `_run_periodic_checks` rejects them.
             self._leading.request_forwarded_reads(now_ms)
             self._leading.request_local_reads(now_ms)
             return
-        if self.leads:
+        if leads:
             stamp_ms = self._stamp_ms(now_ms, wall_ms)
             # Otherwise requests wait until a majority of the voters has reported its clocks, and a new
             # cluster's log has its feature level.
@@ -525,9 +590,8 @@ class Replica:
         was_idle = self._current_write is None
         self._start_write()
         self.is_amid_ready = False
-        # Applying holds the GIL that the log's thread needs to start, and the leader waits for that write.
-        has_waiters = self.leads or self.proposals.in_flight > 0 or self._follows_commits
-        self._applies_after_write = was_idle and self._current_write is not None and not has_waiters
+        # The leader waits for that write, and applying would delay its start or its acknowledgement.
+        self._applies_after_write = was_idle and self._current_write is not None and not self._has_waiters()
         if has_outcomes:
             self._leading.report_proposals(ready)
             self.membership.report(ready)
@@ -547,20 +611,26 @@ class Replica:
         if self.reads.in_flight:
             self.reads.run(self.state.applied.index, self.machine.revision)
 
-    def _send_all(self, messages: tuple[Message, ...] | list[Message]) -> None:
+    def _send_all(self, messages: list[Message]) -> None:
         """Sends Raft messages. Adds to heartbeats and their responses what Raft cannot know, as it has no
         clock or I/O."""
-        latency = self.health.latency
         for message in messages:
             if isinstance(message, HeartbeatResponse):
-                message.wall_ms, message.fullness = self._wall_ms, self.growth.own
-                message.follows_commits, message.disk_ms = self._follows_commits, latency.own_ms
-                message.fault, message.delay_ms = self.health.fault, self.leader_transfers.delay_ms
+                self._complete_response(message)
             elif isinstance(message, Heartbeat):
-                message.delay_ms = self.leader_transfers.delay_ms
-                message.disk_ms, message.fastest_disk_ms = latency.own_ms, latency.fastest_ms
-                message.lag_ms = self.now_ms - self.applying.committed_ms if self.applying else 0
+                self._complete_heartbeat(message)
             self._peers.send(message)
+
+    def _complete_response(self, response: HeartbeatResponse) -> None:
+        response.wall_ms, response.fullness = self._wall_ms, self.growth.own
+        response.follows_commits, response.disk_ms = self._follows_commits(), self.health.latency.own_ms
+        response.fault, response.delay_ms = self.health.fault, self.leader_transfers.delay_ms
+
+    def _complete_heartbeat(self, heartbeat: Heartbeat) -> None:
+        latency = self.health.latency
+        heartbeat.delay_ms = self.leader_transfers.delay_ms
+        heartbeat.disk_ms, heartbeat.fastest_disk_ms = latency.own_ms, latency.fastest_ms
+        heartbeat.lag_ms = self.now_ms - self.applying.committed_ms if self.applying else 0
 
     def _collect_write(self, ready: Ready) -> None:
         """Adds a `Ready` to the next log write. A snapshot goes first, because it discards earlier
@@ -575,7 +645,7 @@ class Replica:
         snapshot and whatever depends on it then wait."""
         if self._current_write is not None or not self._next_write:
             return
-        if self.maintenance.holds_back_snapshot and self._next_write.snapshot is not None:
+        if self._next_write.snapshot is not None and self.maintenance.holds_back_snapshot:
             write = self._next_write.take_hard_state()
         else:
             write, self._next_write = self._next_write, PendingWrite()

@@ -350,6 +350,17 @@ METRICS: tuple[Metric[NodeSample], ...] = (
         lambda seen: seen.node.turn_seconds,
     ),
     Metric(
+        COUNTER,
+        "kvraft_turns_total",
+        "Replica steps by kind. A `short` one handles only requests, Raft messages and log writes; a "
+        "`general` one also runs timers and maintenance.",
+        lambda seen: {
+            ("short",): seen.node.replica.short_turns,
+            ("general",): seen.node.replica.general_turns,
+        },
+        ("kind",),
+    ),
+    Metric(
         HISTOGRAM,
         "kvraft_gc_pause_seconds",
         "Duration of garbage collection pauses.",

@@ -262,3 +262,21 @@ def test_lease_is_timed_by_the_clock_that_includes_suspension(monkeypatch: pytes
     monkeypatch.setattr(time, "clock_gettime_ns", {time.CLOCK_BOOTTIME: 7_000_000}.__getitem__)
     monkeypatch.setattr(Leader, "raft_settings", Settings(lease_reads=True))
     on_leader(story)
+
+
+def test_a_lone_caller_stops_waiting_for_batches_after_a_burst() -> None:
+    async def story(leader: Leader) -> None:
+        async def is_proposed_at_once() -> bool:
+            leader.replica.submit(PUT, grows_state=True, now_ms=leader.node.now_ms(), on_answer=id)
+            leader.node.gather()
+            await asyncio.sleep(0)
+            at_once = not leader.replica.proposals.has_waiting
+            while leader.replica.proposals.in_flight:
+                await leader.commit()
+            return at_once
+
+        leader.node.gather(arrived=10**9, callers=10**9)
+        await idle()
+        assert [await is_proposed_at_once() for _ in range(3)] == [False, True, True]
+
+    on_leader(story)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Callable
 
 import pytest
@@ -138,8 +139,9 @@ def ready_of(cluster: Cluster, node_id: int) -> Ready:
 
 
 def with_entries(ready: Ready, new: tuple[Entry, ...], applied: tuple[Entry, ...] = ()) -> Ready:
-    values = {name: getattr(ready, name) for name in Ready.__slots__}
-    return Ready(**{**values, "entries": new, "committed": applied})
+    changed = copy.copy(ready)
+    changed.entries, changed.committed = new, applied
+    return changed
 
 
 def test_two_leaders_in_one_term_are_detected() -> None:

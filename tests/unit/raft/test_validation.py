@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from kvraft.raft.configuration import Configuration
@@ -224,3 +226,10 @@ def test_distrusted_follower_counts_again_after_a_probe() -> None:
     cluster.receive(accepted(2, term=1, match=2))
     assert not leader.progress(2).is_distrusted
     assert leader.raft.commit_index == 2
+
+
+def test_a_vote_request_with_an_impossible_log_base_is_dropped() -> None:
+    cluster = Cluster(3, terms={1: 5})
+    cluster.receive(replace(request_vote(2, 1, term=6, pre_vote=True), log_base=((1 << 64) - 1, 1)))
+    assert cluster.take_sent() == []
+    assert [claim.peer for claim in cluster[1].invalid_messages] == [2]

@@ -15,21 +15,9 @@ def entry(index: int, term: int) -> Entry:
 
 
 def ready(*entries: Entry, hard_state: HardState | None = None, messages: tuple[Message, ...] = ()) -> Ready:
-    return Ready(
-        role_change=None,
-        hard_state=hard_state,
-        entries=entries,
-        install_snapshot=None,
-        messages=(),
-        messages_after_persist=messages,
-        committed=(),
-        proposed=(),
-        refused=(),
-        confirmed_reads=(),
-        failed_reads=(),
-        send_snapshots=(),
-        invalid_messages=(),
-    )
+    made = Ready()
+    made.hard_state, made.entries, made.messages_after_persist = hard_state, entries, list(messages)
+    return made
 
 
 def accepted(index: int, term: int = 1) -> AppendEntriesAccepted:
@@ -51,7 +39,7 @@ def test_pending_write_appends_entries_and_keeps_the_last_hard_state() -> None:
     write.add(ready(entry(3, 1), hard_state=HardState(Term(2), None), messages=(accepted(3),)))
     assert write.entries == [entry(1, 1), entry(2, 1), entry(3, 1)]
     assert write.hard_state == HardState(Term(2), None)
-    assert write.messages == [accepted(2), accepted(3)]
+    assert write.messages == [accepted(3)]
 
 
 def test_overwritten_entries_are_not_written() -> None:
@@ -74,8 +62,8 @@ def test_a_snapshot_drops_the_entries_before_it() -> None:
 
 def test_acks_of_overwritten_entries_are_not_sent() -> None:
     write = PendingWrite()
-    write.add(ready(entry(5, 1), entry(6, 1), messages=(accepted(5), accepted(6))))
-    write.add(ready(entry(7, 1), messages=(accepted(7), VOTE)))
+    write.add(ready(entry(5, 1), messages=(accepted(5), VOTE)))
+    write.add(ready(entry(6, 1), entry(7, 1), messages=(accepted(6), accepted(7))))
     write.add(ready(entry(6, 3), messages=(accepted(6, 3),)))
     assert write.messages == [accepted(5), VOTE, accepted(6, 3)]
 
@@ -86,11 +74,11 @@ def test_ack_overwritten_in_the_same_turn_is_not_sent() -> None:
     assert write.messages == [accepted(6, 3)]
 
 
-def test_acks_to_the_same_leader_are_kept() -> None:
+def test_the_highest_ack_to_the_same_leader_is_kept() -> None:
     write = PendingWrite()
     write.add(ready(entry(5, 1), messages=(accepted(5),)))
     write.add(ready(entry(6, 1), messages=(accepted(6), accepted(5))))
-    assert write.messages == [accepted(5), accepted(6), accepted(5)]
+    assert write.messages == [accepted(6), accepted(5)]
 
 
 def test_snapshot_drops_acks_of_earlier_entries() -> None:

@@ -54,8 +54,8 @@ def test_a_sound_voter_that_cannot_lead_fences_nobody() -> None:
 @pytest.mark.parametrize("ruling", [None, *(Ruling(verdict=each, scan_index=0) for each in Verdict)])
 def test_rulings_and_results_cross_the_wire(ruling: Ruling | None) -> None:
     question, answer = DigestQuestion(5, ruling), DigestAnswer(5, 6, ScanResult(4, 2**64 - 1))
-    assert convert.digest_from_request(convert.digest_to_proto(question)) == question
-    assert convert.digest_from_response(convert.digest_to_proto(answer)) == answer
+    assert convert.request_from_proto(convert.digest_to_proto(question), 1, 2) == question
+    assert convert.response_from_proto(convert.digest_to_proto(answer), 2, 1) == answer
 
 
 def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismatch_too(

@@ -292,7 +292,7 @@ def test_votes_do_not_wait_for_a_flush_when_a_snapshot_does(node: Surroundings) 
         (entry(91, 2),),
     )
     assert installed == [True]
-    assert node.take_sent() == [accepted(2, 90), accepted(2, 91)]
+    assert node.take_sent() == [accepted(2, 91)]
     assert node.replica.state.applied.index == 91
 
 
@@ -497,7 +497,8 @@ def test_pending_snapshot_send_is_dropped_after_a_snapshot_install(node: Surroun
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(node.replica.applying, "apply_some", lambda _: None)
         order = SendSnapshot(target=OTHER, term=Term(1), snapshot=own)
-        node.replica._handle_ready(Ready(send_snapshots=[order]), node.now_ms)
+        (ready := Ready()).send_snapshots.append(order)
+        node.replica._handle_ready(ready, node.now_ms)
     node.finish_write()  # and `Surroundings.send_snapshot` is not called
     assert node.replica.store.applied.index == SNAPSHOT.index
 
