@@ -1,4 +1,4 @@
-"""The replica's disk I/O, in two threads: one writes the log, and one flushes the state and deletes files.
+"""The replica's disk I/O: `LogWriter` writes the log, and a thread flushes the state and deletes files.
 
 They are separate so that a flush, which may take seconds, never delays the fsync that clients wait for. On a
 full disk, a log write is retried until it succeeds (`kvraft.node.disk.worker`), and `log_is_stalled` is set.
@@ -17,12 +17,14 @@ from pathlib import Path
 import structlog
 
 from kvraft.metrics.histogram import STEP_SECONDS, Histogram
+from kvraft.node.disk.log_writer import LogWriter
 from kvraft.node.disk.worker import Worker
 from kvraft.node.node import Node
 from kvraft.node.replica.replica import Replica
 from kvraft.raft.types import Index
 from kvraft.storage.errors import DamagedStateError, ExhaustedError
-from kvraft.storage.interfaces import Cleaned, InstalledSnapshot, LogStorage, LogWrite, StateStore
+from kvraft.storage.interfaces import Cleaned, InstalledSnapshot, LogWrite, StateStore
+from kvraft.storage.log import SegmentedLog
 from kvraft.storage.state import (
     FIRST_GENERATION,
     LayeredState,
@@ -45,7 +47,7 @@ class ThreadedDisk:
     def __init__(
         self,
         *,
-        log: LogStorage,
+        log: SegmentedLog,
         state: LayeredState,
         state_directory: Path,
         loop: asyncio.AbstractEventLoop,
@@ -59,62 +61,56 @@ class ThreadedDisk:
         self._state_directory = state_directory
         self._tidying = 0
         """The number of unfinished deletions."""
-        self.log_seconds = Histogram(STEP_SECONDS)
-        """The latency of log writes, including the fsync."""
-        self._last_write_s = 0.0
-        """The latency of the last log write, or of a later test."""
-        self._written_s = self._began_s = time.perf_counter()
         self.flush_seconds = Histogram(STEP_SECONDS)
-        self._log_writer = Worker("kvraft-log", loop, on_failure)
+        self._log_writer = LogWriter(log, loop, on_failure)
+        self.log_seconds = self._log_writer.seconds
         self._state_writer = Worker("kvraft-state", loop, on_failure)
         self._node: Node | None = None
+        self._is_steady_write = False
+        """Whether the log write in flight has only entries."""
 
     def start(self, node: Node) -> None:
         """`node` is notified of completed jobs."""
         self._node = node
 
     def write_log(self, write: LogWrite) -> None:
-        # A write of only entries usually needs no turn (`Replica.log_written`).
-        self._log_writer.run(
-            lambda: self._append(write), self._callback(self._on_written, always_wakes=False)
-        )
+        self._is_steady_write = write.hard_state is None and write.installed_snapshot is None
+        self._log_writer.append(write, self._on_written)
 
-    def _append(self, write: LogWrite) -> None:
-        self._began_s = time.perf_counter()
-        self._log.append(write)
-        self.log_seconds.note(self._note_write())
+    def _on_written(self) -> None:
+        node = self._node
+        assert node is not None, "a disk finished before the node was listening"
+        is_steady = self._is_steady_write  # `log_written` may begin the next write
+        self._note_latency(node.replica)
+        node.replica.log_written()
+        if not is_steady:
+            node.wake()
+        elif node.replica.has_work:
+            node.advance()
 
-    def _note_write(self) -> float:
-        self._written_s = time.perf_counter()
-        self._last_write_s = self._written_s - self._began_s
-        return self._last_write_s
-
-    def _on_written(self, replica: Replica) -> None:
-        replica.health.latency.note_write(int(1000 * self._last_write_s), replica.now_ms)
-        replica.log_written()
+    def _note_latency(self, replica: Replica) -> None:
+        replica.health.latency.note_write(int(1000 * self._log_writer.last_s), replica.now_ms)
 
     @property
     def write_s(self) -> float:
-        """The latency of the last write, or the age of the unfinished one if that is greater."""
-        began_s = self._began_s
-        return max(self._last_write_s, time.perf_counter() - began_s if began_s > self._written_s else 0.0)
+        """See `LogWriter.latency_s`."""
+        return self._log_writer.latency_s
 
     def test_if_idle(self, replica: Replica) -> None:
         """Writes to an idle disk, so that a stall is known before the quorum depends on this node."""
         health = replica.health
         is_busy = health.test_write is not None or replica.awaited_write is not None
-        if is_busy or time.perf_counter() - self._written_s < IDLE_S:
+        if is_busy or time.perf_counter() - self._log_writer.ended_s < IDLE_S:
             return
 
-        def done(_: None) -> None:
+        def done() -> None:
             health.test_write = None
-            health.latency.note_write(int(1000 * self._last_write_s), replica.now_ms)
+            self._note_latency(replica)
 
         health.test_write = object()
-        self._log_writer.run(self._test, done)
+        self._log_writer.test(self._test, done)
 
     def _test(self) -> None:
-        self._began_s = time.perf_counter()
         # Only the duration matters. The log's own writes report errors.
         with contextlib.suppress(OSError):
             directory = os.open(self._state_directory, os.O_RDONLY)
@@ -123,7 +119,6 @@ class ThreadedDisk:
                 os.fsync(directory)
             finally:
                 os.close(directory)
-        self._note_write()
 
     def flush_state(self, state: StateStore) -> None:
         on_flushed = self._callback(lambda replica: replica.maintenance.state_flushed())
@@ -131,7 +126,7 @@ class ThreadedDisk:
         def on_done(damage: DamagedStateError | None) -> None:
             if damage is not None and self._node is not None:
                 self._node.replica.fence.report(damage)
-            on_flushed(None)
+            on_flushed()
 
         self._state_writer.run(lambda: self._flush(state), on_done)
 
@@ -220,15 +215,12 @@ class ThreadedDisk:
         self._tidying += 1
         self._state_writer.tidy_up(job, done)
 
-    def _callback(
-        self, notify: Callable[[Replica], None], *, always_wakes: bool = True
-    ) -> Callable[[None], None]:
+    def _callback(self, notify: Callable[[Replica], None]) -> Callable[[], None]:
         """Returns a job's completion callback, which notifies the replica and schedules a turn."""
 
-        def on_done(_: None) -> None:
+        def on_done() -> None:
             assert self._node is not None, "a disk finished before the node was listening"
             notify(self._node.replica)
-            if always_wakes or self._node.replica.has_work:
-                self._node.wake()
+            self._node.wake()
 
         return on_done

@@ -14,6 +14,7 @@ Modules:
     state           the state store
     data_directory  directory layout, lock and format check
     direct_file     writes that bypass the page cache
+    write_thread    makes such writes without the GIL; an optional C extension
     chunks          chunked reads
     errors          storage error types
 

@@ -14,6 +14,7 @@ import errno
 import fcntl
 import mmap
 import os
+from collections.abc import Callable
 from pathlib import Path
 
 PAGE_BYTES = 4096
@@ -23,6 +24,9 @@ BUFFER_BYTES = 1 << 20
 _DIRECT = getattr(os, "O_DIRECT", 0)
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
 """On macOS only this flushes the drive's cache; fsync and O_DSYNC do not."""
+
+StartWrite = Callable[[int, memoryview, int], None]
+"""Begins a call of `os.pwrite` with these arguments in another thread."""
 
 
 def reserve(descriptor: int, offset: int, length: int) -> None:
@@ -41,8 +45,6 @@ class DirectFile:
     write needs no read.
     """
 
-    __slots__ = ("_buffer", "_descriptor", "_end", "_last_page", "_path", "_syncs_writes")
-
     def __init__(self, path: Path, *, create: bool = False, synchronous: bool = False) -> None:
         """With `synchronous`, each write is durable when it returns (O_DSYNC). Raises OSError."""
         flags = os.O_RDWR | os.O_CLOEXEC
@@ -60,6 +62,8 @@ class DirectFile:
         """The offset at which the last successful write ended."""
         self._last_page = b""
         """The partial page before `_end`."""
+        self._staged_bytes, self._staged_end, self._staged_page = 0, 0, b""
+        """The size of the write in progress, and `_end` and `_last_page` after it."""
 
     def __enter__(self) -> DirectFile:
         return self
@@ -77,23 +81,49 @@ class DirectFile:
 
         Raises OSError. The contents of the range are then unknown, so only the same write may follow.
         """
+        self._write_pages(self._stage(offset, pieces), offset - offset % PAGE_BYTES)
+        if self._syncs_writes:
+            self.sync()
+        self._commit()
+
+    def begin_write(self, offset: int, data: bytes, start: StartWrite) -> bool:
+        """Like `write`, but `start` makes the system call, and `end_write` must follow. Returns False, and
+        does nothing, if the write needs other system calls too."""
+        if offset != self._end or self._syncs_writes:
+            return False
+        start(self._descriptor, self._stage(offset, (data,)), offset - offset % PAGE_BYTES)
+        return True
+
+    def end_write(self, written_bytes: int) -> None:
+        """Completes `begin_write`. Raises OSError after a short write, which `write` can then repeat."""
+        if written_bytes < self._staged_bytes:
+            raise self._short_write(written_bytes, self._staged_bytes)
+        self._commit()
+
+    def _stage(self, offset: int, pieces: tuple[bytes, ...]) -> memoryview:
+        """Returns the whole pages to write, in aligned memory."""
         before = offset % PAGE_BYTES
-        begin, end = offset - before, before + sum(map(len, pieces))
+        end = before
+        for piece in pieces:
+            end += len(piece)
         size_bytes = end + -end % PAGE_BYTES
         buffer = self._buffer_for(size_bytes)
         if before:
-            buffer[:before] = self._last_page if offset == self._end else self._read_page(begin)[:before]
+            buffer[:before] = (
+                self._last_page if offset == self._end else self._read_page(offset - before)[:before]
+            )
         position = before
         for piece in pieces:
             buffer[position : position + len(piece)] = piece
             position += len(piece)
         buffer[end:size_bytes] = bytes(size_bytes - end)
-        with memoryview(buffer) as pages:
-            self._write_pages(pages[:size_bytes], begin)
-        if self._syncs_writes:
-            self.sync()
-        self._end = begin + end
-        self._last_page = buffer[end - end % PAGE_BYTES : end]
+        self._staged_bytes, self._staged_end = size_bytes, offset - before + end
+        self._staged_page = buffer[end - end % PAGE_BYTES : end]
+        return memoryview(buffer)[:size_bytes]
+
+    def _commit(self) -> None:
+        """Records that the staged pages are written."""
+        self._end, self._last_page = self._staged_end, self._staged_page
 
     def sync(self) -> None:
         """Makes the data and the size durable, but not the directory entry. Raises OSError."""
@@ -113,10 +143,11 @@ class DirectFile:
             written = os.pwrite(self._descriptor, pages, begin)
             whole = written - written % PAGE_BYTES
             if not whole:
-                raise OSError(
-                    errno.ENOSPC, f"only {written} of {len(pages)} bytes were written", str(self._path)
-                )
+                raise self._short_write(written, len(pages))
             pages, begin = pages[whole:], begin + whole
+
+    def _short_write(self, written: int, wanted: int) -> OSError:
+        return OSError(errno.ENOSPC, f"only {written} of {wanted} bytes were written", str(self._path))
 
     def _read_page(self, begin: int) -> bytes:
         """Reads the page at an aligned offset, padded with zeros beyond the end of the file."""

@@ -133,9 +133,11 @@ class Strace:
         output: Path,
         *,
         inject: tuple[Point, Fault] | None = None,
+        stalls: str = "",
     ) -> None:
         """With `inject`, `files` are those of its point. The event loop runs in the main thread, whose ID is
-        the process ID. For a point in the loop, strace attaches only to that thread.
+        the process ID. For a point in the loop, strace attaches only to that thread. The system call
+        that `stalls` names does not begin until the context ends.
         """
         self._output = output
         self._messages = output.with_suffix(".err")
@@ -145,6 +147,8 @@ class Strace:
         self._command += ["-e", "trace=" + ",".join(f"?{name}" for name in DISK_CALLS)]
         if inject is None or not inject[0].in_loop:
             self._command.append("-f")
+        if stalls:
+            self._command += ["-e", f"inject={stalls}:delay_enter=3600s"]
         if inject is not None:
             point, fault = inject
             last = point.number + ENOSPC_CALLS - 1 if fault is Fault.ENOSPC else point.number

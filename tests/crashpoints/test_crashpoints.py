@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 import pytest
 
-from tests.crashpoints.operations import OPERATIONS, Commit, LongRead, Operation
-from tests.crashpoints.strace import Fault
+from tests.cluster.support.harness import Cluster, eventually
+from tests.crashpoints.operations import OPERATIONS, Commit, LongRead, Operation, Scene
+from tests.crashpoints.strace import Fault, Strace
 from tests.crashpoints.sweep import Sweep, sample, sweep
 
 pytestmark = pytest.mark.needs("strace")
@@ -39,3 +41,23 @@ def test_operations_survive_faults_at_sampled_disk_calls(operation: Operation) -
     findings = asyncio.run(sample(operation, SAMPLE))
     assert findings.failures == []
     assert {fault for _, fault in findings.outcomes} == set(Fault), "not every fault was injected"
+
+
+def test_a_stalled_log_write_does_not_block_the_event_loop(tmp_path: Path) -> None:
+    async def run():
+        async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+            scene = Scene(cluster, cluster.node_ids[0])
+            await scene.fill(100)
+            before = (await cluster.status(scene.victim)).last_log_index
+
+            async def is_appended() -> bool:
+                return (await cluster.status(scene.victim)).last_log_index > before
+
+            async with Strace(scene.process_id, scene.segments(), tmp_path / "trace", stalls="pwrite64"):
+                put = asyncio.create_task(client.kv.put(b"key", b"value"))
+                await eventually(is_appended, "the node responds during the write")
+                assert (await cluster.status(scene.victim)).commit_index == before
+                assert not put.done()
+            await put
+
+    asyncio.run(run())

@@ -7,5 +7,6 @@ recovery         restores the Raft state at start-up
 space            disk usage and its thresholds
 jobs             the disk space and the rows that background jobs hold
 write_admission  admits writes by the voters' free space
+log_writer       writes the log without blocking the event loop
 worker           a thread for blocking I/O
 """

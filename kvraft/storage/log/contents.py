@@ -42,6 +42,7 @@ _HAS_HARD_STATE = 2
 _IS_DIVERGED = 4
 _HAS_PROMISE = 8
 _KINDS = {kind.value: kind for kind in EntryKind}
+_KIND_VALUES = {kind: kind.value for kind in EntryKind}
 
 
 class MalformedContentsError(Exception):
@@ -146,7 +147,7 @@ def encode_write(write: LogWrite, previous_term: Term) -> bytes:
         parts.append(_encode_hard_state(hard_state) + _encode_promise(hard_state))
     parts.append(_ENTRIES.pack(entries[0].index if entries else 0, previous_term, len(entries)))
     pack = _HEAD.pack
-    parts.extend([pack(entry.term, entry.kind.value, len(entry.data)) for entry in entries])
+    parts.extend([pack(entry.term, _KIND_VALUES[entry.kind], len(entry.data)) for entry in entries])
     parts.extend([entry.data for entry in entries])
     return b"".join(parts)
 

@@ -151,13 +151,13 @@ def count_zero_sectors(body: bytes | memoryview, offset: int) -> int:
     """Counts the all-zero sectors entirely within `body`, which starts at `offset` of its file. A higher
     count at recovery than in the header reveals an unwritten sector."""
     first = -offset % SECTOR_BYTES
-    starts = range(first, len(body) - SECTOR_BYTES + 1, SECTOR_BYTES)
-    return sum(body[start : start + SECTOR_BYTES] == _ZERO_SECTOR for start in starts)
+    count = 0
+    for start in range(first, len(body) - SECTOR_BYTES + 1, SECTOR_BYTES):
+        count += body[start : start + SECTOR_BYTES] == _ZERO_SECTOR
+    return count
 
 
 def _chain(previous_chain: bytes, header: bytes | memoryview, body: bytes | memoryview) -> bytes:
     """Returns the hash that links a record to all earlier ones."""
-    chain = blake2b(previous_chain, digest_size=CHAIN_BYTES)
-    chain.update(header[:_CHAINED_BYTES])
-    chain.update(xxh3_128_digest(body))
-    return chain.digest()
+    chained = b"".join((previous_chain, header[:_CHAINED_BYTES], xxh3_128_digest(body)))
+    return blake2b(chained, digest_size=CHAIN_BYTES).digest()

@@ -11,7 +11,7 @@ import time
 from array import array
 from pathlib import Path
 
-from kvraft.storage.direct_file import DirectFile
+from kvraft.storage.direct_file import DirectFile, StartWrite
 
 SUFFIX = ".log"
 _FILL_BYTES = 1 << 18
@@ -52,6 +52,15 @@ class Segment:
         if self._writer is None:
             self._writer = DirectFile(self.path, synchronous=True)
         self._writer.write(offset, data)
+
+    def begin_write(self, data: bytes, offset: int, start: StartWrite) -> bool:
+        """See `DirectFile.begin_write`. It does not open the file, which could block."""
+        return self._writer is not None and self._writer.begin_write(offset, data, start)
+
+    def end_write(self, written_bytes: int) -> None:
+        """See `DirectFile.end_write`."""
+        assert self._writer is not None
+        self._writer.end_write(written_bytes)
 
     def close(self) -> None:
         """Closes the descriptors. A later `read` or `write` reopens the file."""

@@ -15,14 +15,14 @@ import os
 import secrets
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from kvraft.process.directories import create_directory, fsync_directory, opened_directory
 from kvraft.raft.types import Entry, HardState, Index, Term
-from kvraft.storage.direct_file import PAGE_BYTES, DirectFile
+from kvraft.storage.direct_file import BUFFER_BYTES, PAGE_BYTES, DirectFile, StartWrite
 from kvraft.storage.errors import (
     DataDirectoryError,
     ExhaustedError,
@@ -53,8 +53,19 @@ from kvraft.storage.log.recovery import Recovery, corruption, recover
 from kvraft.storage.log.segment import Segment, fill_with_zeros, segment_path, segment_paths
 
 SEGMENT_BYTES = 64 << 20
+_WRITE = Kind.WRITE
 _READ_BYTES = 8192
 """Enough for most records; the rest of a longer one is read when its header is known."""
+
+
+@dataclass
+class _Record:
+    """An encoded write, for the end of the active segment."""
+
+    write: LogWrite
+    previous_term: Term
+    data: bytes
+    chain: bytes
 
 
 class SegmentedLog:
@@ -68,6 +79,7 @@ class SegmentedLog:
     """
 
     __slots__ = (
+        "_begun",
         "_catalog",
         "_chain",
         "_decoders",
@@ -103,6 +115,8 @@ class SegmentedLog:
         self._is_fresh = False
         """Whether the active segment has no record but its first one."""
         self._failure: str | None = None
+        self._begun: _Record | None = None
+        """The record between `begin_append` and `end_append`."""
         self._spares = Spares(directory, segment_bytes)
         self._spare_due_offset = catalog.segments[-1].size_bytes // 2
         """When to request the next spare: at half of the active segment, so that a small log needs no second
@@ -213,51 +227,91 @@ class SegmentedLog:
         previous_term = self._check_write(write)
         contents = encode_write(write, previous_term)
         try:
-            needed_bytes = record_bytes(len(contents))
             # A snapshot starts a new segment, so that all earlier bytes can be deleted, erased data included.
             restarts_log = write.installed_snapshot is not None and not self._is_fresh
-            if restarts_log or self._end_offset + needed_bytes > self._catalog.segments[-1].size_bytes:
-                self._roll(needed_bytes)
-            offset = self._end_offset
-            record, chain = encode_record(
-                Kind.WRITE,
-                contents,
-                sequence=self._next_sequence,
-                previous_chain=self._chain,
-                offset=offset,
-                seed=self._catalog.seed,
-            )
-            active = self._catalog.segments[-1]
-            active.write(record, offset)
+            if restarts_log or not self._fits(contents):
+                self._roll(record_bytes(len(contents)))
+            record = self._encode(write, previous_term, contents)
+            self._catalog.segments[-1].write(record.data, self._end_offset)
         except OSError as error:
-            if is_exhaustion(error):
-                raise ExhaustedError(
-                    f"the log in {self._directory} cannot be written: {error}. The write is retried until "
-                    "space is available"
-                ) from error
-            self._failure = (
-                f"a write to the log in {self._directory} failed: {error}. The contents on disk are "
-                "unknown, so writes are disabled until a restart: check the disk and file system, then "
-                "start the node again"
+            raise self._write_error(error) from error
+        self._note_durable(record)
+
+    def begin_append(self, write: LogWrite, start: StartWrite) -> bool:
+        """Like `append`, but it never waits for the disk: `start` makes the only system call. Until
+        `end_append`, the log may only be read. Returns False, and does nothing, if the write needs `append`.
+        """
+        if self._failure is not None or write.installed_snapshot is not None:
+            return False
+        previous_term = self._check_write(write)
+        contents = encode_write(write, previous_term)
+        if len(contents) > BUFFER_BYTES or not self._fits(contents):
+            return False
+        record = self._encode(write, previous_term, contents)
+        if not self._catalog.segments[-1].begin_write(record.data, self._end_offset, start):
+            return False
+        self._begun = record
+        return True
+
+    def end_append(self, result: Callable[[], int]) -> None:
+        """Completes `begin_append`. `result` returns or raises what the system call did. Raises the errors of
+        `append`, which must then make the retry."""
+        record, self._begun = self._begun, None
+        assert record is not None
+        try:
+            self._catalog.segments[-1].end_write(result())
+        except OSError as error:
+            raise self._write_error(error) from error
+        self._note_durable(record)
+
+    def _fits(self, contents: bytes) -> bool:
+        """Returns whether the active segment has room for a record of these contents."""
+        return self._end_offset + record_bytes(len(contents)) <= self._catalog.segments[-1].size_bytes
+
+    def _encode(self, write: LogWrite, previous_term: Term, contents: bytes) -> _Record:
+        data, chain = encode_record(
+            _WRITE,
+            contents,
+            sequence=self._next_sequence,
+            previous_chain=self._chain,
+            offset=self._end_offset,
+            seed=self._catalog.seed,
+        )
+        return _Record(write, previous_term, data, chain)
+
+    def _write_error(self, error: OSError) -> StorageError:
+        """Returns the error of a failed write, and disables the log unless the disk is only full."""
+        if is_exhaustion(error):
+            return ExhaustedError(
+                f"the log in {self._directory} cannot be written: {error}. The write is retried until "
+                "space is available"
             )
-            raise StorageError(self._failure) from error
-        # Only after the write, so that a retry encodes the same record, and no segment is retired before the
-        # snapshot that supersedes it is durable.
+        self._failure = (
+            f"a write to the log in {self._directory} failed: {error}. The contents on disk are "
+            "unknown, so writes are disabled until a restart: check the disk and file system, then "
+            "start the node again"
+        )
+        return StorageError(self._failure)
+
+    def _note_durable(self, record: _Record) -> None:
+        """Adds a record to the log. This must follow its write, so that a retry encodes the same record, and
+        no segment is retired before the snapshot that supersedes it is durable."""
+        offset = self._end_offset
         self._is_fresh = False
-        self._chain = chain
+        self._chain = record.chain
         self._next_sequence += 1
-        self._end_offset = offset + len(record)
+        self._end_offset = offset + len(record.data)
         superseded: list[Segment] = []
         with self._lock:
-            self._catalog.apply(write, previous_term, offset)
-            if write.installed_snapshot is not None:
+            self._catalog.apply(record.write, record.previous_term, offset)
+            if record.write.installed_snapshot is not None:
                 superseded = self._catalog.drop_all_but_last()
                 _close_all(superseded)
         if superseded:
             self._spares.retire(superseded)
         if self._end_offset >= self._spare_due_offset:
             self._spares.prepare()
-            self._spare_due_offset += active.size_bytes // 8
+            self._spare_due_offset += self._catalog.segments[-1].size_bytes // 8
 
     def entries(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
         """See `LogStorage.entries`."""

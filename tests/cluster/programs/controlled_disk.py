@@ -13,6 +13,7 @@ from pathlib import Path
 from unittest import mock
 
 from kvraft.__main__ import main
+from kvraft.node.disk import log_writer
 
 
 def delayed(function, control: Path):
@@ -27,6 +28,7 @@ def delayed(function, control: Path):
 
 
 if __name__ == "__main__":
+    log_writer.HAS_WRITE_THREAD = False  # that thread would bypass `os.pwrite`
     file = Path(sys.argv.pop(1))
     with mock.patch.multiple(os, pwrite=delayed(os.pwrite, file), fsync=delayed(os.fsync, file)):
         main()

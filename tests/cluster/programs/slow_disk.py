@@ -8,8 +8,10 @@ import time
 from unittest import mock
 
 from kvraft.__main__ import main
+from kvraft.node.disk import log_writer
 
 if __name__ == "__main__":
+    log_writer.HAS_WRITE_THREAD = False  # that thread would bypass `os.pwrite`
     delay_s = float(sys.argv.pop(1))
     pwrite = os.pwrite
 
