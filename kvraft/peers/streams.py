@@ -50,9 +50,11 @@ async def read_each(frames: AsyncIterable[Response], on_frame: Callable[[Respons
 class FrameQueue(Generic[Request]):
     """Frames on their way out, for one reader."""
 
-    __slots__ = ("_closed", "_direct", "_frames", "_ready")
+    __slots__ = ("_at_once", "_closed", "_direct", "_frames", "_ready")
 
-    def __init__(self) -> None:
+    def __init__(self, *, at_once: bool = False) -> None:
+        """`at_once`: see `DirectStream.try_write`."""
+        self._at_once = at_once
         self._frames: deque[Request] = deque()
         self._ready = asyncio.Event()
         self._closed = False
@@ -68,7 +70,7 @@ class FrameQueue(Generic[Request]):
         """Queues a frame. Returns False if the queue is full or closed, and the frame was not taken."""
         if self._closed or len(self._frames) >= FRAMES_MAX:
             return False
-        if self._frames or self._direct is None or not self._direct.try_write(frame):
+        if self._frames or self._direct is None or not self._direct.try_write(frame, self._at_once):
             self._frames.append(frame)
             self._ready.set()
         return True
@@ -154,7 +156,7 @@ class OutboundStream(Generic[Request, Response]):
     def open(self) -> None:
         """Keeps the stream open from now on."""
         if self._task is None:
-            self._queue = FrameQueue()
+            self._queue = FrameQueue(at_once=True)
             self._task = self._spawn(self._run(self._queue))
 
     def close(self) -> None:
@@ -178,7 +180,7 @@ class OutboundStream(Generic[Request, Response]):
             self._on_broken()
             backoff_s = BACKOFF_S if open_s >= STEADY_S else min(2 * backoff_s, BACKOFF_S_MAX)
             await asyncio.sleep(backoff_s * random.uniform(0.5, 1.0))
-            queue = self._queue = FrameQueue()
+            queue = self._queue = FrameQueue(at_once=True)
 
     async def _run_once(self, queue: FrameQueue[Request]) -> float:
         """Keeps the stream open until it ends. Returns for how many seconds it was."""
@@ -221,7 +223,7 @@ class InboundStreams(Generic[Response]):
         superseded = self._by_peer.get(peer)
         if superseded is not None:
             superseded.close()
-        stream = self._by_peer[peer] = FrameQueue()
+        stream = self._by_peer[peer] = FrameQueue(at_once=True)
         try:
             yield stream
         finally:

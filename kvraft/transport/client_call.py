@@ -147,8 +147,8 @@ class ClientCall(Messages):
         if self._sender is not None:
             self._end(StatusError(grpc.StatusCode.CANCELLED, "the call was cancelled"))
 
-    def try_write(self, message: Any) -> bool:
-        return self._is_attached and super().try_write(message)
+    def try_write(self, message: Any, at_once: bool = False) -> bool:
+        return self._is_attached and super().try_write(message, at_once)
 
     async def initial_metadata(self) -> grpc.aio.Metadata:
         """Waits for the response headers. They are empty if the call has failed."""

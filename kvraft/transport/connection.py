@@ -19,7 +19,7 @@ from kvraft.transport import fields, limits
 from kvraft.transport.floods import FloodGuard
 from kvraft.transport.limits import Limits
 from kvraft.transport.listeners import limit_unsent, peer_name
-from kvraft.transport.nghttp2 import ProtocolError, Session, Stream
+from kvraft.transport.nghttp2 import ProtocolError, Session, Stream, send_now
 from kvraft.transport.tls import Tls
 from kvraft.transport.uploads import Uploads
 from kvraft.transport.windows import Windows
@@ -67,6 +67,8 @@ class Connection:
         """Empty while the connection is open."""
         self._tls = tls
         self._socket: asyncio.Transport
+        self._descriptor = -1
+        """That of the socket, if there is one."""
         self._context = contextvars.Context()
         """For callbacks, which would otherwise keep the variables of the call that scheduled them."""
         self._heard_s = monotonic()
@@ -113,7 +115,8 @@ class Connection:
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
         self.peer = peer_name(transport.get_extra_info("peername"))
-        limit_unsent(transport.get_extra_info("socket"))
+        limit_unsent(socket := transport.get_extra_info("socket"))
+        self._descriptor = -1 if socket is None else socket.fileno()
         self._set_timer(min(self.limits.handshake_timeout_s, self.limits.keepalive_interval_s))
         self._opened_s = monotonic()
         # Starts the TLS handshake, or sends the initial SETTINGS.
@@ -164,15 +167,19 @@ class Connection:
         self._is_flush_due = False
         self.flush()
 
-    def flush(self) -> None:
-        """Writes as much output as the socket takes."""
+    def flush(self, at_once: bool = False) -> None:
+        """Writes as much output as the socket takes.
+
+        uvloop merges the writes of all callbacks that are due, and makes one system call after them. With
+        `at_once`, the output leaves now, so that the peer works while this process does its bookkeeping.
+        """
         if self._is_flushing:
             self.flush_soon()
             return
         session = self.session
         self._is_flushing = True
         try:
-            while not self._is_paused and not self.close_reason and self._write():
+            while not self._is_paused and not self.close_reason and self._write(at_once):
                 pass
         except (ProtocolError, ssl.SSLError) as error:
             self.abort(f"cannot send: {error}")
@@ -185,7 +192,7 @@ class Connection:
             self.close("the connection was shut down")
         self._on_flushed()
 
-    def _write(self) -> bool:
+    def _write(self, at_once: bool = False) -> bool:
         """Writes one batch of output, and returns whether there may be more. Frames stay in the session until
         the TLS handshake is complete."""
         tls = self._tls
@@ -193,8 +200,10 @@ class Connection:
         data = plain if tls is None else tls.encrypt(plain)
         if self._socket.is_closing():
             return False
-        if data:
-            self._written_bytes += len(data)
+        self._written_bytes += len(data)
+        if data and at_once and self._descriptor >= 0 and not self._socket.get_write_buffer_size():
+            data = data[send_now(self._descriptor, data) :]
+        if data:  # the transport also reports an error
             self._socket.write(data)
         return len(plain) >= WRITE_BYTES
 

@@ -20,8 +20,9 @@ class DirectStream(ABC):
     __slots__ = ()
 
     @abstractmethod
-    def try_write(self, message: Any) -> bool:
-        """Writes a message to the socket now. Returns False, and sends nothing, under backpressure."""
+    def try_write(self, message: Any, at_once: bool = False) -> bool:
+        """Writes a message to the socket. Returns False, and sends nothing, under backpressure. With
+        `at_once`, it is not merged with the later writes of this iteration of the event loop."""
 
     @abstractmethod
     async def read_each(self, on_message: Callable[[Any], None]) -> None:

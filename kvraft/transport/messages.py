@@ -7,9 +7,8 @@ returns only when the peer's window and the socket have taken it.
 from __future__ import annotations
 
 import asyncio
-from abc import abstractmethod
 from collections.abc import Callable
-from typing import Any, ClassVar, NoReturn
+from typing import Any, NoReturn
 
 import grpc
 import grpc.aio
@@ -31,8 +30,8 @@ READS_PER_YIELD = 8
 EOF: Any = grpc.aio.EOF
 
 
-class Messages(DirectStream):
-    """The base of server and client calls. One task at a time may read.
+class Messages:
+    """The base of server and client calls, and a `DirectStream`. One task at a time may read.
 
     Invariant: a call returns its upload admission and its window growth when its stream closes, at the
     latest. Both budgets are shared, so a leak would starve other calls.
@@ -53,7 +52,7 @@ class Messages(DirectStream):
         "_writers",
         "was_compressed",
     )
-    SIDE: ClassVar[str]
+    SIDE = ""
     """The prefix of grpcio's size errors, by which released clients recognize them."""
 
     def __init__(self, decode: Codec, encode: Codec) -> None:
@@ -74,13 +73,13 @@ class Messages(DirectStream):
         self._stream = stream
         stream.owner = self
 
-    @abstractmethod
     def _fail(self, error: StatusError) -> NoReturn:
         """Ends the call because of an invalid message, and raises what its user expects."""
+        raise NotImplementedError
 
-    @abstractmethod
     async def read(self) -> Any:
         """Returns the next message, or `grpc.aio.EOF`."""
+        raise NotImplementedError
 
     def on_change(self) -> None:
         """Called by the connection when the stream has received something, drained or closed."""
@@ -123,6 +122,7 @@ class Messages(DirectStream):
         return message
 
     async def read_each(self, on_message: Callable[[Any], None]) -> None:
+        """See `DirectStream`."""
         self._consumer = on_message
         try:
             async for message in self:
@@ -231,7 +231,8 @@ class Messages(DirectStream):
 
     # --- writing ------------------------------------------------------------------------------
 
-    def try_write(self, message: Any) -> bool:
+    def try_write(self, message: Any, at_once: bool = False) -> bool:
+        """See `DirectStream`."""
         stream = self._stream
         if stream.is_finished or stream.unsent_bytes > SMALL_MESSAGE_BYTES:
             return False
@@ -239,7 +240,7 @@ class Messages(DirectStream):
         if len(data) > self._connection.limits.message_bytes_max:
             return False  # `write` reports it
         stream.send_message(data)
-        self._connection.flush()
+        self._connection.flush(at_once)
         return True
 
     def _queue(self, message: Any, encoding: bytes = compression.IDENTITY) -> None:
@@ -261,3 +262,6 @@ class Messages(DirectStream):
             self._stream.reports_drain = True
             self._writers.append(self._connection.loop.create_future())
             await self._writers[-1]
+
+
+DirectStream.register(Messages)  # a compiled class cannot inherit from it

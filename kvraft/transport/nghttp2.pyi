@@ -137,3 +137,7 @@ class Session:
 
     def close(self) -> None:
         """Closes every stream and frees the library's state."""
+
+def send_now(socket: int, data: bytes) -> int:
+    """Returns how many bytes the socket has taken, and 0 after any error. Unlike `os.write`, it keeps the
+    GIL, which a busy thread would otherwise hold for milliseconds."""

@@ -741,3 +741,12 @@ nghttp2_session_callbacks_set_on_frame_recv_callback(callbacks, <void *>on_frame
 nghttp2_session_callbacks_set_on_frame_send_callback(callbacks, <void *>on_sent)
 nghttp2_session_callbacks_set_on_frame_not_send_callback(callbacks, <void *>on_not_sent)
 nghttp2_session_callbacks_set_on_stream_close_callback(callbacks, <void *>on_close)
+
+
+cdef extern from "<sys/socket.h>":
+    enum: MSG_DONTWAIT, MSG_NOSIGNAL
+    Py_ssize_t send(int, const void *, size_t, int)
+
+
+def send_now(int socket, bytes data not None):
+    return max(0, send(socket, <const char *>data, len(data), MSG_DONTWAIT | MSG_NOSIGNAL))

@@ -203,8 +203,8 @@ class ServerCall(Messages):
         del response
         await self._drain()
 
-    def try_write(self, message: Any) -> bool:
-        return self._has_headers and super().try_write(message)
+    def try_write(self, message: Any, at_once: bool = False) -> bool:
+        return self._has_headers and super().try_write(message, at_once)
 
     async def send_initial_metadata(self, metadata: Metadata) -> None:
         self._send_headers(metadata)

@@ -178,7 +178,7 @@ class ServerConnection(Connection):
         """Writes at once, unless other calls may complete in this iteration of the event loop."""
         self._is_batching = True
         if self.session.stream_count == 1:
-            self.flush()
+            self.flush(at_once=True)
         else:
             self.flush_soon()
 

@@ -1,0 +1,1 @@
+# Compiled without declarations: a C class cannot be generic.
