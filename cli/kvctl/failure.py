@@ -147,6 +147,12 @@ def report(error: Failure | click.ClickException, *, as_json: bool) -> None:
         sys.stderr.flush()
 
 
+def exit_at_once(settings: Settings, failure: Failure) -> NoReturn:
+    """Ends the process without waiting for any cleanup."""
+    report(failure, as_json=settings.as_json)
+    os._exit(failure.exit_code)
+
+
 def confirm(question: str) -> bool:
     """Asks on stderr. Raises click.Abort."""
     with redirect_stdout(sys.stderr):  # click 8.1 writes the prompt's last space to stdout

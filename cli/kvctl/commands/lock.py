@@ -11,7 +11,7 @@ import click
 from kvctl.arguments.options import held_ttl_option, wait_option
 from kvctl.cluster.connection import checked, connect_async
 from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
+from kvctl.failure import Failure, exit_at_once, unavailable_error
 from kvctl.printing.output import warn
 from kvctl.process import children, signals
 from kvctl.settings import Command, Settings, pass_settings
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 _LINGER_S = 0.5
 """A process that exits this soon after the command, such as a `tee` for its output, causes no warning."""
+_GRACE_S = 1.0
+"""After --wait, the cluster has this long to answer, and as long again to remove kvctl from the queue."""
 
 
 class _NameAndCommand(Command):
@@ -51,8 +53,8 @@ class _NameAndCommand(Command):
 @held_ttl_option(help="Lease TTL in seconds: how long the lock stays held if kvctl crashes.")
 @wait_option(
     default=None,
-    help="Exit with code 11 if the lock is still busy after this many seconds; 0 does not wait "
-    "(default: no limit).",
+    help="Exit with code 11 if the lock is still busy after this many seconds, or at most 2 s later with "
+    "code 3 if the cluster does not respond. 0 tries once, within --timeout (default: no limit).",
 )
 @click.option(
     "--wait-for-children",
@@ -98,13 +100,36 @@ def lock(
         async with connect_async(settings) as client, AsyncExitStack() as stack:
             with checked():
                 named = client.lock(name, ttl_s=ttl_s, wait_s=wait_s)
-            try:
+            if wait_s is None:
                 await stack.enter_async_context(named)
-            except TimeoutError as error:
-                raise Failure(str(error), exit_code=ExitCode.LOCK_BUSY, reason="LOCK_BUSY") from None
+            else:
+                await _acquire_within(wait_s or settings.timeout_s, named, stack, settings)
             return await _run(named, command, math.inf if wait_for_children else _LINGER_S)
 
     click.get_current_context().exit(signals.run(run_locked()))
+
+
+async def _acquire_within(limit_s: float, lock: Lock, stack: AsyncExitStack, settings: Settings) -> None:
+    """Enters the lock, or else ends kvctl in time. At a hung node, each call would take a whole --timeout,
+    including those that give up the place in the queue. That place then expires with its lease."""
+    import asyncio
+
+    no_response = unavailable_error(
+        f"the lock {lock.name!r} was not acquired within {limit_s:g} s, because the cluster did not respond "
+        "in time; see 'kvctl health'",
+        "DEADLINE_EXCEEDED",
+    )
+    loop = asyncio.get_running_loop()
+    last_resort = loop.call_later(limit_s + 2 * _GRACE_S, exit_at_once, settings, no_response)
+    timeout = asyncio.timeout(limit_s + _GRACE_S)
+    try:
+        async with timeout:
+            await stack.enter_async_context(lock)
+    except TimeoutError as error:
+        if timeout.expired():
+            raise no_response from None
+        raise Failure(str(error), exit_code=ExitCode.LOCK_BUSY, reason="LOCK_BUSY") from None
+    last_resort.cancel()
 
 
 async def _run(lock: Lock, command: tuple[str, ...], linger_s: float) -> int:
