@@ -9,6 +9,7 @@ import shlex
 import signal
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -73,6 +74,13 @@ def started(served: Served, *arguments: str, child_count: int = 4) -> Iterator[J
                     os.kill(pid, signal.SIGKILL)
 
 
+def finished(served: Served, *arguments: str) -> tuple[int, str]:
+    """Returns the exit code and stderr of a kvctl process."""
+    with served.process(*arguments) as process:
+        _, stderr = process.communicate(timeout=PATIENCE_S)
+    return process.returncode, stderr
+
+
 def lease_ids(client: SyncClient) -> list[int]:
     return [each.lease_id for each in client.lease.list().leases]
 
@@ -126,13 +134,29 @@ def test_renewals_extend_the_deadline(served: Served) -> None:
     assert served.run("lock", "--ttl=2", "name", "sleep", "2.2").exit_code == 0
 
 
-def test_the_script_does_not_outlive_its_guardian(served: Served) -> None:
-    script = "echo $$ $PPID; sleep 600 & echo $!; wait"
-    with served.client() as client, started(served, "lock", "name", "sh", "-c", script, child_count=1) as job:
+def test_no_process_outlives_its_guardian(served: Served) -> None:
+    with served.client() as client, started(served, "lock", "name", "sh", "-c", JOB) as job:
         os.kill(job.guardian, signal.SIGKILL)
         with client.lock("name"):
             assert job.running() == []
         assert job.kvctl.wait(PATIENCE_S) == 128 + signal.SIGKILL
+
+
+def test_a_killed_guardian_ends_only_its_own_processes(tmp_path: Path) -> None:
+    def leave_a_process(name: str, then: str) -> int:
+        script = f'(sleep 600 & echo $! > "$PID_FILE"); {then}'
+        children.run(["sh", "-c", script], {"PID_FILE": str(tmp_path / name)}, stdin=b"")
+        return int((tmp_path / name).read_text())
+
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as earlier_child:
+        server = leave_a_process("server", "sleep 0.02")  # start times have a resolution of 10 ms
+        try:
+            orphan = leave_a_process("orphan", "kill -9 $PPID")
+            assert not Path(f"/proc/{orphan}").exists()
+            assert (is_running(server), is_running(earlier_child.pid)) == (True, True)
+            assert guardian._from_proc()[server][0] != os.getpid()
+        finally:
+            os.kill(server, signal.SIGKILL)
 
 
 def test_a_signal_for_the_parent_of_the_script_reaches_kvctl(served: Served) -> None:
@@ -216,9 +240,17 @@ def test_wait_for_children_holds_the_lock_for_background_processes(served: Serve
     arguments = "lock", "name", "--wait-for-children", "sh", "-c", LEAVES_A_CHILD
     with started(served, *arguments, child_count=1) as job:
         wait_for(lambda: not is_running(job.script))
-        assert served.run("lock", "name", "--wait=0.8", "true").exit_code == 11
+        assert finished(served, "lock", "name", "--wait=0.8", "true")[0] == 11
         assert job.kvctl.communicate(timeout=PATIENCE_S) == ("", "")
         assert job.kvctl.returncode == 0
+
+
+def test_awaited_background_processes_do_not_outlive_their_guardian(served: Served) -> None:
+    arguments = "lock", "name", "--wait-for-children", "sh", "-c", LEAVES_A_CHILD
+    with started(served, *arguments, child_count=1) as job:
+        wait_for(lambda: not Path(f"/proc/{job.script}").exists())
+        os.kill(job.guardian, signal.SIGKILL)
+        assert (job.kvctl.wait(PATIENCE_S), job.running()) == (128 + signal.SIGKILL, [])
 
 
 # --- the terminal, options and waiting ------------------------------------------------------------
@@ -250,10 +282,42 @@ def test_an_interactive_command_reads_the_terminal_and_handles_ctrl_c(served: Se
 def test_a_limited_wait_runs_the_command_only_if_the_lock_is_free(served: Served, wait_s: str) -> None:
     arguments = "lock", "name", "--wait", wait_s, "--", "sh", "-c", "exit 42"
     with served.client() as client, client.lock("name") as held:
-        busy = served.run(*arguments)
-        assert (busy.exit_code, "still busy" in busy.stderr) == (11, True)
+        exit_code, stderr = finished(served, *arguments)
+        assert (exit_code, "still busy" in stderr) == (11, True)
         assert lease_ids(client) == [held.lease_id]
-    assert served.run(*arguments).exit_code == 42
+    assert finished(served, *arguments) == (42, "")
+
+
+@contextmanager
+def frozen(served: Served) -> Iterator[None]:
+    """The node keeps its connections, and answers nothing."""
+    thawed = threading.Event()
+    served.loop.call_soon_threadsafe(thawed.wait)
+    try:
+        yield
+    finally:
+        thawed.set()
+        served.run("get", "k")  # otherwise it would accept the waiting connections while it stops
+
+
+def test_a_limited_wait_ends_at_a_frozen_node(served: Served) -> None:
+    with frozen(served):
+        exit_code, stderr = finished(served, "lock", "name", "--wait=0.1", "--timeout=600", "true")
+    assert (exit_code, stderr.count("did not respond")) == (3, 1)
+
+
+@pytest.mark.release(covered_by="test_a_limited_wait_ends_at_a_frozen_node")
+def test_a_limited_wait_ends_if_the_node_freezes_meanwhile(served: Served) -> None:
+    arguments = "lock", "name", "--wait=5", "--ttl=600", "--timeout=600", "true"
+    with served.client() as client, client.lock("name", ttl_s=600), served.process(*arguments) as process:
+        wait_for(lambda: len(lease_ids(client)) == 2)
+        with frozen(served):
+            assert process.wait(PATIENCE_S) == 3
+
+
+@pytest.mark.release(covered_by="test_a_limited_wait_runs_the_command_only_if_the_lock_is_free")
+def test_a_limited_wait_does_not_limit_the_command(served: Served) -> None:
+    assert finished(served, "lock", "name", "--wait=1", "sleep", "3.2") == (0, "")
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ signal for that group reaches it. On Linux it adopts orphans, so no process can 
 
     arguments    the descriptors of the two pipes, and the command
     from kvctl   lines with a deadline on the monotonic clock
-    to kvctl     lines: `started PID`, `failed ERRNO`, `exited RETURNCODE`, `expired 0`
+    to kvctl     lines: `started PID`, `failed ERRNO`, `exited RETURNCODE`, `expired 0`, `finished 0`
 
 It exits with its last child. It starts once for each command, so it imports only the standard library.
 """
@@ -32,14 +32,23 @@ Table = dict[int, tuple[int, bytes]]
 class Descendants:
     """The descendants of a process, including those that were seen earlier and are now orphans."""
 
-    def __init__(self, root: int) -> None:
+    def __init__(self, root: int, since_ticks: int | None = None) -> None:
+        """Omits the processes that started before `since_ticks`, a result of `start_ticks`."""
         self._root = root
+        self._since_ticks = since_ticks
         self._known: dict[int, bytes] = {}
+        self._signaled: set[int] = set()
 
     def add(self, pid: int) -> None:
         """Includes an orphan."""
         if found := _processes().get(pid):
             self._known[pid] = found[1]
+
+    def reap(self) -> None:
+        """Collects those that have exited as children of this process."""
+        for pid in self._signaled:
+            with suppress(ChildProcessError):
+                os.waitpid(pid, os.WNOHANG)
 
     def any_known(self) -> bool:
         """Returns whether any are left, without a search if none was ever seen."""
@@ -53,6 +62,7 @@ class Descendants:
             for nested in filter(_is_guardian, tuple(pids)):
                 guarded = {nested, *Descendants(nested)._find()}
                 pids = [pid for pid in pids if pid not in guarded]
+        self._signaled.update(pids)
         reached = 0
         for pid in pids:
             with suppress(ProcessLookupError, PermissionError):
@@ -70,8 +80,9 @@ class Descendants:
         """Returns parents before their children: a script that outlived its child would run its next line."""
         table = _processes()
         children: dict[int, list[int]] = {}
-        for pid, (parent, _) in table.items():
-            children.setdefault(parent, []).append(pid)
+        for pid, (parent, start) in table.items():
+            if self._since_ticks is None or int(start) >= self._since_ticks:
+                children.setdefault(parent, []).append(pid)
         alive = [pid for pid, start in self._known.items() if pid in table and table[pid][1] == start]
         found = dict.fromkeys([*children.get(self._root, ()), *alive])
         pending = list(found)
@@ -98,12 +109,24 @@ def _processes() -> Table:
 def _from_proc() -> Table:
     table = {}
     for name in filter(str.isdigit, os.listdir("/proc")):
-        with suppress(OSError, IndexError), open(f"/proc/{name}/stat", "rb") as stat:
-            fields = stat.read().rpartition(b")")[2].split()
+        with suppress(OSError, IndexError):
+            fields = _stat(int(name))
             state, parent, threads, start = fields[0], fields[1], fields[17], fields[19]
             if state != b"Z" or int(threads) > 1:
                 table[int(name)] = int(parent), start
     return table
+
+
+def _stat(pid: int) -> list[bytes]:
+    with open(f"/proc/{pid}/stat", "rb") as stat:
+        return stat.read().rpartition(b")")[2].split()
+
+
+def start_ticks(pid: int) -> int | None:
+    """Returns the start time of a process, or None on a platform without /proc."""
+    with suppress(OSError, IndexError):
+        return int(_stat(pid)[19])
+    return None
 
 
 def _from_ps() -> Table:
@@ -119,12 +142,13 @@ def _from_ps() -> Table:
     }
 
 
-def _adopt_orphans() -> None:
+def adopt_orphans(*, is_enabled: bool) -> None:
+    """Sets whether this process becomes the parent of its orphaned descendants. Only Linux can do that."""
     if sys.platform == "linux":
         with suppress(ImportError, OSError):  # a Python without ctypes, or a static one
             import ctypes
 
-            ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
+            ctypes.CDLL(None).prctl(_PR_SET_CHILD_SUBREAPER, int(is_enabled), 0, 0, 0)
 
 
 def _report(reports: int, event: str, number: int = 0) -> None:
@@ -211,12 +235,13 @@ def main() -> None:
     deadlines, reports = map(int, sys.argv[1:3])
     os.set_inheritable(deadlines, False)
     os.set_inheritable(reports, False)
-    _adopt_orphans()
+    adopt_orphans(is_enabled=True)
     pid = _start(sys.argv[3:], reports)
     _relay_signals()
     if _guard(pid, deadlines, reports):
         Descendants(os.getpid()).kill()
         _reap(pid, reports)
+    _report(reports, "finished")
 
 
 if __name__ == "__main__":

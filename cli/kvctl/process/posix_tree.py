@@ -1,4 +1,7 @@
-"""A command and its descendants on Linux and macOS, below a `guardian`."""
+"""A command and its descendants on Linux and macOS, below a `guardian`.
+
+While the command runs, kvctl is next in line to adopt orphans, so it finds them if the guardian is killed.
+"""
 
 from __future__ import annotations
 
@@ -32,13 +35,16 @@ class PosixTree:
         self._program = command[0]
         self._command_pid = 0
         self._has_guardian = True
+        self._has_guardian_finished = False
         deadlines, self._deadlines = os.pipe()
         self._reports, reports = os.pipe()
         try:
             if deadline_s is not None:
                 self.set_deadline(deadline_s)
+            guardian.adopt_orphans(is_enabled=True)
             self._guardian = _start_guardian(command, environment, stdin, deadlines, reports)
         except OSError:
+            guardian.adopt_orphans(is_enabled=False)
             self._close_pipes()
             raise
         finally:
@@ -46,6 +52,7 @@ class PosixTree:
             os.close(reports)
         self.stdin = self._guardian.stdin
         self._descendants = guardian.Descendants(self._guardian.pid)
+        self._start_ticks = guardian.start_ticks(self._guardian.pid)
 
     def is_empty(self) -> bool:
         return not self._has_guardian and not self._descendants.any_known()
@@ -72,15 +79,25 @@ class PosixTree:
                 self.returncode = number
             case "expired":
                 self.is_expired = True
+            case "finished":
+                self._has_guardian_finished = True
 
     def _note_exit_of_guardian(self) -> None:
         self._has_guardian = False
         if not self._command_pid:
             raise OSError(f"the process that was to start {self._program} has exited")
-        if self.returncode is None:  # the guardian was killed, and the command must not run without it
+        if self.returncode is None or not self._has_guardian_finished:
+            self._kill_the_unguarded()
+
+    def _kill_the_unguarded(self) -> None:
+        self._guardian.wait()  # its pipe closes before its children get a new parent
+        if self._start_ticks is not None:
+            self._descendants = guardian.Descendants(os.getpid(), self._start_ticks)
+        if self.returncode is None:
             self._descendants.add(self._command_pid)
-            self._descendants.kill()
-            self.returncode = -signal.SIGKILL
+        self._descendants.kill()
+        self._descendants.reap()
+        self.returncode = -signal.SIGKILL
 
     def set_deadline(self, deadline_s: float) -> None:
         with suppress(BrokenPipeError):
@@ -99,9 +116,11 @@ class PosixTree:
             self.wait(None)
 
     def release(self) -> None:
+        guardian.adopt_orphans(is_enabled=False)
         self._guardian.kill()
 
     def close(self) -> None:
+        guardian.adopt_orphans(is_enabled=False)
         self._close_pipes()
         self._guardian.wait()
 
