@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
@@ -17,7 +17,7 @@ from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.parameters import FileType
 from kvctl.printing.output import warn
 from kvctl.process.files import STDIN, STDOUT, read_input
-from kvraft.process.output_files import own_descriptor
+from kvraft.process.output_files import names_directory, own_descriptor
 
 
 class _Input(FileType):
@@ -34,34 +34,51 @@ class _Input(FileType):
 
 
 class _Output(FileType):
-    def __init__(self, *, dash_is_a_file: bool = True) -> None:
-        super().__init__(dir_okay=False, path_type=Path)
-        self._dash_is_a_file = dash_is_a_file
+    def __init__(self) -> None:
+        super().__init__(dir_okay=False, readable=False, path_type=Path)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if value == "-" and self._dash_is_a_file:
+        if value and names_directory(str(value)):
+            self.fail(f"{value} names a directory; specify a file.", param, ctx)
+        if value == "-":
             warn("writing a file named '-'; specify /dev/stdout for stdout, or ./- for that file")
-        elif value == "-" or own_descriptor(Path(value)) == 1:
-            return STDOUT
-        elif (descriptor := own_descriptor(Path(value))) is not None and not _is_open(descriptor):
-            # Later, one of kvctl's own connections could have that number.
-            self.fail(f"{value} is not open.", param, ctx)
+        return self._path(value, param, ctx)
+
+    def _path(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if (descriptor := own_descriptor(Path(value))) is not None:
+            try:
+                if _is_stdout(descriptor):
+                    return STDOUT
+            except (OSError, OverflowError):  # later, one of kvctl's own connections could have that number
+                self.fail(f"{value} is not open.", param, ctx)
         return super().convert(value, param, ctx)
 
 
-def _is_open(descriptor: int) -> bool:
-    try:
-        os.fstat(descriptor)
-    except (OSError, OverflowError):
-        return False
-    return True
+def _is_stdout(descriptor: int) -> bool:
+    """Also recognizes a copy, as after `3>&1`. Raises OSError if the descriptor is not open."""
+    status = os.fstat(descriptor)
+    is_identified = bool(status.st_ino)  # a pipe of Windows is not
+    return descriptor == 1 or (is_identified and os.path.samestat(status, os.fstat(1)))
+
+
+class BackupOutput(NamedTuple):
+    """The destination of a backup, which is a directory if the cluster is sharded."""
+
+    path: Path
+    names_directory: bool
+
+
+class _BackupOutput(_Output):
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = STDOUT if value == "-" else self._path(value, param, ctx)
+        return BackupOutput(path, names_directory(str(value)))
 
 
 INPUT = _Input()
 INPUT_OR_DIRECTORY = _Input(dir_okay=True)
 UPLOAD = _Input(dash_can_be_a_file=False)
 OUTPUT = _Output()
-BACKUP_OUTPUT = _Output(dash_is_a_file=False)
+BACKUP_OUTPUT = _BackupOutput()
 
 value_file_option = click.option(
     "--file", "file", type=INPUT, metavar="FILE", help="Read the raw value from this file (- for stdin)."

@@ -12,6 +12,7 @@ Modules:
     mounts            the file system that a directory is on
     directories       absolute paths, and durable creation of directories and their entries
     output_files      files and streams that a user names as a destination
+    seeking           whether a file can be read again
     children          modules that run in a child process
     shortages         a lack of memory or threads
     tasks             concurrent calls that end together

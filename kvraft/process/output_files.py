@@ -17,6 +17,11 @@ _DESCRIPTOR = re.compile(r"/(?:dev|proc/(?P<pid>\d+)(?:/task/\d+)?)/fd/(?P<numbe
 _LINKS_MAX = 40
 
 
+def names_directory(name: str) -> bool:
+    """Returns whether a name can only be a directory's, as with a final slash, which `Path` would drop."""
+    return os.path.basename(name) in ("", os.curdir, os.pardir)
+
+
 def own_descriptor(path: Path) -> int | None:
     """Returns the descriptor of this process that a path such as /dev/stdout or /dev/fd/3 names."""
     found = _descriptor(path)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import io
 import os
 import sys
 from pathlib import Path
@@ -12,11 +13,12 @@ import pytest
 
 from kvctl.arguments.command_lines import split_exec
 from kvctl.process.files import STDOUT, open_output
-from kvraft.client.media.local import output_to
+from kvraft.client.media.local import content_of, output_to
 from tests.cli.conftest import Run
 from tests.cli.served import Served
 from tests.cli.test_std_streams import shell
 from tests.fakes.kv_server import FakeNode, FakeServer
+from tests.unit.backup.test_file import parts, written
 
 VALUE = b"\xff\r\n\x00"
 
@@ -68,6 +70,31 @@ def test_a_descriptor_that_the_shell_has_not_opened_is_refused(server: FakeServe
     assert (result.returncode, "/dev/fd/4 is not open" in result.stderr) == (2, True)
 
 
+@pytest.mark.parametrize("name", ["new/", "new/.", "old/"])
+@pytest.mark.parametrize("command", ["get k --to-file", "export -f", "diagnose", "backup create"])
+def test_a_name_of_a_directory_is_not_taken_for_a_file(served: Served, command: str, name: str) -> None:
+    served.run("put", "k", "v")
+    Path("old").write_text("mine")
+    result = served.run(*command.split(), name)
+    assert (result.exit_code, "names a directory" in result.stderr) == (2, True)
+    assert (os.listdir(), Path("old").read_text()) == (["old"], "mine")
+
+
+def test_the_library_takes_no_name_of_a_directory_for_a_file() -> None:
+    async def download() -> None:
+        async with output_to("new/") as out:
+            out.write(VALUE)
+
+    with pytest.raises(IsADirectoryError):
+        asyncio.run(download())
+    assert os.listdir() == []
+
+
+def test_a_copy_of_stdout_carries_only_the_data(server: FakeServer) -> None:
+    shell(server, "$K diagnose /dev/fd/3 > bundle 3>&1")
+    assert gzip.decompress(Path("bundle").read_bytes())
+
+
 def test_a_neighboring_file_is_left_alone(run: Run, node: FakeNode) -> None:
     node.put(b"k", VALUE)
     Path("out.part").write_text("mine")
@@ -103,6 +130,38 @@ def test_an_audit_export_is_verified_from_stdin(served: Served) -> None:
 @pytest.mark.parametrize("options", ["--to-file out", "--metadata", "-o json"])
 def test_raw_excludes_other_forms_of_output(run: Run, options: str) -> None:
     assert run("get", "k", "--raw", *options.split()).exit_code == 2
+
+
+class WindowsPipe(io.FileIO):
+    """On Windows itself, unlike under Wine, a seek in a pipe succeeds and does nothing."""
+
+    def __init__(self, data: bytes) -> None:
+        reader, writer = os.pipe()
+        os.write(writer, data)
+        os.close(writer)
+        super().__init__(reader)
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, *_: int) -> int:
+        return 0
+
+    tell = seek
+
+
+def test_on_windows_an_upload_from_a_pipe_is_whole() -> None:
+    async def uploaded(pipe: WindowsPipe) -> tuple[int, list[bytes]]:
+        async with content_of(pipe) as content:
+            return content.size_bytes, [each async for each in content.chunks(100)]
+
+    with WindowsPipe(VALUE) as pipe:
+        assert asyncio.run(uploaded(pipe)) == (len(VALUE), [VALUE])
+
+
+def test_on_windows_a_backup_is_shown_from_a_pipe(run: Run) -> None:
+    with WindowsPipe(written(parts())) as pipe:
+        assert run("backup", "show", "-", stdin=pipe).exit_code == 0
 
 
 def test_on_windows_the_backslashes_of_exec_are_kept(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import IO, TYPE_CHECKING, Any
 
 import click
 
@@ -15,7 +16,7 @@ from kvctl.cluster.connection import checked, connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, refuse, unavailable_error
 from kvctl.groups import CommandGroup
-from kvctl.input_output import BACKUP_OUTPUT, INPUT_OR_DIRECTORY
+from kvctl.input_output import BACKUP_OUTPUT, INPUT_OR_DIRECTORY, BackupOutput
 from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.printing.progress import bar, position_in, size_of
 from kvctl.process import signals
@@ -25,11 +26,12 @@ from kvctl.sharding.cells import known_map
 from kvctl.sharding.shard_plan import ids_text
 from kvraft.api.units import size_text
 from kvraft.process.output_files import is_stream
+from kvraft.process.seeking import can_seek
 
 if TYPE_CHECKING:
     from kvctl.cluster.restore_points import RestorePoint
     from kvraft.backup.parts import Backup
-    from kvraft.client import Cell, SyncClient
+    from kvraft.client import BackupChunk, Cell, SyncClient
 
 _KEY = click.option(
     "--encryption-key",
@@ -79,14 +81,16 @@ def backup() -> None:
     help="If a cell is unavailable, back up the others and exit with code 10.",
 )
 @pass_settings
-def create(settings: Settings, *, file: Path, encryption_key: Path | None, allow_partial: bool) -> None:
+def create(
+    settings: Settings, *, file: BackupOutput, encryption_key: Path | None, allow_partial: bool
+) -> None:
     """Write a backup of the whole cluster state to FILE.
 
     The backup is a snapshot at one revision and includes every previously acknowledged write. The cluster
     stays available; to avoid load on the leader, give a follower in --endpoints.
 
     FILE appears only when complete, is readable only by its owner, and is verified after writing. Use - for
-    stdout.
+    stdout. A backup to stdout, a pipe or /dev/fd/N is verified while it is written.
 
     On a sharded cluster, FILE is a new directory with one file for each cell. The files are consistent with
     each other. Every cell must be reachable, and no shard may be moving. With --allow-partial, the backup
@@ -101,13 +105,17 @@ def create(settings: Settings, *, file: Path, encryption_key: Path | None, allow
     key = _read(encryption_key)
     with connect(settings) as client:
         if not known_map(client).is_sharded:
-            _create_file(settings, client, file, key)
+            if file.names_directory:
+                raise click.UsageError(
+                    f"{file.path}/ names a directory, but the backup of an unsharded cluster is a file"
+                )
+            _create_file(settings, client, file.path, key)
             return
         available, missing = availability(client) if allow_partial else ([], [])
     if missing and not available:
         raise unavailable_error("no cell is available")
     try:
-        _create_directory(settings, file, key, available if missing else (), missing)
+        _create_directory(settings, file.path, key, available if missing else (), missing)
     except Failure as failure:
         if failure.exit_code is ExitCode.UNAVAILABLE and not allow_partial:
             warn("to back up the other cells while one is down, add --allow-partial")
@@ -137,10 +145,8 @@ def _create_directory(
 
 
 def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
-    if is_stream(file):  # it cannot be read again to verify it
-        with open_output(file) as out, checked():
-            for chunk in client.cluster.backup(key=key):
-                out.write(chunk.data)
+    if is_stream(file):
+        _create_stream(settings, client, file, key)
         return
 
     with (
@@ -154,6 +160,35 @@ def _create_file(settings: Settings, client: SyncClient, file: Path, key: bytes 
     with _explaining(file):
         saved = _verified(file, key)
     _show_file(settings, saved)
+
+
+def _create_stream(settings: Settings, client: SyncClient, file: Path, key: bytes | None) -> None:
+    """A stream cannot be read again, so this verifies the bytes on their way."""
+    from kvraft.backup.parts import verify
+
+    with open_output(file) as out, _explaining(file), checked():
+        saved = verify(io.BufferedReader(_Tee(iter(client.cluster.backup(key=key)), out)), key)
+    if file != STDOUT:
+        _show_file(settings, saved)
+
+
+class _Tee(io.RawIOBase):
+    """Reads the chunks of a backup as a file, and copies them to `out`."""
+
+    def __init__(self, chunks: Iterator[BackupChunk], out: IO[bytes]) -> None:
+        super().__init__()
+        self._chunks = chunks
+        self._out = out
+        self._current = io.BytesIO()
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        while not (size := self._current.readinto(buffer)) and (chunk := next(self._chunks, None)):
+            self._out.write(chunk.data)
+            self._current = io.BytesIO(chunk.data)
+        return size
 
 
 @backup.command("list", cls=Command)
@@ -289,7 +324,7 @@ def show_(settings: Settings, *, file: Path, encryption_key: Path | None) -> Non
 
     def described(each: Path) -> Backup:
         with open_input(each) as opened:
-            return describe(opened, key) if opened.seekable() else verify(opened, key)
+            return describe(opened, key) if can_seek(opened) else verify(opened, key)
 
     _examine(settings, file, described)
 

@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import IO
 
+from kvraft.process.seeking import can_seek
+
 POLL_S = 0.1
 
 Tell = Callable[[float, str], None]
@@ -63,9 +65,9 @@ async def polled_bar(
 
 def size_of(file: IO[bytes]) -> int | None:
     """Returns how many bytes a file has; `None` for a pipe or a terminal."""
-    return os.fstat(file.fileno()).st_size if file.seekable() else None
+    return os.fstat(file.fileno()).st_size if can_seek(file) else None
 
 
 def position_in(file: IO[bytes]) -> int:
     """Returns how many bytes of a file were read; 0 for a pipe or a terminal, and when it is closed."""
-    return 0 if file.closed or not file.seekable() else file.tell()
+    return 0 if file.closed or not can_seek(file) else file.tell()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
 import io
 import tempfile
@@ -13,6 +14,7 @@ from pathlib import Path
 from typing import IO, Protocol, cast, runtime_checkable
 
 from kvraft.process import output_files
+from kvraft.process.seeking import can_seek
 
 _BLOCK_BYTES = 1 << 20
 
@@ -63,14 +65,14 @@ async def content_of(source: bytes | str | Path | Readable) -> AsyncIterator[Con
             source = io.BytesIO(source)
         elif isinstance(source, str | Path):
             source = stack.enter_context(await asyncio.to_thread(Path(source).open, "rb"))
-        can_seek = getattr(source, "seekable", lambda: False)()
-        file = cast(IO[bytes], source) if can_seek else stack.enter_context(tempfile.TemporaryFile())
+        is_seekable = can_seek(source)
+        file = cast(IO[bytes], source) if is_seekable else stack.enter_context(tempfile.TemporaryFile())
         start, digest = file.tell(), hashlib.sha256()
 
         def take(readable: Readable) -> bool:
             block = readable.read(_BLOCK_BYTES)
             digest.update(block)
-            if not can_seek:
+            if not is_seekable:
                 file.write(block)
             return bool(block)
 
@@ -88,6 +90,8 @@ async def output_to(destination: str | Path | Writable) -> AsyncIterator[Writabl
     if not isinstance(destination, str | Path):
         yield destination
         return
+    if output_files.names_directory(str(destination)):
+        raise IsADirectoryError(errno.EISDIR, "the destination must name a file", str(destination))
     path = Path(destination)
     if await asyncio.to_thread(output_files.is_stream, path):
         with await asyncio.to_thread(output_files.open_stream, path) as stream:
