@@ -27,6 +27,7 @@ from kvraft.client.errors import (
     InternalError,
     KvraftError,
     OutcomeUnknown,
+    PermissionDenied,
     RefusedError,
     Unavailable,
 )
@@ -438,9 +439,10 @@ class Reception:
         self.detached()
 
     def _refused(self, refused: Event.CommandRefused) -> None:
-        """Ends receiving: the node knows other rules than this library, and what it refused would never be
-        confirmed."""
-        self._failure = InternalError(
+        """Ends receiving: what the node has refused would never be confirmed. Unless the caller lacks a
+        permission, the node knows other rules than this library."""
+        kind = PermissionDenied if refused.reason == "FORBIDDEN" else InternalError
+        self._failure = kind(
             f"The node refused a command: {refused.message} [{refused.reason}]. It was not applied.",
             reason=refused.reason,
             applied="no",
