@@ -31,6 +31,17 @@ CLIENT = ROOT / "clients" / "python" / "pyproject.toml"
 RANDOM_LIBRARY = "LIBRARY bcryptprimitives.dll\nEXPORTS\nProcessPrng = advapi32.SystemFunction036\n"
 """Debian 12's Wine 8 lacks this part of Windows 10, from which gRPC's TLS and cryptography get random bytes.
 The definition forwards its one function to an older equivalent."""
+ASYNCIO_PATCH = """
+
+def _write_to_self_in_turn(self, write=BaseProactorEventLoop._write_to_self, lock=threading.RLock()):
+    with lock:
+        write(self)
+
+
+BaseProactorEventLoop._write_to_self = _write_to_self_in_turn
+"""
+"""Wine 8 fails a send with WSAEWOULDBLOCK while another thread is sending on the same socket. asyncio takes
+that for a full socket, which needs no further wake-up, so its loop could sleep with a callback pending."""
 WINE = {"WINEDEBUG": "-all", "WINEDLLOVERRIDES": "mscoree=;mshtml=;winedbg.exe="}
 """Without the overrides, Wine offers to download .NET and a browser engine, and to debug a crash."""
 
@@ -57,6 +68,10 @@ def install() -> None:
     PYTHON.with_name("random.def").write_text(RANDOM_LIBRARY)
     link = ["ld", "-m", "i386pep", "--shared", "--entry=0", "--output=bcryptprimitives.dll", "random.def"]
     subprocess.run(link, cwd=PYTHON.parent, check=True)
+    proactor = PYTHON.parent / "Lib" / "asyncio" / "proactor_events.py"
+    source = proactor.read_text().removesuffix(ASYNCIO_PATCH)
+    proactor.unlink()  # it is a hard link into micromamba's cache
+    proactor.write_text(source + ASYNCIO_PATCH)
 
 
 def variables_of(cluster: Cluster) -> dict[str, str]:
