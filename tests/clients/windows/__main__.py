@@ -120,6 +120,10 @@ def main(steps: list[str], arguments: list[str]) -> int:
     install()
     for name in [name for name in os.environ if name.startswith("KVRAFT_") or name == "PYTHONUTF8"]:
         del os.environ[name]  # a user of Windows has a legacy code page
+    # Without cached bytecode, each kvctl process would compile all its modules.
+    os.environ.update(
+        PYTHONDONTWRITEBYTECODE="", PYTHONPYCACHEPREFIX=windows_path(PYTHON.parents[1] / "cache")
+    )
     with tempfile.TemporaryDirectory(prefix="kvraft-windows-") as directory:
         os.environ.update(WINE, WINEPREFIX=f"{directory}/wine", GRPC_VERBOSITY="ERROR", TZ="UTC")
         try:

@@ -9,6 +9,7 @@ from types import ModuleType
 
 import pytest
 
+PATIENCE_S = 120
 _SHELL = "it uses a POSIX shell, signals or a pseudo-terminal"
 _SERVERS = "it imports the commands of the servers"
 SKIPPED_FILES = {
@@ -58,6 +59,12 @@ time.tzset = lambda: None  # the transcripts select UTC, with which Wine has bee
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--rewrite-scripts", action="store_true")
+
+
+def pytest_configure() -> None:
+    from tests.cli import served
+
+    served.PATIENCE_S = PATIENCE_S  # under Wine, a busy machine takes half a minute to start kvctl
 
 
 def pytest_report_header() -> list[str]:
