@@ -373,9 +373,9 @@ soak: install ## Check that a node's memory stays flat under load, cancellations
 MINUTES ?= 60
 
 .PHONY: nightly
-nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60)
+nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60; PART=simulated or real)
 	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || [ "$$(uname -sm)" != "Linux x86_64" ] # optional without a wheel
-	@$(BIN)/python -m tests.nightly $(MINUTES)
+	@$(BIN)/python -m tests.nightly $(MINUTES) $(PART)
 
 .PHONY: chart
 chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)

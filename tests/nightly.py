@@ -1,10 +1,11 @@
-"""python -m tests.nightly [MINUTES]    runs the long tests, and the randomized ones with fresh seeds
+"""python -m tests.nightly [MINUTES [simulated | real]]    runs the long tests, and the randomized ones with fresh seeds
 
 MINUTES (default: 60) scales the steps that run for a given time. Simulated clusters and the memory soak each
 take half of it, the property tests a quarter, gateway abuse a sixth, and each fuzzer a twelfth. The other
 steps run once, however long they take. Below the default, the simulators and the long tests get fewer seeds,
 and only the main suite is repeated without a compiler.
 The simulators run beside the other steps, which mostly wait, and print their output when they end.
+The second argument selects only the simulators, or only the other steps.
 A failure does not stop the run; the final table has the command that reproduces it. That command is also
 saved in `failures/`, with the output of a simulator.
 A step that cannot run on this machine exits with code 77, and is reported as skipped.
@@ -36,6 +37,7 @@ SEEDS_MIN, SEEDS_MAX = 50, 500
 SOAK_MINUTES_MIN = 5
 """A node's caches grow for the first minute, which must lie in the soak's warm-up."""
 WITHOUT_COMPILER = "env KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1"
+PARTS = ("simulated", "real")
 SKIPPED = 77
 """The exit code of a step that checked nothing, as in Automake."""
 
@@ -141,16 +143,18 @@ def run(step: Step, seeds: int = SEEDS_MAX) -> Outcome:
 
 def main(arguments: Sequence[str]) -> int:
     """Runs every step, and returns 0 if none failed."""
-    if len(arguments) > 1 or not all(each.isdecimal() for each in arguments):
+    parts = arguments[1:] or PARTS
+    if not all(each.isdecimal() for each in arguments[:1]) or not {*parts} <= {*PARTS}:
         print(__doc__, file=sys.stderr)
         return 2
     minutes = int(arguments[0]) if arguments else MINUTES
     seeds = seed_count(minutes)
+    chosen = [each for each in steps(minutes) if ("simulated" if each.is_simulated else "real") in parts]
     # A daemon thread, so that Ctrl-C does not wait for the remaining simulators.
     with ThreadPool(1) as beside:
-        simulated = [each for each in steps(minutes) if each.is_simulated]
+        simulated = [each for each in chosen if each.is_simulated]
         pending = beside.map_async(partial(run, seeds=seeds), simulated)
-        outcomes = [run(each, seeds) for each in steps(minutes) if not each.is_simulated] + pending.get()
+        outcomes = [run(each, seeds) for each in chosen if not each.is_simulated] + pending.get()
     table = Table("step", "result", "rounds", "minutes", "failed command")
     table.columns[-1].overflow = "fold"
     for each in outcomes:

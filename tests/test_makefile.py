@@ -166,6 +166,21 @@ def test_a_gate_runs_and_reports_every_step(script: str, failing: str) -> None:
     assert gate(script, failing=failing) == (bool(failing), results)
 
 
+@pytest.mark.parametrize(
+    ("part", "targets"),
+    [("main", "test"), ("acceptance", "extensions test-acceptance"), ("checks", "extensions check sim")],
+)
+def test_the_landing_gate_runs_a_named_part(part: str, targets: str) -> None:
+    assert gate(".ci/run", part) == (0, dict.fromkeys(targets.split(), "passed"))
+
+
+@pytest.mark.parametrize(("workflow", "script"), [("landing", ".ci/run"), ("release", ".ci/release")])
+def test_a_workflow_has_a_job_for_every_part_of_its_gate(workflow: str, script: str) -> None:
+    usage = subprocess.run(["bash", ROOT / script, "--help"], capture_output=True, text=True, check=False)
+    matrix = (ROOT / f".github/workflows/{workflow}.yml").read_text().split(" part:")[1].split("runs-on")[0]
+    assert re.findall(r"\w+", matrix) == usage.stderr.rpartition(":")[2].split()
+
+
 def test_the_release_gate_runs_a_named_step() -> None:
     assert gate(".ci/release", "oldest") == (0, {"extensions": "passed", "test-oldest": "passed"})
 

@@ -29,3 +29,11 @@ def test_a_failed_step_fails_the_run_and_the_others_still_run(
     (report,) = tmp_path.glob("failures/*/report.txt")
     assert report.parent.name in output
     assert steps[0].command in report.read_text()
+
+
+@pytest.mark.parametrize(("part", "code"), [("simulated", 0), ("real", 1), ("other", 2)])
+def test_a_part_runs_alone(monkeypatch: pytest.MonkeyPatch, tmp_path, part: str, code: int) -> None:
+    steps = [Step("passes", "python -c pass", is_simulated=True), Step("fails", "python -c 1/0")]
+    monkeypatch.setattr(nightly, "steps", lambda _: steps)
+    monkeypatch.setattr(nightly.failure_reports, "save", lambda *_: tmp_path)
+    assert nightly.main(["1", part]) == code

@@ -10,6 +10,10 @@ permissions:
 
 jobs:
   landing:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [main, acceptance, checks]
     runs-on: ubuntu-latest
     timeout-minutes: 90
     # .ci/tools installs Debian's packages as root. Some tests mount a file system or trace a process.
@@ -21,15 +25,11 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the releases
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - run: git config --system --add safe.directory '*'
-      - run: .ci/run
+      - uses: ./.github/actions/setup
+      - run: .ci/run ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: always() # a stall is also reported by a run that passes
         with:
-          name: failures-${{ github.run_attempt }}
+          name: failures-${{ matrix.part }}-${{ github.run_attempt }}
           path: failures/
           if-no-files-found: ignore

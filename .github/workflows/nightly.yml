@@ -10,6 +10,10 @@ permissions:
 
 jobs:
   nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [simulated, real]
     runs-on: ubuntu-latest
     timeout-minutes: 360
     # .ci/tools installs Debian's packages as root. Some tests mount a file system or trace a process.
@@ -21,16 +25,12 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the releases
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - run: git config --system --add safe.directory '*'
+      - uses: ./.github/actions/setup
       - run: .ci/tools --release
-      - run: make nightly MINUTES=10
+      - run: make nightly MINUTES=10 PART=${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: always() # a stall is also reported by a run that passes
         with:
-          name: failures-${{ github.run_attempt }}
+          name: failures-${{ matrix.part }}-${{ github.run_attempt }}
           path: failures/
           if-no-files-found: ignore

@@ -10,6 +10,25 @@ permissions:
 
 jobs:
   release:
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - tests
+          - demo
+          - fallback
+          - newest
+          - oldest
+          - client
+          - windows
+          - budgets
+          - expo
+          - faults
+          - simulated
+          - mutants
+          - year
+          - kubernetes
+          - systemd
     runs-on: ubuntu-latest
     timeout-minutes: 360
     # .ci/tools installs Debian's packages as root. The drills create network namespaces, loop devices and containers, and boot systemd.
@@ -23,17 +42,13 @@ jobs:
         with:
           fetch-depth: 0 # the compatibility tests run the releases
           persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
-      - run: git config --system --add safe.directory '*'
+      - uses: ./.github/actions/setup
       - name: Load the kernel modules that the drills need
         run: apt-get update -qq && apt-get install -qq kmod && modprobe --all br_netfilter fuse loop
-      - run: .ci/release
+      - run: .ci/release ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
         if: always() # a stall is also reported by a run that passes
         with:
-          name: failures-${{ github.run_attempt }}
+          name: failures-${{ matrix.part }}-${{ github.run_attempt }}
           path: failures/
           if-no-files-found: ignore
