@@ -1,4 +1,6 @@
-"""python -m tests.nightly [MINUTES [simulated | real]]    runs the long tests, and the randomized ones with fresh seeds
+"""Runs the long tests, and the randomized ones with fresh seeds.
+
+    python -m tests.nightly [MINUTES [simulated | real]]
 
 MINUTES (default: 60) scales the steps that run for a given time. Simulated clusters and the memory soak each
 take half of it, the property tests a quarter, gateway abuse a sixth, and each fuzzer a twelfth. The other
