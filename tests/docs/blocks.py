@@ -16,6 +16,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
+MANUAL = ROOT / "docs"
+"""The manual whose steps the tests follow. When a release's tests are rerun, it is that release's."""
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 PROSE = frozenset({"text", "proto", "mermaid", "diff", "yaml"})
 """Languages of blocks that show something and are not code to be run."""
@@ -47,6 +49,11 @@ def blocks_of(page: Path) -> list[Block]:
     """Returns the blocks of a page in their order. Raises ValueError for a comment that is not understood."""
     text = page.read_text()
     return [_block(page, text, match) for match in _FENCE.finditer(text)]
+
+
+def blocks_in_manual(page: str) -> list[Block]:
+    """Returns the blocks of a page of `MANUAL`, such as "operating/recovery.md"."""
+    return blocks_of(MANUAL / page)
 
 
 def _block(page: Path, text: str, match: re.Match[str]) -> Block:

@@ -18,7 +18,7 @@ from pathlib import Path
 from kvraft.local.child_nodes import loopback_members
 from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, until
-from tests.docs.blocks import ROOT, blocks_of
+from tests.docs.blocks import blocks_in_manual
 from tests.docs.running import commands_of, looks_like, without_ssh
 from tests.launcher import relay
 
@@ -29,10 +29,7 @@ def _environment() -> dict[str, str]:
 
 def documented(page: str, marker: str) -> str:
     """Returns the first code block of a page that contains `marker`."""
-    # The tests of 0.8.0, which are rerun, look for the restore on the page that had it then.
-    pages = (page, "restoring.md") if page == "recovery.md" else (page,)
-    blocks = (block for each in pages for block in blocks_of(ROOT / "docs" / "operating" / each))
-    return next(block.code for block in blocks if marker in block.code)
+    return next(block.code for block in blocks_in_manual(f"operating/{page}") if marker in block.code)
 
 
 class Machines:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from kvraft.process import exit_codes
 from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, Cluster
-from tests.docs.blocks import ROOT, blocks_of
+from tests.docs.blocks import blocks_in_manual
 from tests.docs.running import commands_of, looks_like, without_ssh
 from tests.launcher import relay
 
@@ -19,7 +19,7 @@ async def follow(
 ) -> None:
     """Types the commands of the block that has `runbook` in it, and compares what they print. `shown` says
     what stands for the names and addresses of the page."""
-    pages = blocks_of(ROOT / "docs" / "operating" / "recovery.md")
+    pages = blocks_in_manual("operating/recovery.md")
     (code,) = (block.code for block in pages if block.language == "console" and runbook in block.code)
     for name, meant in {"/var/lib/kvraft": str(cluster.data_directory(node_id)), **shown}.items():
         code = code.replace(name, meant)

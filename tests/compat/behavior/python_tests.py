@@ -51,7 +51,8 @@ import importlib
 globals().update({{n: v for n, v in vars(importlib.import_module("{}")).items() if not n.startswith("__")}})
 """
 ROOT_CONFTEST = """
-import pathlib, tests.suites
+import pathlib, tests.docs.blocks, tests.suites
+tests.docs.blocks.MANUAL = pathlib.Path(__file__).parents[1] / "docs"
 tests.suites.TESTS = pathlib.Path(__file__).parent  # a test's environment depends on its suite
 """
 

@@ -220,3 +220,17 @@ def test_a_server_test_that_was_adjusted_to_a_break_runs_again(tmp_path: Path) -
         write(tmp_path / root / "tests/cluster/faults/test_recovery.py", text)
     found = python_tests.differences(tmp_path / "release", "servers", today=tmp_path / "today")
     assert list(found) == ["cluster.faults.test_recovery.test_exit_code"]
+
+
+FOLLOWER = """
+from tests.cluster.support.machines import documented
+
+def test_steps():
+    assert documented("recovery.md", "kvctl") == "$ kvctl released\\n"
+"""
+
+
+def test_a_released_test_follows_the_released_manual(tmp_path: Path) -> None:
+    write(tmp_path / "release/docs/operating/recovery.md", "```console\n$ kvctl released\n```\n")
+    write(tmp_path / "release/tests/cluster/test_runbooks.py", FOLLOWER)
+    assert python_tests.differences(tmp_path / "release", "servers", today=tmp_path / "today") == {}
