@@ -111,8 +111,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "history_age_ms_max": "Maximum age of the watch history, in milliseconds.",
     },
     "Backups": {
-        "backup_directory": "Enable scheduled backups to this directory. Use a directory shared by all "
-        "nodes, or set it on one node only.",
+        "backup_directory": "Enable scheduled backups to this directory. Set it on every node, "
+        "preferably to storage that they share.",
         "strict_backup_location": "Refuse a directory for backups or the log archive that was emptied or "
         "replaced, until you adopt it. A volume that is not mounted is always refused.",
         "backup_volume": "Name of the volume that holds the backups and the log archive. After it changes, "
