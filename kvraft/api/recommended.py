@@ -226,6 +226,15 @@ SETTINGS = (
     ),
     Setting(
         component="gateway",
+        key="strict_settings",
+        value=True,
+        release="0.9",
+        reason="Without it, an invalid origin is ignored, and a policy that lists `Pipeline` without its "
+        "methods allows all of them.",
+        remedy="Set `strict_settings = true`, and run `kvraft gateway --check`.",
+    ),
+    Setting(
+        component="gateway",
         key="hook_confirm_outage",
         value=True,
         release="0.9",

@@ -24,14 +24,16 @@ if TYPE_CHECKING:
     from kvraft.gateway.settings import GatewaySettings
 
 
-def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
-    """Returns the origins as browsers send them. An invalid one is logged but does not stop the gateway,
-    because earlier releases started with it."""
+def allowed_origins(texts: Sequence[str], *, is_strict: bool = False) -> tuple[str, ...]:
+    """Returns the origins as browsers send them. An invalid one raises ValueError if `is_strict`, and is
+    otherwise logged, because earlier releases started with it."""
     allowed = []
     for text in origins.split(texts):
         try:
             allowed.append(origins.normalize(text))
         except ValueError as error:
+            if is_strict:
+                raise ValueError(f"--allow-origin: {error}") from None
             structlog.get_logger(__name__).error("--allow-origin is ignored", problem=str(error))
     return tuple(allowed)
 
@@ -102,6 +104,11 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "--queue-by-timeout/--no-queue-by-timeout",
     help="Let a request with a timeout wait for admission for half of it, instead of at most 2 s. "
     "Default: false.",
+)
+@click.option(
+    "--strict-settings/--no-strict-settings",
+    help="Refuse an invalid --allow-origin, and a policy that lists Pipeline without any of its methods, "
+    "instead of logging them. Default: false.",
 )
 @click.option(
     "--policy-file",
@@ -198,8 +205,9 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
     given = _given(flags)
     settings = GatewaySettings(**flags | given)
     begin(settings)
-    settings = replace(settings, origins=allowed_origins(settings.origins))
     try:
+        allowed = allowed_origins(settings.origins, is_strict=settings.strict_settings)
+        settings = replace(settings, origins=allowed)
         WatchedFiles(settings.server_tls)  # the parent checks everything, so that an error is printed once
         app = application(settings)
         if check:

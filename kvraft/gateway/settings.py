@@ -30,6 +30,8 @@ class GatewaySettings(WebSettings):
     """Whether every hello gets `stay_removed`, and a refreshed token never counts as a new login."""
     queue_by_timeout: bool = False
     """Whether a request waits for admission for half of its timeout, even if that is over 2 s."""
+    strict_settings: bool = False
+    """Whether an invalid origin, or a policy that does not apply inside a Pipeline, is an error."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]
@@ -45,7 +47,8 @@ class GatewaySettings(WebSettings):
 
     def read_policy(self) -> Policy:
         """Raises ValueError."""
-        return read_policy(self.policy_file, recommended.values("gateway", self.defaults))
+        defaults = recommended.values("gateway", self.defaults)
+        return read_policy(self.policy_file, defaults, is_strict=self.strict_settings)
 
     @property
     def has_hook(self) -> bool:

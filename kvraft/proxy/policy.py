@@ -114,7 +114,9 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
     return ResourceExhausted(what, reason=reason.name, retry_after_s=reason.retry_after_ms / 1_000)
 
 
-def read_policy(path: Path | None, defaults: Mapping[str, Any] | None = None) -> Policy:
+def read_policy(
+    path: Path | None, defaults: Mapping[str, Any] | None = None, *, is_strict: bool = False
+) -> Policy:
     """Reads a policy file, if there is one, and takes the omitted settings from `defaults`. Raises
     ValueError, which names what is wrong."""
     try:
@@ -143,6 +145,10 @@ def read_policy(path: Path | None, defaults: Mapping[str, Any] | None = None) ->
         if type(value) is not int or value < (0 if may_be_off else 1):
             raise ValueError(f"{path}: {name} must be a positive integer{' or 0' * may_be_off}")
     policy = Policy(methods=None if methods is None else tuple(methods), **found)
+    if is_strict and policy.methods is not None and not policy.filters_pipeline:
+        raise ValueError(
+            f"{path}: methods lists Pipeline but none of the methods it carries; list those that clients need"
+        )
     _warn_about_pipeline(policy)
     return policy
 

@@ -65,7 +65,7 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
         (
             "gateway",
             ("require_auth", "require_leader", "streams_max", "keep_removed_out"),
-            ("queue_by_timeout",),
+            ("queue_by_timeout", "strict_settings"),
         ),
         ("push", PUSH_KEYS, ()),
     ],
@@ -200,6 +200,7 @@ def test_a_hook_counts_as_require_auth(run, tmp_path):
         "require_leader",
         "keep_removed_out",
         "queue_by_timeout",
+        "strict_settings",
     }
 
 
@@ -207,9 +208,23 @@ def test_a_hook_counts_as_require_auth(run, tmp_path):
 def test_a_hook_that_fails_open_should_confirm_an_outage(run, gateway, tmp_path, mode):
     (tmp_path / "secret").write_text("whsec_" + "A" * 44)
     flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret", mode]
-    assert named(run("gateway", DEFAULTS, *flags)) == {"queue_by_timeout", "hook_confirm_outage"}
+    assert "hook_confirm_outage" in named(run("gateway", DEFAULTS, *flags))
     assert not gateway(DEFAULTS, *flags).hook_confirm_outage
     assert gateway('defaults = "0.9"', *flags).hook_confirm_outage
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ('allow_origin = ["app.example.org"]', "--allow-origin"),
+        ('policy_file = "policy.toml"', "none of the methods"),
+    ],
+)
+def test_a_strict_gateway_refuses_a_setting_that_it_would_ignore(run, tmp_path, text, problem):
+    (tmp_path / "policy.toml").write_text('methods = ["Pipeline"]')
+    assert run("gateway", DEFAULTS + text).exit_code == 0
+    result = run("gateway", text, "--defaults=0.9")
+    assert (result.exit_code, result.stdout, problem in result.stderr) == (2, "", True), result.stderr
 
 
 @pytest.mark.parametrize(
