@@ -21,7 +21,15 @@ from kvraft.api.reasons import Reason
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import Action, action_of, parts_of
 from kvraft.gateway.hook.refused_sends import Refusals
-from kvraft.gateway.hook.webhook import Decision, NoDecision, TimedOut, Unavailable, Webhook, identity_of
+from kvraft.gateway.hook.webhook import (
+    Decision,
+    NoDecision,
+    Throttled,
+    TimedOut,
+    Unavailable,
+    Webhook,
+    identity_of,
+)
 from kvraft.gateway.identity import WHO_AM_I
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
@@ -217,7 +225,8 @@ class Authorizer:
             self._next_probe = asyncio.get_running_loop().create_future()
         self._start_probing()
         error = await asyncio.shield(self._next_probe)
-        return error is not None and self._fails_open(error)
+        # A user can cause probes, and so exhaust any rate limit that the back end has for them.
+        return error is not None and not isinstance(error, Throttled) and self._fails_open(error)
 
     def _start_probing(self) -> None:
         if self._prober is None:

@@ -49,6 +49,10 @@ class Unavailable(NoDecision):
     """The back end did not respond, or responded with 5xx or 429."""
 
 
+class Throttled(Unavailable):
+    """The back end responded with 429."""
+
+
 class TimedOut(Unavailable):
     """The back end did not respond in time."""
 
@@ -135,8 +139,8 @@ class Webhook:
         request = client.post(self._url).headers(headers).body_bytes(body)
         async with request.streamed_read_buffer_limit(_RESPONSE_BYTES_MAX).build_streamed() as response:
             if not 200 <= response.status < 300:
-                is_unavailable = response.status >= 500 or response.status == 429
-                raise (Unavailable if is_unavailable else NoDecision)(f"HTTP status {response.status}")
+                kind = Unavailable if response.status >= 500 else NoDecision
+                raise (Throttled if response.status == 429 else kind)(f"HTTP status {response.status}")
             return _parse(bytes(await response.body_reader.read(_RESPONSE_BYTES_MAX) or b""))
 
     async def close(self) -> None:

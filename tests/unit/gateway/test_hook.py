@@ -372,7 +372,7 @@ FAIL_OPEN_MODES = pytest.mark.parametrize("mode", ["--hook-fail-open", "--hook-f
 def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: BackEnd, mode: str) -> None:
     async def story() -> None:
         hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
-        for failure in (500, 429, None):
+        for failure in (500, None):
             back_end.decide = lambda event, failure=failure: failure if event["userId"] == "eve" else REFUSE
             assert await outcome(hook, user="eve") == "HOOK_UNAVAILABLE", failure
             assert await outcome(hook) == "HOOK_REFUSED"
@@ -402,6 +402,17 @@ def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd, m
         assert (set(results), await outcome(hook)) == ({"HOOK_UNAVAILABLE"}, "HOOK_REFUSED")
 
     back_end.decide = respond
+    asyncio.run(story())
+
+
+@FAIL_OPEN_MODES
+@pytest.mark.parametrize("failure", [500, 429, None])
+def test_a_throttled_probe_confirms_no_outage(back_end: BackEnd, mode: str, failure: int | None) -> None:
+    async def story() -> None:
+        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        back_end.decide = lambda event: 429 if event["type"] == "probe" else failure
+        assert await outcome(hook, user="eve") == "HOOK_UNAVAILABLE"
+
     asyncio.run(story())
 
 
