@@ -39,6 +39,8 @@ class PipelineWrites:
         """The tag of the last authorized batch. No later one has been forwarded."""
         self._refusals: dict[int, Refusals] = {}
         """By the tag of a batch in flight."""
+        self._only_sends = set[int]()
+        """The tags of the batches in flight that lose their request ID if a send is refused."""
 
     async def authorize(self, encoded_batch: bytes) -> bytes:
         """Returns the batch to forward. Raises RequestError or KvraftError if the stream must end."""
@@ -48,9 +50,11 @@ class PipelineWrites:
         user_id = await self._hook.user_of(self._caller, self._token)
         if refusals := await self._hook.decide_all(user_id, parts, batch.writes.request_id):
             self._refusals[batch.tag] = refusals
-            # A retry may be decided differently, and would then conflict with its request ID. Only sends
-            # are deduplicated without one.
-            if all(type(part) is SendMessageRequest for part in parts):
+        # A retry may be decided differently, and would then conflict with its request ID. Only sends are
+        # deduplicated without one.
+        if parts and all(type(part) is SendMessageRequest for part in parts):
+            self._only_sends.add(batch.tag)
+            if refusals:
                 batch.writes.ClearField("request_id")
         for position in refusals:
             if not refused_sends.expire(parts[position]):
@@ -61,15 +65,18 @@ class PipelineWrites:
 
     def with_refusals(self, encoded_response: bytes) -> bytes:
         """Returns a node's response with the refusals among its results."""
-        if not self._refusals:
+        if not (self._refusals or self._only_sends):
             return encoded_response
         response = PipelineResponse.FromString(encoded_response)
-        refusals = self._refusals.get(response.tag, {})
+        refusals, has_only_sends = self._refusals.get(response.tag, {}), response.tag in self._only_sends
         if not response.interim:
             self._refusals.pop(response.tag, None)
+            self._only_sends.discard(response.tag)
         for index, result in enumerate(response.results):
             if refusal := refusals.get(response.positions[index] if response.interim else index):
                 refused_sends.report(refusal, result.error)
+            if has_only_sends and result.error.stored:
+                result.error.stored = False  # an attempt without the ID may still be on its way
         return response.SerializeToString()
 
 

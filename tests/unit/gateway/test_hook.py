@@ -216,6 +216,25 @@ def test_commands_of_a_pipeline_share_event_ids_only_with_the_retry_of_their_bat
     assert len(first | ids_of(client_id=9, sequence=2) | ids_of() | ids_of()) == 8
 
 
+@pytest.mark.parametrize(("kind", "is_stored"), [("send_message", False), ("add_group_members", True)])
+def test_an_error_is_not_stored_if_another_attempt_may_lack_the_request_id(
+    back_end: BackEnd, kind: str, is_stored: bool
+) -> None:
+    """That attempt had a refused send, and may yet deliver the others."""
+    hook = Authorizer(settings(*back_end.flags))
+    hook.user_of = AsyncMock(return_value="ann")
+    writes = streams.PipelineWrites(hook, Mock(), "")
+    commands = [{"user_data": {"send_message": send()}}, {"user_data": {kind: {}}}]
+    batch = pipeline_pb2.PipelineRequest(
+        tag=1, writes={"commands": commands, "request_id": {"client_id": 9, "sequence": 1}}
+    )
+    asyncio.run(writes.authorize(batch.SerializeToString()))
+    results = [{"error": {"reason": "QUEUE_FULL", "stored": True}}, {}]
+    response = pipeline_pb2.PipelineResponse(tag=1, results=results)
+    response.ParseFromString(writes.with_refusals(response.SerializeToString()))
+    assert (response.results[0].error.stored, response.results[1].HasField("error")) == (is_stored, False)
+
+
 def test_refused_send_keeps_its_fingerprint_and_loses_its_content() -> None:
     def fingerprint(request: message_pb2.SendMessageRequest) -> bytes:
         message, payloads = outgoing(request.message), request.device_payloads
