@@ -45,6 +45,8 @@ logger = structlog.get_logger(__name__)
 
 SURVEY_S = 600.0
 """The interval at which the listing is checked for gaps and expired files."""
+RECHECK_S = 30.0
+"""The interval after a listing has failed. A second failure raises the alarm."""
 REHEARSAL_MS = 7 * 86_400_000
 _UNDELETED_MAX = 100
 """After so many failures, the other expired files wait for the next survey."""
@@ -80,6 +82,8 @@ class ArchiveMaintenance:
         self.survey_s = min(SURVEY_S, self._keep_ms / 10_000)
         self._failure = ""
         """Why this node's last rehearsal failed."""
+        self._listing_errors: list[str] = []
+        """Those of the last two listings, unless one has succeeded since. Threads replace it."""
         self._undeleted: dict[str, str] = {}
         """The errors of files that could not be deleted, by name. Threads change it."""
         self._leftovers: list[str] = []
@@ -88,6 +92,8 @@ class ArchiveMaintenance:
     @property
     def problem(self) -> str:
         """The end of the alarm's message, or empty."""
+        for error in self._listing_errors[1:]:
+            return f"cannot be listed on node {self._node.node_id}: {error}"
         if self._failure:
             return f"failed its rehearsal: {self._failure}"
         for name, error in self._undeleted.copy().items():
@@ -125,24 +131,29 @@ class ArchiveMaintenance:
 
     async def run(self) -> None:
         """Runs until it is cancelled."""
-        is_first = True
+        may_change = False
         while True:
-            try:
-                if self._own.is_known:
-                    async with using(self._watch):
-                        # Without a leader, the archive may be all that is left of the cell.
-                        await self._maintain(may_change=not is_first and self._node.leader_id is not None)
-            except LocationError:
-                pass  # the watch reports it
-            except StorageError as error:
-                self._node.fail(error)
-            except Exception as error:  # noqa: BLE001 - it ends neither the node nor the maintenance
-                if not (isinstance(error, RequestError) and self._node.is_stopping):
-                    logger.error(
-                        "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
-                    )
-            is_first = False
-            await asyncio.sleep(self.survey_s * random.uniform(0.5, 1))
+            await asyncio.sleep(await self._survey(may_change=may_change))
+            may_change = may_change or not self._listing_errors
+
+    async def _survey(self, *, may_change: bool) -> float:
+        """Maintains the store once, and returns the time until the next survey."""
+        try:
+            if self._own.is_known:
+                async with using(self._watch):
+                    # Without a leader, the archive may be all that is left of the cell.
+                    await self._maintain(may_change=may_change and self._node.leader_id is not None)
+        except LocationError:
+            pass  # the watch reports it
+        except StorageError as error:
+            self._node.fail(error)
+        except Exception as error:  # noqa: BLE001 - it ends neither the node nor the maintenance
+            if not (isinstance(error, RequestError) and self._node.is_stopping):
+                logger.error(
+                    "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
+                )
+        usual_s = self.survey_s * random.uniform(0.5, 1)
+        return min(usual_s, RECHECK_S) if self._listing_errors else usual_s
 
     async def _maintain(self, *, may_change: bool) -> None:
         node, oldest_ms = self._node, self._node.time_ms() - self._keep_ms
@@ -220,7 +231,12 @@ class ArchiveMaintenance:
         keys = []
         with contextlib.suppress(OSError):  # files can be deleted without the key
             keys = [self._config.backup_key_file.read_bytes()] if self._config.backup_key_file else []
-        listing = self._store.listing(f"cell{cell_id}")
+        try:
+            listing = self._store.listing(f"cell{cell_id}")
+        except OSError as error:
+            self._listing_errors = [*self._listing_errors[-1:], str(error)]
+            raise
+        self._listing_errors = []
         return listing, histories.read(self._store, listing, keys)
 
     def _delete_all(self, names: Iterable[str]) -> set[str]:

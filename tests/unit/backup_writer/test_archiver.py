@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import time
 from collections import Counter
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from random import Random
 from types import SimpleNamespace
@@ -19,6 +21,7 @@ from kvraft.backup.archive import catalog, reader, store
 from kvraft.backup.archive.names import Kind
 from kvraft.backup.errors import BackupError
 from kvraft.backup_writer import erasure_files
+from kvraft.backup_writer.archive_maintenance import RECHECK_S
 from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
 from kvraft.media.settings import MediaSettings
@@ -130,6 +133,18 @@ def test_a_missing_bucket_raises_the_alarm_until_it_exists(cloud: World, bucket:
     bucket.name = "bucket"
     cloud.run(archiver._attempt())
     assert list(archiver.alarms()) == []
+
+
+def test_a_follower_that_cannot_list_the_store_raises_the_alarm(cloud: World, bucket: Bucket) -> None:
+    site = cloud.found()
+    site.leads, bucket.has_expired_token = False, True
+    survey = partial(site.archiver.maintenance._survey, may_change=False)
+    assert (cloud.run(survey()), list(site.archiver.alarms())) == (RECHECK_S, [])
+    cloud.run(survey())
+    (alarm,) = site.archiver.alarms()
+    assert re.search("cannot be listed on node 1: .*ExpiredToken", alarm.message)
+    bucket.has_expired_token = False
+    assert (cloud.run(survey()) > RECHECK_S, list(site.archiver.alarms())) == (True, [])
 
 
 @pytest.mark.parametrize("command", ["list", "verify"])
