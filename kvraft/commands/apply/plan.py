@@ -44,7 +44,8 @@ class Plan:
             path: permissions.Permissions(owner=file.owner, mode=file.mode)
             for path, file in target.files.items()
         }
-        self.repairs = self.call(permissions.find_wrong, wanted)
+        groups = self.call(service.supplementary_groups, target.kind.unit)
+        self.repairs = self.call(permissions.find_wrong, wanted, groups)
         """The right permissions of the paths that have wrong ones."""
 
     def refresh_state(self) -> None:

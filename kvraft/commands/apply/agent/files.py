@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import errno
 import hashlib
 import json
 import os
@@ -19,6 +20,7 @@ from kvraft.commands.apply.agent.system import MachineError, System
 ETC = "/etc/kvraft"
 REPLACED = f"{ETC}/replaced"
 _RECORDS = f"{ETC}/applied"
+_ACL = "system.posix_acl_access"
 _WITHOUT_SECRETS = (".toml", ".service")
 
 
@@ -32,7 +34,7 @@ class Found(TypedDict):
 
 
 class Upload(TypedDict):
-    """A file to install. One that exists keeps its mode and owner."""
+    """A file to install. One that exists keeps its mode, owner and ACL."""
 
     base64: str
     mode: int
@@ -124,6 +126,16 @@ def record_path(unit: str) -> str:
     return f"{_RECORDS}/{unit}.json"
 
 
+def acl_of(path: Path) -> bytes:
+    """Returns the access ACL as Linux stores it; empty if there is none."""
+    try:
+        return os.getxattr(path, _ACL) if hasattr(os, "getxattr") else b""
+    except OSError as error:
+        if error.errno not in (errno.ENODATA, errno.ENOTSUP):
+            raise
+        return b""
+
+
 def _write(system: System, path: Path, data: bytes, mode: int, owner: str) -> None:
     descriptor, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
     try:
@@ -134,6 +146,8 @@ def _write(system: System, path: Path, data: bytes, mode: int, owner: str) -> No
                 present = path.stat()
                 os.fchown(descriptor, present.st_uid, present.st_gid)
                 os.fchmod(descriptor, stat.S_IMODE(present.st_mode))
+                if acl := acl_of(path):
+                    os.setxattr(descriptor, _ACL, acl)
             else:
                 os.fchmod(descriptor, mode)
                 system.set_owner(Path(temporary), owner)

@@ -58,6 +58,11 @@ def state(system: System, unit: str) -> State:
     )
 
 
+def supplementary_groups(system: System, unit: str) -> list[str]:
+    """Returns the names or IDs in the unit's `SupplementaryGroups=`."""
+    return system.output("systemctl", "show", "--property=SupplementaryGroups", "--value", unit).split()
+
+
 def add_user(system: System, user: str) -> None:
     """Keeps an existing one."""
     if system.run(["id", user])[0]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import grp
 import http.client
 import os
 import pwd
@@ -101,12 +102,20 @@ class System:
         except KeyError:
             return None
 
-    def is_in_group(self, user: str, path: Path) -> bool:
-        """Returns whether the user exists, and belongs to the file's group."""
-        try:
-            return path.stat().st_gid in os.getgrouplist(user, pwd.getpwnam(user).pw_gid)
-        except KeyError:
-            return False
+    def group_of(self, path: Path) -> int:
+        """Returns the ID of the file's group."""
+        return path.stat().st_gid
+
+    def ids_of(self, user: str, groups: Sequence[str]) -> tuple[int | None, set[int]]:
+        """Returns the user's ID, and those of its own groups and of `groups`, as far as they exist."""
+        user_id, group_ids = None, set()
+        with contextlib.suppress(KeyError):
+            entry = pwd.getpwnam(user)
+            user_id, group_ids = entry.pw_uid, set(os.getgrouplist(user, entry.pw_gid))
+        for group in groups:
+            with contextlib.suppress(KeyError):
+                group_ids.add(int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid)
+        return user_id, group_ids
 
     def lock(self, name: str, *, waits: bool) -> IO[bytes]:
         """Returns a file that is locked until it is closed. Raises BlockingIOError unless it `waits`."""

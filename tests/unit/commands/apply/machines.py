@@ -35,6 +35,9 @@ from tests.unit.commands.apply.systemd import EXIT_UNAVAILABLE, EXIT_USAGE, Proc
 CATCH_UP_S = 3.0
 _PACKAGES = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracing": "opentelemetry"}
 
+OWN_GROUP = 900
+"""The ID of every process's user and group."""
+
 
 class Network:
     """One cell, in which the node N is on the machine 10.0.0.N. It also serves as the module `time`."""
@@ -133,8 +136,11 @@ class _Session(System):
     def owner_of(self, path: Path) -> str:
         return self._machine.owner_of(path)
 
-    def is_in_group(self, user: str, path: Path) -> bool:
-        return path in self._machine.in_own_group
+    def group_of(self, path: Path) -> int:
+        return OWN_GROUP if path in self._machine.in_own_group else 0
+
+    def ids_of(self, user: str, groups: Sequence[str]) -> tuple[int, set[int]]:
+        return OWN_GROUP, {OWN_GROUP}
 
     def get(self, host: str, port: int, path: str, *, uses_tls: bool) -> tuple[int, str]:
         return self._machine.readiness(port)

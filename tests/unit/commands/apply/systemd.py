@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -47,6 +48,8 @@ class Systemd:
                 self._reload()
             case ["show", "--property=NeedDaemonReload", "--value"]:
                 return 0, "no" if self._text(unit) == self._stored(unit) else "yes"
+            case ["show", "--property=SupplementaryGroups", "--value"]:
+                return 0, " ".join(re.findall("(?m)^SupplementaryGroups=(.*)", self._text(unit) or ""))
             case ["show", _]:
                 active, sub = self._state(unit)
                 file = "enabled" if unit in self.enabled else "disabled" if self._text(unit) else ""

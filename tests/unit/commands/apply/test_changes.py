@@ -253,6 +253,13 @@ def test_a_unit_that_only_root_can_read_stays_so(installed: Workstation, network
     assert installed.apply() == "Nothing to change.\n"
 
 
+def test_a_unit_of_another_user_is_repaired(installed: Workstation, network: Network) -> None:
+    node = network[NODES[0]]
+    node.other_owners = {node.path("/etc/systemd/system/kvraft.service"): "op"}
+    installed.apply()
+    assert node.other_owners == {}
+
+
 def test_a_linked_directory_keeps_its_owner_and_mode(installed: Workstation, network: Network) -> None:
     node = network[NODES[0]]
     link, shared = node.path("/etc/kvraft/tls"), node.path("/etc/certificates")
