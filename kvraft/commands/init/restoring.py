@@ -36,6 +36,7 @@ from kvraft.storage.data_directory import is_in_use
 from kvraft.tls.authority import edit_file
 
 _SCRIPTS = ("install.sh", "restore.sh")
+_SSH_FAILED = 255
 _UNPACK = 'd=$(mktemp -d) && trap "rm -r \\"\\$d\\"" EXIT && mkdir "$d/in" && tar -xf - -C "$d/in"'
 
 
@@ -190,6 +191,11 @@ class _Machines:
             variables = {"data": str(_data_directory(node)), "config": config, "python": sys.executable}
         variables = {**os.environ, **variables}
         ran = subprocess.run(command, input=given, stdout=subprocess.PIPE, env=variables, check=False)  # noqa: S603
+        if node.uses_systemd and ran.returncode == _SSH_FAILED:
+            raise ValueError(
+                f"the step `{words[0]}` failed on {node.address}, because `ssh {command[1]}` did. "
+                "--ssh-user selects another user"
+            )
         if ran.returncode:
             raise ValueError(
                 f"the step `{words[0]}` failed on {node.address} with exit code {ran.returncode}"

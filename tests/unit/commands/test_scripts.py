@@ -78,6 +78,11 @@ def test_a_node_is_not_taken_for_stopped_if_systemctl_fails(chat: Path) -> None:
     assert "the step `status` failed" in init(chat, "--restore=latest").output
 
 
+def test_a_restore_that_cannot_log_in_names_the_user_and_the_flag(chat: Path) -> None:
+    (chat.parent / "workstation-bin/ssh").write_text("#!/bin/sh\nexit 255\n")
+    assert "`ssh root@a` did. --ssh-user" in init(chat, "--restore=latest").output
+
+
 def test_a_restore_leaves_node_env_equal_on_both_sides(chat: Path) -> None:
     assert run(chat, "install.sh").returncode == 0
     (node,), members = Existing(chat, None).nodes, "1=a:7001,a:7002 4=b:7001,b:7002"
