@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -27,6 +29,17 @@ def test_every_audience_is_kept() -> None:
         )
         listed = json.loads(served.run("issuer", "list", "-o", "json").stdout)
     assert (listed["audience"], listed["additional_audiences"]) == ("web", ["ios"])
+
+
+def test_an_issuer_loses_no_setting_silently() -> None:
+    with serving() as served:
+        served.node.node.told.feature_level = features.LATEST
+        set_ = partial(served.run, "issuer", "set", "login", str(JWKS), "--audience=web")
+        assert set_("--operations-per-second=100", "--audience-claim=azp").stderr == ""
+        assert re.findall("no longer has (.*);", set_("--audience-claim=azp").stderr) == [
+            "--operations-per-second 100"
+        ]
+        assert set_("--audience-claim=").stderr == ""
 
 
 def test_several_audiences_are_not_sent_to_a_release_that_keeps_one(run: Run) -> None:

@@ -19,6 +19,8 @@ from grpc_status import rpc_status
 
 from kvraft.local.ports import free_ports
 from kvraft.v1 import (
+    auth_pb2,
+    auth_pb2_grpc,
     client_pb2,
     client_pb2_grpc,
     cluster_pb2,
@@ -384,6 +386,13 @@ class _ClientServicer(_Servicer, client_pb2_grpc.ClientServiceServicer):
         return client_pb2.UnregisterClientResponse(header=self._node.header())
 
 
+class _AuthServicer(auth_pb2_grpc.AuthServiceServicer):
+    def GetAuth(
+        self, request: auth_pb2.GetAuthRequest, context: grpc.ServicerContext
+    ) -> auth_pb2.GetAuthResponse:
+        return auth_pb2.GetAuthResponse()
+
+
 class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
     def Status(self, request, context):
         self._begin("Status", request, context)
@@ -456,6 +465,7 @@ class FakeServer:
         kv_pb2_grpc.add_KvServiceServicer_to_server(_KvServicer(self.node), self._server)
         client_pb2_grpc.add_ClientServiceServicer_to_server(_ClientServicer(self.node), self._server)
         pipeline_pb2_grpc.add_PipelineServiceServicer_to_server(_PipelineServicer(self.node), self._server)
+        auth_pb2_grpc.add_AuthServiceServicer_to_server(_AuthServicer(), self._server)
         cluster_pb2_grpc.add_ClusterServiceServicer_to_server(_ClusterServicer(self.node), self._server)
         self.endpoint = f"127.0.0.1:{self._server.add_insecure_port(address)}"
 

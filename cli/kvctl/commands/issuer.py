@@ -13,7 +13,7 @@ from kvctl.arguments.parameters import operations_option
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT
-from kvctl.printing.output import Columns, show, show_each
+from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.process.files import read_input
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
@@ -164,6 +164,7 @@ def set_(
     audiences = tuple(dict.fromkeys(audiences))
     jwks = "" if file is None else _read_keys(file)
     with connect(settings) as client:
+        previous = next((each for each in client.auth.get().issuers if each.name == name), None)
         header = client.auth.update_issuer(
             name,
             jwks,
@@ -178,9 +179,23 @@ def set_(
             login_time_claim=login_time_claim,
             required_claims=required_claims if required_claims or no_required_claims else KEEP,
         )
+        if previous is not None:
+            _warn_of_resets(previous)
         if file is None:
             _wait_for_keys(client, name)
     show(settings, header, f"{name} is trusted for audience {', '.join(audiences)}")
+
+
+def _warn_of_resets(previous: Issuer) -> None:
+    """Names the settings that the command has not repeated, and so has removed."""
+    context = click.get_current_context()
+    for parameter, flag, value in (
+        ("operations", "--operations-per-second", previous.operations_per_second),
+        ("jwks_url", "--jwks-url", previous.jwks_url),
+        ("audience_claim", "--audience-claim", previous.audience_claim),
+    ):
+        if value and context.get_parameter_source(parameter) is click.core.ParameterSource.DEFAULT:
+            warn(f"the issuer no longer has {flag} {value}; to keep it, repeat the command with it")
 
 
 def _read_keys(file: Path) -> str:
