@@ -50,6 +50,12 @@ Without them, an import that exceeds a limit evicts messages, and a later run re
 Pass `sendUnstored: false` to [`connect`](chat-api.md#connectoptions) (since 0.8). Without it, `send` also
 resolves if the storage has failed, and the message is lost if the app exits before sending it.
 [`kvraft-chat/expo`](../clients/expo.md) sets it by default.
+
+Pass `acknowledgeUnstored: false` (since 0.9) if any sender omits `keep_history`. Without it, such a message
+is lost if the storage fails and the app then restarts. With it, a full storage delays new messages.
+
+With [encryption](../clients/encryption.md), pass `{ required: true }` to `endToEnd` (since 0.9). Without it,
+a tab or a start that lacks the `encryption` option acknowledges messages without decrypting them.
 """
 
 _SECTIONS: dict[Component, tuple[str, str]] = {

@@ -6,6 +6,7 @@ import { createConversation } from "./conversation.js";
 import { type Databases, databasesOf } from "./databases.js";
 import { Devices } from "./devices.js";
 import { Engine } from "./engine.js";
+import { ChatError } from "./errors.js";
 import { closedError, errorRow, ignoring, storageError } from "./failures.js";
 import { Files, type LocalFiles } from "./files.js";
 import { checkGuess, type Identity, identify } from "./identity.js";
@@ -29,6 +30,7 @@ import {
   LOCAL_FILE,
   PUSH,
   plaintextsOf,
+  REQUIRES_ENCRYPTION,
   type Secret,
 } from "./records.js";
 import { findWebSocket } from "./socket.js";
@@ -251,7 +253,12 @@ export async function assemble(
     if (!store.isErased && knownDeviceId()) announceDevice(knownDeviceId());
     if (state === "stopped" && error?.reason === "FORBIDDEN") void forget?.(); // the issuer's settings have changed
   });
+  let lacksEncryption = false;
   store.listen((table, id, row, previous) => {
+    if (table === REQUIRES_ENCRYPTION && row && !encryption) {
+      lacksEncryption = true;
+      close(false).catch(() => {}); // it would acknowledge messages that it cannot decrypt
+    }
     if (table === FILES && !row) {
       files.releaseUrl(previous as Blob);
       releaseDecrypted(LOCAL_FILE + id);
@@ -259,11 +266,13 @@ export async function assemble(
   });
   try {
     await tabs.start();
+    if (lacksEncryption) throw new ChatError("ENCRYPTION_FAILED", "This user's chat needs the option `encryption`.");
     local?.start();
   } catch (error) {
     await close(false);
     throw error;
   }
+  if (encryption) store.set(REQUIRES_ENCRYPTION, "", encryption.isRequired || undefined);
   if (issuer && !isGuess) store.set(ISSUER, "", issuer);
   databases.attach(store, logoutsOf(url));
   resumeStored(databases, url, (each) => (each === name ? login : undefined)).catch((error) =>

@@ -7,6 +7,7 @@ import type { Attachment, Encryption } from "./types.js";
 /** Everything but `connect` works in every tab, and offline. */
 export interface EncryptionModule extends Encryption {
   readonly hooks: EncryptionHooks;
+  readonly isRequired: boolean;
   /** What repair needs of the other devices' receipts: their time when a report was sent, or each as it comes. */
   readonly receipts: "none" | "times" | "all";
   /** Splits a new message into what the server sees and what is to be encrypted, and encrypts its file. */

@@ -25,8 +25,15 @@ const UNTYPED = "application/octet-stream";
 /** A blob's URL has the app's origin, so the sender must not choose a type that can run scripts. */
 const PASSIVE_TYPE = /^(image|audio|video)\/[\w.-]+(;[\w =.-]*)?$/;
 
-/** Returns the `encryption` option of `connect`. It needs feature level 4. */
-export function endToEnd(hooks: EncryptionHooks): Encryption {
+/**
+ * Returns the `encryption` option of `connect`. It needs feature level 4.
+ *
+ * With `required`, which is recommended, the storage records that the user needs encryption. A chat without the option
+ * then closes, and its `connect` rejects with `ENCRYPTION_FAILED`. A logout or a start without `required` ends that.
+ */
+export function endToEnd(hooks: EncryptionHooks, options: { required?: boolean } = {}): Encryption {
+  const isRequired = options.required ?? false;
+  check(typeof isRequired === "boolean", "`required` must be true or false.");
   for (const name of REQUIRED.split(" ")) {
     check(typeof hooks?.[name as keyof EncryptionHooks] === "function", `The hook \`${name}\` is missing.`);
   }
@@ -35,6 +42,7 @@ export function endToEnd(hooks: EncryptionHooks): Encryption {
   }
   const module: EncryptionModule = {
     hooks,
+    isRequired,
     get receipts() {
       return hooks.repair?.newDevices ? "all" : hooks.repair ? "times" : "none";
     },

@@ -14,7 +14,8 @@
  * - `MESSAGE_LOST`: the server accepted the message, and was then restored from an older backup.
  * - `SEND_EXPIRED`: the message was unconfirmed for so long that an automatic retry could duplicate it.
  * - `UPLOAD_FAILED`: the connection works, but a file does not get through, as when a proxy refuses its size.
- * - `ENCRYPTION_FAILED`: an encryption hook has failed, or the operation needs a message that is `undecryptable`.
+ * - `ENCRYPTION_FAILED`: an encryption hook has failed, the operation needs a message that is `undecryptable`, or the
+ *   chat lacks the `encryption` option that its storage requires.
  * - `NO_RECIPIENT_KEYS`: no recipient has published a key, and the encryption hooks include `repair`.
  * - `FILE_UNAVAILABLE`: the file to send cannot be read, or is no longer in the storage.
  */

@@ -213,6 +213,8 @@ export const isUploading = ({ body }: OutboxRow) => Boolean(body.media?.uri.star
 export const DEVICE_ID: Table<string> = "deviceId";
 /** The issuer of the last token that was confirmed to be this user's. The SDK of 0.4.0 does not write it. */
 export const ISSUER: Table<string> = "issuer";
+/** Set while the last chat with `encryption` has `required` it. */
+export const REQUIRES_ENCRYPTION: Table<true> = "requiresEncryption";
 /** The epoch of the device's last session, which fences the next hello. */
 export const EPOCH: Table<string> = "epoch";
 /** The server's time minus the device's. */

@@ -21,6 +21,7 @@ import {
   OUTBOX,
   type OutboxRow,
   ownerOf,
+  REQUIRES_ENCRYPTION,
   STATUS,
   TICKET,
 } from "./records.js";
@@ -34,7 +35,7 @@ const LEADER_TIMEOUT_MS = 5_000;
 const LEADER_IDLE_MS = 4_000;
 /** A deposed leader that has not lost the lock within this time gives it up. */
 const DEPOSED_MS = 2_000;
-const FOLLOWER_TABLES: string[] = [OUTBOX, FILES, TICKET, FAULTS, LOGIN, LOGOUTS];
+const FOLLOWER_TABLES: string[] = [OUTBOX, FILES, TICKET, FAULTS, LOGIN, LOGOUTS, REQUIRES_ENCRYPTION];
 const TAKEN_OVER = { reason: "OFFLINE", message: "The connection was lost.", retryAfterMs: 0 };
 
 type Note =
@@ -102,7 +103,8 @@ export class Tabs {
   async start(): Promise<void> {
     if (!this.#channel) {
       await this.#store.load();
-      return this.#lead();
+      if (!this.#isClosed) this.#lead();
+      return;
     }
     if (await this.#requestLock({ ifAvailable: true })) return;
     await this.#store.load();

@@ -81,7 +81,7 @@ function setUp(t, overrides = {}) {
   const open = () => gateway.openBob({ encryption, deviceId: "phone" });
   /** Whether the storage has a text, which it keeps in base64. */
   const stores = async (text) => (await gateway.storage.dump()).includes(Buffer.from(text).toString("base64"));
-  return { gateway, calls, directory, encryption, open, stores };
+  return { gateway, calls, directory, encryption, hooks, open, stores };
 }
 
 test("a message is encrypted once, at its turn, and every attempt has the same bytes", async (t) => {
@@ -459,6 +459,36 @@ test("tabs share one state", async (t) => {
   await settle();
   assert.deepEqual(states(follower.bob), ["a:encrypted", "b:encrypted", ":undecryptable", "c:encrypted"]);
   assert.deepEqual([sent(gateway).map(({ message }) => message.payload[8]), calls.encrypt], [[1, 2], 2]);
+});
+
+for (const isShared of [false, true]) {
+  test(`required encryption refuses a later chat without it (shared storage: ${isShared})`, async (t) => {
+    const { gateway, hooks, open } = setUp(t);
+    if (isShared) installBrowser(t);
+    gateway.storage.shared = isShared;
+    const openPlain = () => gateway.open({ deviceId: "phone" });
+    const first = await gateway.open({ deviceId: "phone", encryption: endToEnd(hooks, { required: true }) });
+    if (isShared) await assert.rejects(openPlain(), { reason: "ENCRYPTION_FAILED" });
+    await first.close();
+    const { length } = gateway.sockets;
+    await assert.rejects(openPlain(), { reason: "ENCRYPTION_FAILED" });
+    await settle();
+    assert.equal(gateway.sockets.length, length);
+    await (await open()).chat.close();
+    await openPlain();
+  });
+}
+
+test("a tab without encryption yields to one that requires it", async (t) => {
+  const { gateway, hooks } = setUp(t);
+  installBrowser(t);
+  gateway.storage.shared = true;
+  const plain = await gateway.open({ deviceId: "phone" });
+  const { bob } = await gateway.openBob({ deviceId: "phone", encryption: endToEnd(hooks, { required: true }) });
+  await settle();
+  assert.equal(plain.status.get().state, "closed");
+  await gateway.deliver(secret(1, "a", 1));
+  assert.deepEqual(states(bob), ["a:encrypted"]);
 });
 
 test("a member whose queue is full does not stop a group", async (t) => {
