@@ -2,7 +2,9 @@ cimport cython
 
 @cython.final
 cdef class Histogram:
-    cdef public object bounds, total
+    cdef public tuple bounds
     cdef public list counts
+    cdef public double total
 
-    cpdef note(self, value, count=*)
+    @cython.locals(bucket=Py_ssize_t)
+    cpdef note(self, double value, Py_ssize_t count=*)

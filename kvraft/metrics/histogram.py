@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -32,13 +31,12 @@ COUNTS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000)
 
 
 class Histogram:
-    """Counts values by the bucket that they fall into. To note one costs half a microsecond. One thread
-    notes; any may read."""
+    """Counts values by the bucket that they fall into. One thread notes; any may read."""
 
     __slots__ = ("bounds", "counts", "total")
 
     def __init__(self, bounds: Sequence[float]) -> None:
-        self.bounds = bounds
+        self.bounds = tuple(bounds)
         """The largest value of each bucket; one more bucket has what is larger."""
         self.counts = [0] * (len(bounds) + 1)
         self.total: float = 0
@@ -46,7 +44,10 @@ class Histogram:
 
     def note(self, value: float, count: int = 1) -> None:
         """Counts a value `count` times."""
-        self.counts[bisect_left(self.bounds, value)] += count
+        bucket = 0
+        while bucket < len(self.bounds) and value > self.bounds[bucket]:  # most values are in the first few
+            bucket += 1
+        self.counts[bucket] += count
         self.total += value * count
 
     def time(self, job: Callable[[], T]) -> T:

@@ -1,7 +1,10 @@
 cimport cython
+from libc.stdint cimport int64_t
 
 from kvraft.metrics.histogram cimport Histogram
 from kvraft.node.replica.replica cimport Replica
+
+cdef int64_t _to_ms(int64_t time_ns) except? -1
 
 @cython.final
 cdef class Node:
@@ -20,3 +23,4 @@ cdef class Node:
     @cython.locals(waiting=double, now=double, forgotten=double)
     cdef _estimate_concurrency(self, Py_ssize_t callers=*)
     cdef _end_gathering(self)
+    cdef bint _awaits_entry(self) except -1

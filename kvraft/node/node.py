@@ -146,7 +146,7 @@ class Node:
     @staticmethod
     def now_ms() -> int:
         """Returns the milliseconds of the monotonic clock."""
-        return time.monotonic_ns() // 1_000_000
+        return _to_ms(time.monotonic_ns())
 
     @staticmethod
     def boot_ms() -> int:
@@ -400,7 +400,7 @@ class Node:
 
     def active_alarms(self) -> list[cluster_pb2.Alarm]:
         """Returns the active alarms. Must be called periodically, because that dates their start."""
-        return self.alarms.evaluate(self.now_ms(), time.time_ns() // 1_000_000)
+        return self.alarms.evaluate(self.now_ms(), _to_ms(time.time_ns()))
 
     def digest_at(self, index: Index) -> int | None:
         digest = self.replica.fence.digest_at(index)
@@ -436,9 +436,9 @@ class Node:
             self._stopped.set_result(None)
             return
         replica, began_s = self.replica, time.perf_counter()
-        is_behind = not replica.leads and bool(replica.applying)
+        is_behind = bool(replica.applying) and not replica.leads
         try:
-            self._is_behind_entry = self._awaits_entry
+            self._is_behind_entry = self._awaits_entry()
             if take_requests := self._gathering is None and not self._is_behind_entry:
                 collectors, self._collectors, self._arrived = self._collectors, {}, 0
                 for submit in collectors:
@@ -446,10 +446,11 @@ class Node:
             if self._lease_reads:
                 replica.raft.set_boot_clock(self.boot_ms())
             is_steady, self._is_steady = self._is_steady, True
+            now_ms, wall_ms = self.now_ms(), _to_ms(time.time_ns())
             if is_steady:
-                replica.short_turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests)
+                replica.short_turn(now_ms, wall_ms, take_requests)
             else:
-                replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests)
+                replica.turn(now_ms, wall_ms, take_requests)
             if is_behind:
                 self._catch_up(
                     began_s + min(CATCH_UP_S_MAX, CATCH_UP_FACTOR * (began_s - self._turn_ended_s))
@@ -460,7 +461,7 @@ class Node:
             self.wake()
             return
         self._note_turn(began_s, time.perf_counter())
-        if replica.has_work or (self._is_behind_entry and not self._awaits_entry):
+        if replica.has_work or (self._is_behind_entry and not self._awaits_entry()):
             self.advance()
         elif (deadline_s := replica.deadline_ms / 1000) < self._timer_s:
             if self._timer is not None:
@@ -470,7 +471,7 @@ class Node:
 
     def _catch_up(self, until_s: float) -> None:
         while self.replica.has_work and time.perf_counter() < until_s:
-            self.replica.turn(self.now_ms(), time.time_ns() // 1_000_000, take_requests=False)
+            self.replica.turn(self.now_ms(), _to_ms(time.time_ns()), take_requests=False)
 
     def _note_turn(self, began_s: float, ended_s: float) -> None:
         """Updates the exponential moving average of the time spent in turns: it decays over the idle time
@@ -485,10 +486,9 @@ class Node:
         """See `BUSY_SHARE`."""
         return self._turn_share > BUSY_SHARE
 
-    @property
     def _awaits_entry(self) -> bool:
-        """Whether requests gather until this leader's previous entry is applied. If that cannot be committed,
-        the node soon stops being busy, which the turn of a heartbeat notices."""
+        """Returns whether requests gather until this leader's previous entry is applied. If that cannot be
+        committed, the node soon stops being busy, which the turn of a heartbeat notices."""
         return (
             self.cells.endpoint.remote_writes > 0
             and self.is_busy
@@ -525,7 +525,7 @@ class Node:
             self._gathering.cancel()
             self._gathering = None
             self._estimate_concurrency()
-        if self._awaits_entry:
+        if self._awaits_entry():
             self._is_behind_entry = True
         else:
             self.advance()
@@ -541,6 +541,10 @@ class Node:
     def _on_timer(self) -> None:
         self._timer, self._timer_s = None, inf
         self.wake()
+
+
+def _to_ms(time_ns: int) -> int:
+    return time_ns // 1_000_000
 
 
 def _resolve(done: asyncio.Future[Any], outcome: object) -> None:

@@ -23,6 +23,7 @@ cdef class DeliveryHub:
     cpdef publish(self, Touched touched)
     @cython.locals(attachment=Attachment, known=list)
     cpdef check_own_write(self, device, key)
+    cpdef tick(self, now_ms, bint has_proposals=*)
     cpdef notify(self, str user_id)
     cdef _hand_over_receipt(self, Attachment attachment, bytes event)
     cdef _end_if_detached(self, Attachment attachment)

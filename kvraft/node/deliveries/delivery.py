@@ -156,7 +156,7 @@ class DeliveryHub:
         due_ms = self._gathering.due_ms
         if self._delays:
             due_ms = min(due_ms, self._delays[0][0])
-        return min(due_ms, self._stalled.deadline_ms)
+        return min(due_ms, self._stalled.deadline_ms) if self._stalled else due_ms
 
     # --- events of the replica -------------------------------------------------------------------
 
@@ -179,7 +179,7 @@ class DeliveryHub:
             if attachment.delayed.get(seq) == due_ms:  # otherwise the heap item is stale
                 attachment.deliver_again(seq)
                 attachment.stream.mark(attachment)
-        while now_ms >= self._stalled.deadline_ms:
+        while self._stalled and now_ms >= self._stalled.deadline_ms:
             stream = next(iter(self._stalled))
             self._end_stream(
                 stream,

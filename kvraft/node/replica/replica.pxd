@@ -2,6 +2,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from kvraft.machine.machine cimport Machine
+from kvraft.node.deliveries.delivery cimport DeliveryHub
 from kvraft.node.disk.pending_write cimport PendingWrite
 from kvraft.node.disk.write_admission cimport WriteAdmission
 from kvraft.node.reads.pending_reads cimport Reader, Reads
@@ -20,12 +21,13 @@ from kvraft.raft.types cimport Entry
 @cython.final
 cdef class Replica:
     cdef readonly Applying applying
+    cdef readonly DeliveryHub deliveries
     cdef readonly Machine machine
     cdef readonly Proposals proposals
     cdef public Raft raft
     cdef readonly Reads reads
     cdef readonly WriteAdmission growth
-    cdef readonly object deliveries, entry_traces, fence, health, leader_transfers, maintenance, members
+    cdef readonly object entry_traces, fence, health, leader_transfers, maintenance, members
     cdef readonly object membership, node_id, queue_waiters, refusals, store, watches
     cdef readonly int64_t general_turns, now_ms, short_turns
     cdef readonly bint is_amid_ready

@@ -28,6 +28,7 @@ from kvraft.wire.rate_limit import Pace
 
 _READ, _WRITE, _ADMIN = operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN
 _ACCESS_WORDS = {_READ: "read", _WRITE: "write", _ADMIN: "administer"}
+_KEYS, _USERS = Kind.KEYS, Kind.USERS
 _getter = cache(attrgetter)
 
 
@@ -151,7 +152,7 @@ class Rights:
 
     def _check_values(self, access: operation_pb2.Access, field: Field, values: Sequence[Any]) -> None:
         """Raises RequestError unless the keys, users or leases that a field names are granted."""
-        if field.kind is Kind.KEYS:
+        if field.kind is _KEYS:
             prefixes = self._prefixes[access]
             for value in values:
                 if isinstance(value, bytes):
@@ -160,7 +161,7 @@ class Rights:
                     is_granted = self._covers(access, *check_range(value))
                 if not is_granted:
                     raise self._forbidden(access, "these keys")
-        elif field.kind is Kind.USERS:
+        elif field.kind is _USERS:
             self._check_users(access, values)
         else:
             self._check_held(access)
