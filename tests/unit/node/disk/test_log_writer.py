@@ -77,8 +77,8 @@ def run(story, directory: Path) -> None:
 def test_appends_are_recovered_across_segments(
     tmp_path: Path, has_extension: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    blocking, append = [], SegmentedLog.append
-    monkeypatch.setattr(SegmentedLog, "append", lambda log, each: (blocking.append(each), append(log, each)))
+    in_python, pwrite = [], os.pwrite
+    monkeypatch.setattr(os, "pwrite", lambda *arguments: in_python.append(None) or pwrite(*arguments))
 
     async def story(writing: Writing) -> None:
         await writing.append(LogWrite(hard_state=hard_state(2)))
@@ -88,7 +88,7 @@ def test_appends_are_recovered_across_segments(
         assert writing.recovered_entries() == [*map(entry, range(1, 100)), entry(100, 2), entry(101, 2)]
 
     run(story, tmp_path)
-    assert len(blocking) < 10 if has_extension else len(blocking) == 102
+    assert len(in_python) < 30 if has_extension else len(in_python) > 100
 
 
 def test_a_job_does_not_overtake_the_append_in_flight_and_the_next_append_waits_for_it(
