@@ -7,6 +7,8 @@ without knowing the disks' latency:
 - A node does not campaign while it writes, and its timer restarts when its term and vote are durable.
 - Until then it ignores pre-votes. A new term therefore begins only after a majority's votes have been sent.
 - A candidate that times out keeps requesting and counting the votes of its term, until it wins a pre-vote.
+
+Once the latency is known, `_await_candidate` also keeps split votes rare.
 """
 
 from __future__ import annotations
@@ -113,6 +115,8 @@ def on_request_vote(state: State, message: RequestVote) -> None:
         granted = message.term > state.term and state.log.is_up_to_date(
             message.last_log_index, message.last_log_term
         )
+        if granted:
+            _await_candidate(state, message.term)
         _send_vote_response(state, message, granted=granted, term=message.term if granted else state.term)
         return
     # 1. "Reply false if term < currentTerm (5.1)"
@@ -127,6 +131,15 @@ def on_request_vote(state: State, message: RequestVote) -> None:
         state.voted_for = message.sender
         state.reset_election_timer()
     _send_vote_response(state, message, granted=granted, term=state.term)
+
+
+def _await_candidate(state: State, term: Term) -> None:
+    """Postpones this node's own campaign while a pre-candidate writes its term and vote. On slow disks, every
+    voter would otherwise become a candidate during that write, and split the vote. It waits once for each
+    term, so that a pre-candidate without a quorum cannot hold back the others."""
+    if term > state.awaited_term:
+        state.awaited_term = term
+        state.election_deadline_ms += state.disk_ms
 
 
 def _send_vote_response(state: State, request: RequestVote, *, granted: bool, term: Term) -> None:

@@ -15,7 +15,7 @@ cdef class State:
     cdef readonly object node_id, random
     cdef readonly Settings settings
     cdef readonly RaftLog log
-    cdef public object term, voted_for, standing, promise_ms, role, leader_id, installing
+    cdef public object term, awaited_term, voted_for, standing, promise_ms, role, leader_id, installing
     cdef public HardState handed_hard_state, persisted_hard_state
     cdef public int64_t applied_index, commit_index
     cdef public int64_t now_ms, boot_ms, disk_ms, election_deadline_ms, promised_until_ms

@@ -44,6 +44,7 @@ class State:
 
     __slots__ = (
         "applied_index",
+        "awaited_term",
         "boot_ms",
         "commit_index",
         "disk_ms",
@@ -109,6 +110,8 @@ class State:
         self.disk_ms = 0
         """The latency of a write on the voters' disks, as the node has measured it."""
         self.election_deadline_ms = 0
+        self.awaited_term = Term(0)
+        """The last term for whose candidate this node has postponed its own campaign (`election`)."""
         self.outbox = Ready()
         """The effects that the next `Raft.take_ready` returns."""
         self.reset_election_timer()

@@ -15,6 +15,7 @@ MUTANTS = {
         election, "on_election_timeout", "state.persisted_hard_state != state.hard_state", "False"
     ),
     "late votes do not count": _edit(State, "become_pre_candidate", "=candidacy", "=None"),
+    "a voter campaigns while the candidate writes": _edit(election, "_await_candidate", "state.disk_ms", "0"),
     "votes are requested once": _edit(
         election, "on_election_timeout", "last.granted | last.refused", "state.peers"
     ),

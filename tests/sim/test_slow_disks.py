@@ -108,8 +108,9 @@ def test_an_election_on_slow_disks_fails_no_call_and_no_health_check() -> None:
     assert ([read.outcome for read in reads], run.ever_unhealthy) == ([Outcome.DONE] * 2, set())
 
 
-def test_a_cluster_restarts_on_slow_disks() -> None:
-    run = cluster(FIVE)
+@pytest.mark.parametrize("seed", [FIVE, 39, 41, 86])
+def test_a_cluster_restarts_on_slow_disks(seed) -> None:
+    run = cluster(seed)
     slow_down(run.hosts, 2_000)
     for host in run.hosts:
         host.crash("with others")
@@ -298,9 +299,12 @@ def test_a_successor_that_was_fast_hands_over_when_its_own_disk_turns_slow() -> 
 SCENARIOS = {
     "a stall of all is overlooked": test_races.test_leader_whose_disk_stalls_just_before_the_others_stays,
     "a candidate campaigns again while it writes": lambda: test_one_election_replaces_a_dead_leader(
-        THREE, (700, 700)
+        FIVE, (2_000,) * 4
     ),
     "late votes do not count": lambda: test_one_election_replaces_a_dead_leader(THREE, (0, 3_000)),
+    "a voter campaigns while the candidate writes": lambda: [
+        test_a_cluster_restarts_on_slow_disks(seed) for seed in (39, 41, 86)
+    ],
     "votes are requested once": lambda: test_one_election_replaces_a_dead_leader(THREE, (0, 3_000)),
     "a voter grants pre-votes while it writes": lambda: test_one_election_replaces_a_dead_leader(
         FIVE, (0, 0, 3_000, 3_000)
