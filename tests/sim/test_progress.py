@@ -14,6 +14,7 @@ from kvraft.v1 import cluster_pb2
 from tests.sim.history import Violation
 from tests.sim.monitor import failed_checks, is_serving
 from tests.sim.progress import ProgressRun
+from tests.sim.slow_disks import slow_down
 
 THREE, FIVE = 1, 6
 """Seeds of clusters with this many voters."""
@@ -186,12 +187,12 @@ def test_a_leader_with_a_slow_disk_hands_over_once_despite_its_priority() -> Non
 def test_a_slow_former_leader_sends_its_callers_away_within_30_seconds() -> None:
     run = ProgressRun(THREE, is_idle=True)
     slow = run.leader
-    slow.disk.slowness = FSYNC_200_MS
+    slow_down([slow], 200)
     run.wait(28)
     assert not is_serving(slow)
     assert slow.replica.health.refusal is None
     slow.disk.heal()
-    run.wait(5)
+    run.wait(3 + 5)  # until an idle node tests its disk, and then until the slow writes no longer count
     assert is_serving(slow)
 
 
