@@ -1,6 +1,7 @@
 cimport cython
 
 from kvraft.machine.plain cimport Outgoing
+from kvraft.machine.users.changes cimport subscriptions
 from kvraft.machine.users.changes.change_rows cimport Entry, head_key
 from kvraft.machine.users.changes.partitions cimport Partition
 from kvraft.machine.users.core cimport placement

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from kvraft.api import binary
 from kvraft.machine.users.core import calendar_time, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import journal
@@ -86,7 +87,7 @@ def key(user_id: str, name: bytes) -> bytes:
 def disappear_ms(state: StateReader, user_id: str, peer_id: str) -> int:
     """Returns the lifetime of a new direct message that `peer_id` sends to `user_id`; 0: unlimited. Every
     direct send calls it, so it reads `Row.incoming_ms` without decoding the row."""
-    row = state.get(keys.user_key(user_id) + b"ou" + peer_id.encode())
+    row = state.get(binary.named(keys.user_key(user_id), b"ou", peer_id))
     return 0 if row is None else int.from_bytes(row[:8], "little")
 
 

@@ -63,10 +63,9 @@ def _forward(state: StateReader, log: Place, after: int, through: int) -> Iterat
 
 def _backward(state: StateReader, log: Place, after: int, through: int) -> Iterator[tuple[bytes, bytes]]:
     """Like `_forward`, in reverse. The first may be a block whose key lies beyond `through`."""
-    last_key = log.key(ENTRY, through)
-    if (found := next(state.scan(last_key, log.all(ENTRY)[1]), None)) is not None:
+    if (found := _row_from(state, log, through)) is not None:
         yield found
-    yield from state.scan(log.key(ENTRY, after) + b"\0", last_key, reverse=True)
+    yield from state.scan(log.key(ENTRY, after) + b"\0", log.key(ENTRY, through), reverse=True)
 
 
 def _row_from(state: StateReader, log: Place, revision: int) -> tuple[bytes, bytes] | None:

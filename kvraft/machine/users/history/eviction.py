@@ -27,7 +27,7 @@ _OWN_DIVISOR = 4
 """A conversation that has more than a quarter of the quota grows only at its own expense."""
 
 
-def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bool = False) -> None:
+def enforce(space: UserSpace, place: Place, has_grown: bool, is_delivered: bool = False) -> None:
     """Brings the owner of a log within the quota. The caller must have written the log, and any of the
     owner's logs may be changed or deleted. `is_delivered`: a new entry already reports the log as changed."""
     if space.is_pending:  # the effect itself may choose another victim, and this one would come back
@@ -35,7 +35,7 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
     noted = [place] if is_delivered else []
     log_sweep.note_write(space)
     quota, work_max = sizes.quota_of(space.state, place), space.work + WORK_MAX
-    while quota and (victim := _victim(space, place, quota, has_grown=has_grown)) is not None:
+    while quota and (victim := _victim(space, place, quota, has_grown)) is not None:
         log, previous = threads.load(space, victim)
         if space.work >= work_max:
             threads.wake(space, victim, log, previous)
@@ -57,7 +57,7 @@ def enforce(space: UserSpace, place: Place, *, has_grown: bool, is_delivered: bo
         space.put(victim.thread(), log.encode(), previous)
 
 
-def _victim(space: UserSpace, place: Place, quota: int, *, has_grown: bool) -> Place | None:
+def _victim(space: UserSpace, place: Place, quota: int, has_grown: bool) -> Place | None:
     """Returns the log that must lose its oldest entries, or None if the owner is within the quota. A large
     conversation pays for its own growth; otherwise the largest of the exceeding kind does."""
     is_contact = sizes.kind_to_evict(space.state, place.owner, quota) if place.name else False

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from hashlib import blake2b
 from itertools import islice
 
-from kvraft.machine import features, sweeps
+from kvraft.machine import features, keys, sweeps
 from kvraft.machine.users.core import placement, quotas, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import packing, sizes, threads
@@ -30,6 +30,7 @@ from kvraft.storage.interfaces import StateReader
 TIMERS_AT_ONCE = 500
 _SWEEP = "logs"
 """Its position is the quotas, a digest of the shard table, and a timer's key."""
+_CURSOR_KEY = keys.sweep_key(_SWEEP)
 _QUOTAS = struct.Struct(">QQ")
 
 
@@ -58,7 +59,7 @@ def is_pending(state: StateReader, level: int) -> bool:
 def note_write(space: UserSpace) -> None:
     """Invalidates the cursor of a sweep for other quotas. If those were set again before the next sweep
     began, it would count as complete although this log has grown meanwhile."""
-    stored = sweeps.cursor(space.state, _SWEEP, b"")
+    stored = space.get(_CURSOR_KEY) or b""
     if len(stored) > 1 and not stored.startswith(_quotas(space.state)):
         sweeps.resume_after(space.state, _SWEEP, b"")
 

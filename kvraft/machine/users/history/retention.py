@@ -11,6 +11,7 @@ the group is in another cell, the timer asks for the floor by an effect, and the
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from itertools import islice
 
 from kvraft.api import binary
@@ -71,7 +72,12 @@ def of_user(user_row: bytes) -> Limits:
 
 def of_group(state: StateReader, group_id: str) -> Limits:
     """Returns the limits of a group, or the defaults if it has been deleted."""
-    return _limits(group_pb2.Group.FromString(state.get(keys.group_key(group_id)) or b"").history_retention)
+    return _of_group_row(state.get(keys.group_key(group_id)) or b"")
+
+
+@lru_cache(maxsize=1024)  # every send with history reads it twice, and it rarely changes
+def _of_group_row(row: bytes) -> Limits:
+    return _limits(group_pb2.Group.FromString(row).history_retention)
 
 
 def _limits(retention: common_pb2.Retention) -> Limits:

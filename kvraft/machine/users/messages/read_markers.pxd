@@ -2,13 +2,13 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
 from kvraft.api cimport binary
-from kvraft.machine cimport fields, plain
+from kvraft.machine cimport fields, plain, work
 from kvraft.machine.plain cimport Marker, MarkRead, Order, Outgoing, Posted
 from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.auth cimport revocations
-from kvraft.machine.users.core cimport effects, keys, placement
+from kvraft.machine.users.core cimport effects, group_rows, keys, placement
 from kvraft.machine.users.history cimport journal
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.rows cimport devices_and_blocks
@@ -44,5 +44,6 @@ cdef list _pending_entries(UserSpace space, MarkRead request)
 cpdef bint _is_direct(Posted posted) except -1
 @cython.locals(marker=Marker)
 cpdef _receive(UserSpace space, owner_ids, Effect effect)
+cdef bint _is_member(UserSpace space, str group_id, str user_id, revision) except -1
 cdef _newest_first(UserSpace space, Place log, after, through)
 cdef Effect _notification(UserSpace space, Outgoing event, bint honors_blocks)

@@ -1,0 +1,1 @@
+cpdef of(state)

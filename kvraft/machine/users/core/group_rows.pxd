@@ -1,0 +1,3 @@
+from kvraft.machine.users.core cimport keys
+
+cpdef join_revision(state, str group_id, str user_id)

@@ -1,0 +1,2 @@
+cpdef of(state)
+cpdef absent_after_ms(state)

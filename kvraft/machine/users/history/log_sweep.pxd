@@ -1,0 +1,5 @@
+from kvraft.machine.users.core cimport quotas
+from kvraft.machine.users.core.space cimport UserSpace
+
+cdef bytes _quotas(state)
+cpdef note_write(UserSpace space)
