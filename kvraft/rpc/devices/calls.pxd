@@ -2,6 +2,7 @@ cimport cython
 
 from kvraft.rpc.admission cimport policy
 from kvraft.rpc.commands.direct_writes cimport DirectWrite
+from kvraft.rpc.devices cimport own_writes
 from kvraft.rpc.devices.device cimport Device
 
 @cython.final

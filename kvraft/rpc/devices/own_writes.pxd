@@ -1,0 +1,2 @@
+cpdef add(list keys, request)
+cpdef end(list keys, request, bint has_succeeded)

@@ -1,0 +1,1 @@
+cpdef require(level, option=*)
