@@ -21,6 +21,7 @@ Modules:
     receipts       the event that replaces missed read receipts
     binary         keys and fixed-layout rows
     struct_layout  the interpreted form of those rows
+    protowire      the protobuf wire format, without message objects
     digest         row hashes and the state digest
     text_files     encodings, line endings and letter case of users' files
     units          sizes and durations with units

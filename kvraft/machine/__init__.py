@@ -23,7 +23,7 @@ Modules:
     caller                  caller identity and ownership checks
     results, answers        command results and their encoding
     send_result             the pre-encoded result of a send
-    plain, protowire        the typed forms of the most frequent commands, and their encoding
+    plain                   the typed forms of the most frequent commands
     fields                  protobuf field numbers
     features                the feature level of each behavior change
     work                    deterministic cost accounting

@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import assert_never
 
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import stored_reason
 from kvraft.internal.v1.command_pb2 import StoredAnswer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import (
     Answer,

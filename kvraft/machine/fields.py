@@ -1,4 +1,4 @@
-"""The numbers of protobuf fields, for code that uses `protowire`.
+"""The numbers of protobuf fields, for code that uses `kvraft.api.protowire`.
 
 A name consists of the message and the field, as in `Effect_Enqueue_due_ms`. `fields.pxd` has those in use as
 C constants. `make protos` generates it, and must run after a name is used for the first time.

@@ -1,8 +1,8 @@
 cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader, Writer
 
 cdef uint64_t _INT32_MAX, _INT64_MAX, _VIEW_MAX, _SECONDS_MAX, _NANOS_MAX
 cdef int _EVENT

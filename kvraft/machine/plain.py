@@ -11,9 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from kvraft.api.protowire import Reader, Writer
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import fields
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.v1 import message_pb2
 
 _INT32_MAX, _INT64_MAX = (1 << 31) - 1, (1 << 63) - 1

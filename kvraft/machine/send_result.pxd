@@ -3,8 +3,8 @@ from libc.stdint cimport int64_t
 
 from kvraft.api cimport binary
 from kvraft.api.binary cimport Layout
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 
 cdef Layout _DEVICE, _HEAD
 

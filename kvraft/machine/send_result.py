@@ -10,8 +10,8 @@ from dataclasses import dataclass
 
 from kvraft.api import binary
 from kvraft.api.binary import Layout
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.machine.work import QUEUE_WORK, RECIPIENT_WORK
 from kvraft.v1 import message_pb2
 

@@ -1,8 +1,8 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.raft.messages cimport AppendEntries, AppendEntriesAccepted, Heartbeat, HeartbeatResponse
 from kvraft.raft.types cimport Entry
 

@@ -14,10 +14,10 @@ from typing import TypeVar
 
 from google.protobuf.message import DecodeError
 
+from kvraft.api.protowire import Reader, Writer
 from kvraft.internal.v1 import raft_pb2
 from kvraft.machine import fields
 from kvraft.machine.machine import TIME_MS_MAX
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.node.protocols.divergence import DigestMessage
 from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.peers import convert

@@ -18,8 +18,7 @@ from kvraft import compiled
 
 compiled.disable()
 
-from kvraft.api import binary, digest  # noqa: E402
-from kvraft.machine import protowire  # noqa: E402
+from kvraft.api import binary, digest, protowire  # noqa: E402
 
 NUMBERS = (0, 1, 127, 128, 255, 256, 65_535, 65_536, (1 << 32) - 1, 1 << 32, (1 << 63) - 1)
 FIELDS = (0, 1, 2, 3, 15, 16, 2_047)

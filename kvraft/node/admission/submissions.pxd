@@ -1,8 +1,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport Answer
 from kvraft.machine.send_result cimport SendResult
 from kvraft.node.connection_limits cimport ConnectionLimit

@@ -14,10 +14,10 @@ from typing import Any, Protocol
 
 from kvraft.api import errors
 from kvraft.api.limits import BATCH_COMMANDS_MAX
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
 from kvraft.machine import fields
 from kvraft.machine.caller import END_USER, Caller
-from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.send_result import SendResult
 from kvraft.node.admission.fairness import EXPENSIVE_WORK_MIN, Lanes

@@ -27,13 +27,13 @@ from typing import Protocol
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.cell_pb2 import OutboxEntry
 from kvraft.internal.v1.cell_peer_pb2 import Frame
 from kvraft.machine import fields
 from kvraft.machine.cells import inbox, restores
-from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.core.space import NewEntry

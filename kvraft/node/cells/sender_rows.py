@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from kvraft.api.errors import RequestError
+from kvraft.api.protowire import Writer
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import fields, shards
-from kvraft.machine.protowire import Writer
 from kvraft.machine.users.core import outbox, user_incarnations
 from kvraft.node.cells.frames import Frames
 from kvraft.node.cells.host import RoutingHost

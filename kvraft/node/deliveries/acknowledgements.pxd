@@ -1,5 +1,5 @@
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 from kvraft.node.deliveries.attachment cimport Attachment
 
 cdef class Acknowledged:

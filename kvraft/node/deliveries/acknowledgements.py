@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.node.deliveries.attachment import Attachment, Nack
 from kvraft.v1 import message_pb2, user_data_pb2
 

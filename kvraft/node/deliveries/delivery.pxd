@@ -1,8 +1,8 @@
 cimport cython
 
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields
 from kvraft.machine.plain cimport is_read_event, sender_of
-from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.core.space cimport Touched
 from kvraft.machine.users.history cimport conversations
 from kvraft.node.deliveries.acknowledgements cimport Acknowledged, Gathering

@@ -26,12 +26,12 @@ from functools import partial
 from heapq import heapify, heappop, heappush
 
 from kvraft.api.errors import RequestError
+from kvraft.api.protowire import Reader, Writer
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.api.shards import shard_of
 from kvraft.machine import fields
 from kvraft.machine.plain import is_read_event, outgoing, sender_of
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
 from kvraft.machine.shards import SERVED
 from kvraft.machine.users.accounts import sessions

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields, keys
-from kvraft.machine.protowire import Writer
 from kvraft.machine.records import HEADER
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy

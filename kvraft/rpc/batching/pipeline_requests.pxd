@@ -1,7 +1,7 @@
 cimport cython
 
+from kvraft.api.protowire cimport Writer, field_size
 from kvraft.machine cimport fields, plain
-from kvraft.machine.protowire cimport Writer, field_size
 from kvraft.machine.results cimport Answer
 from kvraft.machine.send_result cimport SendResult
 from kvraft.rpc.users.messages cimport message_requests

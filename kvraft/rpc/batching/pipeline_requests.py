@@ -15,9 +15,9 @@ from kvraft.api.limits import (
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
+from kvraft.api.protowire import Writer, field_size
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import fields, plain
-from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import work_of

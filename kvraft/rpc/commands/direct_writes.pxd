@@ -1,4 +1,4 @@
-from kvraft.machine.protowire cimport Writer
+from kvraft.api.protowire cimport Writer
 from kvraft.machine.results cimport Answer, UserDataResult
 from kvraft.machine.send_result cimport SendResult
 from kvraft.node.admission.submissions cimport Submission

@@ -6,7 +6,7 @@ from typing import Any
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
-from kvraft.machine.protowire import Writer
+from kvraft.api.protowire import Writer
 from kvraft.machine.results import Answer, Failed, PutResult, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.node.admission.submissions import Submission

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.node.serving import Serving
 from kvraft.raft.configuration import Configuration, NodeId

@@ -1,7 +1,7 @@
 cimport cython
 
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 
 @cython.final
 cdef class Output:

@@ -6,8 +6,8 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.v1.gateway_pb2 import MultiplexResponse
 
 RESPONSE_BYTES = 256 << 10

@@ -1,5 +1,5 @@
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 
 cpdef check_key(field, key)
 cpdef check_value(field, value)

@@ -16,10 +16,10 @@ from kvraft.api.limits import (
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
+from kvraft.api.protowire import Writer
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import fields
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.protowire import Writer
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core.rules import (

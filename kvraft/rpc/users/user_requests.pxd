@@ -1,4 +1,4 @@
+from kvraft.api.protowire cimport Writer, field_size
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer, field_size
 
 cdef _check(kind, request, is_stored)

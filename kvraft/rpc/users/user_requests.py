@@ -16,9 +16,9 @@ from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, operations
+from kvraft.api.protowire import Writer, field_size
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.results import Result, UserDataResult
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.commands import fixed_work

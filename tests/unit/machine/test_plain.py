@@ -10,10 +10,10 @@ from google.protobuf.message import DecodeError
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from kvraft.api.protowire import Writer, field_size
 from kvraft.internal.v1.cell_pb2 import Effect
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import plain
-from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import QueueRow
 from kvraft.node.writes.estimate import estimate, of_command

@@ -1,7 +1,7 @@
 cimport cython
 
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.changes cimport change_rows
 from kvraft.machine.users.changes.change_rows cimport Entry, Head
 from kvraft.machine.users.history cimport history_rows

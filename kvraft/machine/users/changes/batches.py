@@ -5,8 +5,8 @@ Erasures and the end of a message's lifetime apply here, even if they have not r
 
 from __future__ import annotations
 
+from kvraft.api.protowire import Reader, Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.users.changes import change_rows, contents
 from kvraft.machine.users.changes.change_rows import (
     BLOCKED,

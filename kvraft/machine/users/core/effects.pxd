@@ -1,9 +1,9 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields, plain, shards
 from kvraft.machine.plain cimport Outgoing, Posted
-from kvraft.machine.protowire cimport Writer
 from kvraft.machine.users.core cimport outbox, user_incarnations
 from kvraft.machine.users.core.space cimport UserSpace
 

@@ -12,9 +12,9 @@ from copy import copy
 from dataclasses import dataclass, replace
 from typing import Any, TypeVar
 
+from kvraft.api.protowire import Writer
 from kvraft.machine import features, fields, plain, shards
 from kvraft.machine.plain import Outgoing, Posted
-from kvraft.machine.protowire import Writer
 from kvraft.machine.users.core import calendar_time, outbox, user_incarnations
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.v1.message_pb2 import Message

@@ -3,8 +3,8 @@ from libc.stdint cimport int64_t, uint64_t
 
 from kvraft.api cimport binary
 from kvraft.api.binary cimport Layout
+from kvraft.api.protowire cimport Reader
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader
 from kvraft.machine.users.core.space cimport UserSpace
 
 cdef list _PREFIXES

@@ -25,10 +25,10 @@ from itertools import islice
 from kvraft.api import binary
 from kvraft.api.binary import Layout
 from kvraft.api.limits import OUTBOX_BYTES_MAX, OUTBOX_ENTRIES_MAX
+from kvraft.api.protowire import Reader
 from kvraft.internal.v1.cell_pb2 import Effect, OutboxEntry
 from kvraft.machine import fields, shards
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.protowire import Reader
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.row_kinds import Kind
 from kvraft.machine.users.core.space import UserSpace

@@ -1,8 +1,8 @@
 cimport cython
 from libc.stdint cimport int64_t
 
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.users.history cimport history_rows, unread
 from kvraft.machine.users.history.history_rows cimport Entry, Place, Thread, decode_thread
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import islice
 
+from kvraft.api.protowire import Reader, Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.users.core import keys, placement
 from kvraft.machine.users.history import (
     conversation_rows,

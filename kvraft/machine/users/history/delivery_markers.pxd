@@ -1,9 +1,9 @@
 cimport cython
 
 from kvraft.api cimport binary
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields, plain
 from kvraft.machine.plain cimport Order, Outgoing
-from kvraft.machine.protowire cimport Writer
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.rows cimport receipt_options

@@ -13,9 +13,9 @@ from dataclasses import replace
 
 from kvraft.api import binary
 from kvraft.api.limits import DAY_MS
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields, plain
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.protowire import Writer
 from kvraft.machine.users.core import exports, keys, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.row_kinds import USER, Kind, Timer

@@ -1,8 +1,8 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
+from kvraft.api.protowire cimport Reader
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Reader
 from kvraft.machine.users.history.history_rows cimport Entry, Place
 
 cdef Py_ssize_t _HEADER_BYTES, _RECORD_BYTES, _KIND_AT

@@ -24,8 +24,8 @@ from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from itertools import accumulate
 
+from kvraft.api.protowire import Reader
 from kvraft.machine import fields
-from kvraft.machine.protowire import Reader
 from kvraft.machine.users.history.history_rows import BLOCK, Entry, Place
 from kvraft.v1.message_pb2 import Message
 

@@ -2,9 +2,9 @@ cimport cython
 from libc.stdint cimport int64_t
 
 from kvraft.api cimport binary
+from kvraft.api.protowire cimport Reader, Writer
 from kvraft.machine cimport fields, plain
 from kvraft.machine.plain cimport Acknowledgement, Order
-from kvraft.machine.protowire cimport Reader, Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.auth cimport revocations
 from kvraft.machine.users.core cimport effects, keys, placement

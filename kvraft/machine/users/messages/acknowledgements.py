@@ -7,10 +7,10 @@ acknowledgements, then failures, then receipts, which are ordinary messages and 
 from __future__ import annotations
 
 from kvraft.api import binary
+from kvraft.api.protowire import Reader, Writer
 from kvraft.api.reasons import Reason
 from kvraft.machine import features, fields, plain, work
 from kvraft.machine.plain import Acknowledgement, Order
-from kvraft.machine.protowire import Reader, Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import effects, keys, placement

@@ -2,9 +2,9 @@ cimport cython
 from libc.stdint cimport int64_t, uint64_t
 
 from kvraft.api cimport binary
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields, plain, work
 from kvraft.machine.plain cimport Marker, MarkRead, Order, Outgoing, Posted
-from kvraft.machine.protowire cimport Writer
 from kvraft.machine.results cimport UserDataResult
 from kvraft.machine.users.accounts cimport blocks
 from kvraft.machine.users.auth cimport revocations

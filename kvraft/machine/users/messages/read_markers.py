@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from kvraft.api import binary
 from kvraft.api.limits import DEVICES_MAX, MEMBERS_MAX, READ_RECEIPT_MESSAGES_MAX
+from kvraft.api.protowire import Writer
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features, fields, plain, work
 from kvraft.machine.plain import Marker, MarkRead, Order, Outgoing, Posted
-from kvraft.machine.protowire import Writer
 from kvraft.machine.results import Failed, UserDataResult
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations

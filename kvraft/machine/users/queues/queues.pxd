@@ -1,8 +1,8 @@
 from libc.stdint cimport int64_t
 
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
 from kvraft.machine.plain cimport Outgoing
-from kvraft.machine.protowire cimport Writer
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.queues cimport bodies
 from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_queue

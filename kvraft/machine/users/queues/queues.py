@@ -15,10 +15,10 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from kvraft.api.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.plain import Outgoing
-from kvraft.machine.protowire import Writer
 from kvraft.machine.users.core import exports, keys
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.machine.users.queues import bodies, due_index, sequences

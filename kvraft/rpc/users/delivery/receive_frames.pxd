@@ -1,7 +1,7 @@
 cimport cython
 
+from kvraft.api.protowire cimport Writer
 from kvraft.machine cimport fields
-from kvraft.machine.protowire cimport Writer
 from kvraft.node.deliveries.events cimport AckConfirmed, Delivered
 
 @cython.locals(start=Py_ssize_t)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from kvraft.api.protowire import Writer
 from kvraft.machine import fields
-from kvraft.machine.protowire import Writer
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import (
     AckConfirmed,

@@ -20,9 +20,9 @@ from kvraft.api.limits import (
     URI_BYTES_MAX,
 )
 from kvraft.api.media_uris import NOT_IN_FILE_NAME
+from kvraft.api.protowire import Writer, field_size
 from kvraft.machine import features, fields
 from kvraft.machine.plain import Outgoing, of_send_request
-from kvraft.machine.protowire import Writer, field_size
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid
 from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, check_nack

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvraft.machine import fields
+from google.protobuf.timestamp_pb2 import Timestamp
 
 _VARINT, _FIXED64, _LENGTH = 0, 1, 2
+_SECONDS, _NANOS = Timestamp.SECONDS_FIELD_NUMBER, Timestamp.NANOS_FIELD_NUMBER
 _UINT64_MAX = (1 << 64) - 1
 
 
@@ -183,8 +184,8 @@ class Writer:
     def timestamp(self, number: int, time_ms: int) -> None:
         """Writes a Timestamp field, given milliseconds since the Unix epoch."""
         start = self.begin(number)
-        self.integer(fields.Timestamp_seconds, time_ms // 1_000)
-        self.integer(fields.Timestamp_nanos, time_ms % 1_000 * 1_000_000)
+        self.integer(_SECONDS, time_ms // 1_000)
+        self.integer(_NANOS, time_ms % 1_000 * 1_000_000)
         self.end(start)
 
     def fields(self, encoded: bytes) -> None:

@@ -1,5 +1,7 @@
 """The native form of `protowire.py`, which documents it."""
 
+from google.protobuf.timestamp_pb2 import Timestamp
+
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.mem cimport PyMem_Free, PyMem_Realloc
@@ -7,7 +9,7 @@ from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memcpy, memmove
 
-from kvraft.machine cimport fields
+cdef uint64_t _SECONDS = Timestamp.SECONDS_FIELD_NUMBER, _NANOS = Timestamp.NANOS_FIELD_NUMBER
 
 cdef enum:
     VARINT = 0
@@ -170,8 +172,8 @@ cdef class Writer:
 
     cpdef int timestamp(self, uint64_t number, uint64_t time_ms) except -1:
         cdef Py_ssize_t start = self.begin(number)
-        self.integer(fields.Timestamp_seconds, time_ms // 1_000)
-        self.integer(fields.Timestamp_nanos, time_ms % 1_000 * 1_000_000)
+        self.integer(_SECONDS, time_ms // 1_000)
+        self.integer(_NANOS, time_ms % 1_000 * 1_000_000)
         return self.end(start)
 
     cpdef int fields(self, bytes encoded) except -1:
