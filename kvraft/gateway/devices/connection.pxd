@@ -1,8 +1,11 @@
 cimport cython
 from libc.stdint cimport uint64_t
 
+from kvraft.api.protowire cimport Reader
 from kvraft.gateway.devices.outbox cimport Outbox
 from kvraft.gateway.multiplexing.handle cimport Handle, PendingCall
+
+cdef uint64_t _ACKNOWLEDGE_THROUGH_SEQ, _CALLS, _CALL_ID, _CALL_METHOD, _CALL_REQUEST
 
 cdef class Connection(Handle):
     cdef object _caller, _cells, _meters, _shared, _transport, _writes
@@ -17,7 +20,6 @@ cdef class Connection(Handle):
     cdef _on_acknowledgement(self, uint64_t through_seq)
     cdef _on_call_id(self, uint64_t call_id)
     cdef bint _must_wait(self) except -1
-    cdef _prompt_method(self, call)
     cdef _admit_now(self, call_id, method, bytes request)
     cdef bint _is_checked(self, method) except -1
     cdef _accept(self, call_id, method, bytes request, checked)

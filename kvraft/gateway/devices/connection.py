@@ -14,11 +14,12 @@ from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, NamedTuple, Protocol
 
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 from starlette.requests import ClientDisconnect
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_BYTES_MAX, FRAME_CALLS_MAX
+from kvraft.api.protowire import Reader
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.errors import KvraftError, PermissionDenied
@@ -47,9 +48,13 @@ CONTROL_INTERVAL_S = 0.05
 """Between the token refreshes, presence subscriptions and background reports of one connection."""
 WATCHED_USERS_MAX = 500
 _FRAMES_PER_TURN = 16
-_ACKNOWLEDGEMENT = ConnectDeviceRequest.DESCRIPTOR.fields_by_name["acknowledge_through_seq"]
-_CALLS = ConnectDeviceRequest.DESCRIPTOR.fields_by_name["calls"]
 _NO_BACKGROUND = "`background` needs hello.push_when_unreachable"
+
+_ACKNOWLEDGE_THROUGH_SEQ = ConnectDeviceRequest.ACKNOWLEDGE_THROUGH_SEQ_FIELD_NUMBER
+_CALLS = ConnectDeviceRequest.CALLS_FIELD_NUMBER
+_CALL_ID = ConnectDeviceRequest.Call.ID_FIELD_NUMBER
+_CALL_METHOD = ConnectDeviceRequest.Call.METHOD_FIELD_NUMBER
+_CALL_REQUEST = ConnectDeviceRequest.Call.REQUEST_FIELD_NUMBER
 
 Frame = tuple[ConnectDeviceRequest, Mapping[int, Exception]]
 """A frame, and the errors of its malformed calls by ID."""
@@ -227,48 +232,41 @@ class Connection(Handle):
         self.user_id = hello.user_id or claimed_user(self.token)
         self._cells.add(self)
 
-    def _take(self, encoded: bytes) -> bool:
+    def _take(self, frame: bytes) -> bool:
         """Handles a small frame with no more than an acknowledgement and one call, if that need not wait.
         This saves waking the task. Returns False, without any effect, for other frames."""
-        if self.has_ended or len(encoded) > self._shared.backend.policy.bytes_max(TRIVIAL_BYTES_MAX):
+        if self.has_ended or len(frame) > self._shared.backend.policy.bytes_max(TRIVIAL_BYTES_MAX):
             return False
-        try:
-            parts = ConnectDeviceRequest.FromString(encoded).ListFields()
-        except DecodeError:
-            return False
-        through_seq, call, method = 0, None, None
-        for field, value in parts:
-            if field is _ACKNOWLEDGEMENT:
-                through_seq = value
-            elif field is _CALLS and len(value) == 1 and (method := self._prompt_method(call := value[0])):
-                continue
-            else:
+        reader = Reader(frame)
+        call_id, method, request = 0, None, b""
+        through_seq = reader.integer(_ACKNOWLEDGE_THROUGH_SEQ)
+        if outer := reader.enter(_CALLS):
+            call_id = reader.integer(_CALL_ID)
+            method = methods().get(reader.data(_CALL_METHOD))
+            request = reader.data(_CALL_REQUEST)
+            if not reader.leave(outer) or method is None:
                 return False
+            if method.can_wait or self._is_checked(method) or self._must_wait():
+                return False
+        if reader.at < reader.end:
+            return False
         try:
             self._on_acknowledgement(through_seq)
-            if call is not None and method is not None:
-                self._on_call_id(call_id := call.id)
-                self._admit_now(call_id, method, call.request)
+            if method is not None:
+                self._on_call_id(call_id)
+                self._admit_now(call_id, method, request)
         except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
             self.end(error)
         return True
 
-    def _prompt_method(self, call: ConnectDeviceRequest.Call) -> Method | None:
-        """Returns the method of a call that needs neither room nor a look at its request."""
-        method = methods().get(call.method)
-        is_prompt = method is not None and not (
-            method.can_wait or self._is_checked(method) or self._must_wait()
-        )
-        return method if is_prompt else None
-
     async def _on_frame(self, frame: ConnectDeviceRequest, errors: Mapping[int, Exception]) -> None:
         for field, value in frame.ListFields():
-            if field is _CALLS:
+            if field.name == "calls":
                 if len(value) > FRAME_CALLS_MAX:
                     raise invalid(f"a frame may have at most {FRAME_CALLS_MAX} calls")
                 for call in value:
                     await self._on_call(call, errors)
-            elif field is _ACKNOWLEDGEMENT:
+            elif field.name == "acknowledge_through_seq":
                 self._on_acknowledgement(value)
             elif field.name == "ping":
                 while self._outbox.is_behind:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import random
 import time
-from collections import OrderedDict, deque
+from collections import OrderedDict
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import partial
@@ -18,7 +18,8 @@ from typing import Any, Protocol
 import grpc.aio
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
+from kvraft.api.limits import MULTIPLEX_OPENING_MAX
+from kvraft.api.protowire import Reader
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, Unavailable
 from kvraft.client.wire.attempts import is_retried
@@ -26,6 +27,7 @@ from kvraft.client.wire.leader import is_rejection
 from kvraft.client.wire.status import error_from_status
 from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
+from kvraft.gateway.multiplexing.requests import Requests
 from kvraft.gateway.slots import kind_of
 from kvraft.proxy.admission import Admission, Kind
 from kvraft.proxy.leader import Target
@@ -45,7 +47,6 @@ DRAIN_S = 2.0
 RETRY_S = (0.02, 0.5)
 LOOKUP_CONNECTIONS_MAX = 10
 """Established devices whose tokens one lookup of the leader tries."""
-REQUEST_BYTES = 256 << 10
 _TIMEOUT_MS_MAX = (1 << 32) - 1
 _PATH = "/kvraft.v1.GatewayService/Multiplex"
 _REPORTED = (Reason.JWKS_UNAVAILABLE.name, Reason.AUTH_DISABLED.name)
@@ -53,6 +54,13 @@ _REPORTED = (Reason.JWKS_UNAVAILABLE.name, Reason.AUTH_DISABLED.name)
 _PERMANENT = (Reason.FEATURE_LEVEL.name, Reason.UNIMPLEMENTED.name)
 _RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name)
 """After these, the handle is opened again in the same cell."""
+
+_EVENTS = MultiplexResponse.EVENTS_FIELD_NUMBER
+_HANDLE = MultiplexResponse.Event.HANDLE_FIELD_NUMBER
+_FRAME = MultiplexResponse.Event.FRAME_FIELD_NUMBER
+_DELIVERED_THROUGH_SEQ = MultiplexResponse.Event.DELIVERED_THROUGH_SEQ_FIELD_NUMBER
+_RESPONDED_ID = MultiplexResponse.Event.RESPONDED_ID_FIELD_NUMBER
+_IS_EPHEMERAL = MultiplexResponse.Event.IS_EPHEMERAL_FIELD_NUMBER
 
 _Call = grpc.aio.StreamStreamCall[bytes, bytes]
 
@@ -89,11 +97,7 @@ class CellStream:
         self._opening: set[Handle] = set()
         self._slots: dict[PendingCall | Handle, float] = {}
         """Who has a slot of `admission`, and since when, oldest first."""
-        self._requests = deque[MultiplexRequest]()
-        self._commands = MultiplexRequest().commands
-        """Those of the last request."""
-        self._request_bytes = 0
-        self._has_requests = asyncio.Event()
+        self._requests = Requests()
         self._is_serving = False
         """Whether there is a stream to a node that leads, as far as is known."""
         self._is_draining = False
@@ -195,9 +199,7 @@ class CellStream:
     def _send(self, call: PendingCall) -> None:
         call.slot, call.is_sent, self._slots[call] = self, True, (now_s := time.monotonic())
         left_ms = 1000 * (call.began_s + self._owner.timeout_s - now_s)
-        command = self._add_command(call.connection.handle, len(call.request))
-        command.timeout_ms, sent = int(min(max(1.0, left_ms), _TIMEOUT_MS_MAX)), command.call
-        sent.id, sent.method, sent.request = call.call_id, call.method.name, call.request
+        self._requests.add_call(call, int(min(max(1.0, left_ms), _TIMEOUT_MS_MAX)))
 
     def release(self, holder: PendingCall | Handle, is_completed: bool = True) -> None:
         """Gives up a slot, or the place in the queue for one."""
@@ -213,39 +215,48 @@ class CellStream:
 
     def acknowledge(self, handle: int, through_seq: int) -> None:
         """Adds an acknowledgement to the next request."""
-        self._add_command(handle, 0).acknowledge_through_seq = through_seq
+        self._requests.add_acknowledgement(handle, through_seq)
 
-    def command(self, handle: int, **fields: Any) -> None:
+    def command(self, handle: int, **command: Any) -> None:
         """Adds any other command to the next request."""
-        command = MultiplexRequest.Command(**fields)
-        self._add_command(handle, command.ByteSize()).MergeFrom(command)
-
-    def _add_command(self, handle: int, size_bytes: int) -> MultiplexRequest.Command:
-        """Adds a command that the caller fills in."""
-        if not self._requests or self._request_bytes >= REQUEST_BYTES:
-            self._add_request(MultiplexRequest())
-        # The minimum keeps a request within the limit on commands.
-        self._request_bytes += max(size_bytes, REQUEST_BYTES // MULTIPLEX_COMMANDS_MAX)
-        added: MultiplexRequest.Command = self._commands.add()
-        added.handle = handle
-        return added
-
-    def _add_request(self, request: MultiplexRequest) -> None:
-        self._requests.append(request)
-        self._commands, self._request_bytes = request.commands, 0
-        self._has_requests.set()
+        self._requests.add(MultiplexRequest.Command(handle=handle, **command))
 
     # --- events ---------------------------------------------------------------------------------
+
+    def _on_events(self, encoded: bytes) -> None:
+        """Handles a MultiplexResponse."""
+        reader = Reader(encoded)
+        while event := reader.data(_EVENTS):
+            if not self._relay(event):
+                self._on_event(MultiplexResponse.Event.FromString(event))
+        if reader.at < reader.end:
+            for parsed in MultiplexResponse.FromString(encoded[reader.at :]).events:
+                self._on_event(parsed)
+
+    def _relay(self, event: bytes) -> bool:
+        """Passes on a response or a delivery without a protobuf object. Returns False for other events."""
+        reader = Reader(event)
+        handle = reader.integer(_HANDLE)
+        frame = reader.data(_FRAME)
+        seq = reader.integer(_DELIVERED_THROUGH_SEQ)
+        call_id = reader.integer(_RESPONDED_ID)
+        is_ephemeral = reader.integer(_IS_EPHEMERAL)
+        if reader.at < reader.end or not (seq or call_id or is_ephemeral):
+            return False
+        connection = self.connections.get(handle)
+        if connection is not None:
+            if call_id:
+                connection.on_response(call_id, frame)
+            else:
+                connection.on_delivery(seq, frame)
+        return True
 
     def _on_event(self, event: MultiplexResponse.Event) -> None:
         connection = self.connections.get(event.handle)
         if connection is None:
             return
-        if call_id := event.responded_id:
-            connection.on_response(call_id, event.frame)
-        elif (seq := event.delivered_through_seq) or event.is_ephemeral:
-            connection.on_delivery(seq, event.frame)
-        elif (kind := event.WhichOneof("kind")) == "opened":
+        kind = event.WhichOneof("kind")
+        if kind == "opened":
             self._opening.discard(connection)
             self._owner.detached.pop(connection, None)
             self.release(connection)
@@ -257,6 +268,10 @@ class CellStream:
             self._open_waiting()
         elif kind == "closed_status":
             self._on_closed(connection, event.closed_status)
+        elif kind == "responded_id":
+            connection.on_response(event.responded_id, event.frame)
+        elif kind in ("delivered_through_seq", "is_ephemeral"):
+            connection.on_delivery(event.delivered_through_seq, event.frame)
         else:
             connection.on_event(kind, event)
 
@@ -338,7 +353,7 @@ class CellStream:
         call = self.nodes.calls.endpoint(address, headers_for(""), is_relay=target.is_relay).relay(
             _PATH, (), None
         )
-        self._add_request(MultiplexRequest(gateway_key=self._owner.key))
+        self._requests.append(MultiplexRequest(gateway_key=self._owner.key))
         self._silent_s = 0.0
         parts = (
             self._read(call),
@@ -380,17 +395,13 @@ class CellStream:
             if is_first:  # only a leader responds
                 is_first, self._is_serving = False, True
                 self._open_waiting()
-            for event in MultiplexResponse.FromString(encoded).events:
-                self._on_event(event)
+            self._on_events(encoded)
 
     async def _write(self, call: _Call) -> None:
         # If the stream has ended, `_read` reports why.
         with suppress(grpc.aio.AioRpcError, grpc.aio.InternalError, asyncio.InvalidStateError):
             while True:
-                await self._has_requests.wait()
-                self._has_requests.clear()
-                while self._requests:
-                    await call.write(self._requests.popleft().SerializeToString())
+                await call.write(await self._requests.take())
         await asyncio.sleep(SILENCE_S)
 
     async def _drain(self) -> None:
@@ -407,10 +418,10 @@ class CellStream:
         while self._silent_s < SILENCE_S:
             await asyncio.sleep(HEARTBEAT_S)
             self._silent_s += HEARTBEAT_S  # counted, so that a pause of this process is no silence
-            if not self._requests:
+            if self._requests.is_empty():
                 if not self.connections:
                     return
-                self._add_request(MultiplexRequest())
+                self._requests.append(MultiplexRequest())
 
     async def _await_better_route(self, target: Target) -> None:
         """Returns once a silent node has a successor, or the leader no longer needs a relay."""

@@ -25,19 +25,20 @@ class Method(NamedTuple):
 
 
 @cache
-def methods() -> Mapping[str, Method]:
-    """Returns them by name."""
+def methods() -> Mapping[bytes, Method]:
+    """Returns them by name, in UTF-8."""
     found = {}
     for method in rpcs().values():
         if not (method.client_streaming or method.server_streaming):
             request, response = map(message_factory.GetMessageClass, (method.input_type, method.output_type))
             can_wait = "wait" in method.input_type.fields_by_name
-            found[method.name] = Method(method.name, operations()[request], request, response, can_wait)
+            operation = operations()[request]
+            found[method.name.encode()] = Method(method.name, operation, request, response, can_wait)
     return found
 
 
 def method_named(name: str) -> Method:
     """Raises InvalidArgument if there is no such method."""
-    if (method := methods().get(name)) is None:
+    if (method := methods().get(name.encode())) is None:
         raise invalid(f"method {name[:50]!r} is not an RPC that a device can call, such as SendMessage")
     return method

@@ -11,14 +11,16 @@ import pytest
 from websockets.frames import BINARY
 from websockets.protocol import CLIENT, Protocol
 
-from kvraft.api.limits import DEVICE_CALLS_MAX
+from kvraft.api.limits import DEVICE_CALLS_MAX, MULTIPLEX_COMMANDS_MAX
 from kvraft.gateway.app import Gateway
 from kvraft.gateway.devices.connection import Connection
 from kvraft.gateway.devices.endpoints import PROTOBUF, SOCKET_PATH
 from kvraft.gateway.multiplexing.cell_stream import CellStream
+from kvraft.gateway.multiplexing.requests import Requests
 from kvraft.proxy.h2corn_workarounds.websocket import WebSocket
 from kvraft.proxy.policy import Policy
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
+from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 from kvraft.v1.kv_pb2 import PutRequest, PutResponse
 from kvraft.v1.message_pb2 import CONTENT_TYPE_TEXT, PullMessagesRequest, SendMessageRequest
 from tests.unit.gateway.test_device_connections import phones
@@ -150,6 +152,7 @@ def test_calls_beyond_the_limit_wait(monkeypatch: pytest.MonkeyPatch) -> None:
         ([{"calls": [{"id": 1, "method": "Put"}] * 2}], "the call ID 1 is not greater than 1"),
         ([put(1) | {"hello": {}}], "only the first frame"),
         ([put(0)], "the call ID 0 is not greater than 0"),
+        ([put(2**64 - 1), put(1)], f"the call ID 1 is not greater than {2**64 - 1}"),
         ([put(1, 200)], "100 bytes"),
     ],
 )
@@ -176,3 +179,34 @@ def test_a_refused_call_fails_alone() -> None:
         assert [each.error.reason for each in results] == ["FORBIDDEN", *["INVALID_ARGUMENT"] * 2, ""]
 
     run(story, Policy(methods=("ConnectDevice", "RegisterDevice", "Put", "PullMessages")))
+
+
+def test_events_are_relayed_in_order_whatever_their_encoding() -> None:
+    async def story(phone: Phone) -> None:
+        (stream,) = phone.gateway._shared.cells._cells.values()
+        (handle,) = stream.connections
+
+        def delivery(seq: int, **more: int) -> bytes:
+            relayed = ConnectDeviceResponse(deliveries=[{"seq": seq}]).SerializeToString()
+            event = {"handle": handle, "frame": relayed, "delivered_through_seq": seq, **more}
+            return MultiplexResponse(events=[event]).SerializeToString()
+
+        unknown_field = b"\x78\x01"
+        stream._on_events(delivery(1) + delivery(2, time_ms=1) + delivery(3) + unknown_field + delivery(4))
+        await until(lambda: phone.received.deliveries)
+        assert [each.seq for each in phone.received.deliveries] == [1, 2, 3, 4]
+
+    run(story)
+
+
+def test_a_request_stays_within_the_limit_on_commands() -> None:
+    async def story() -> list[list[int]]:
+        requests, taken = Requests(), []
+        for seq in range(1, MULTIPLEX_COMMANDS_MAX + 2):
+            requests.add_acknowledgement(7, seq)
+        while not requests.is_empty():
+            commands = MultiplexRequest.FromString(await requests.take()).commands
+            taken.append([each.acknowledge_through_seq for each in commands])
+        return taken
+
+    assert asyncio.run(story()) == [[*range(1, MULTIPLEX_COMMANDS_MAX + 1)], [MULTIPLEX_COMMANDS_MAX + 1]]
