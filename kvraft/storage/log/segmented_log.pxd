@@ -14,7 +14,7 @@ cdef class SegmentedLog:
     cdef _Record _begun
     cdef bytes _chain
     cdef object _decoders, _directory, _end_offset, _failure, _lock, _next_sequence, _recovered
-    cdef object _segment_bytes, _spare_due_offset
+    cdef object _read_lock, _segment_bytes, _spare_due_offset
     cdef bint _is_fresh
 
     cdef bint _fits(self, bytes contents) except -1

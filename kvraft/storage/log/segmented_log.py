@@ -89,6 +89,7 @@ class SegmentedLog:
         "_is_fresh",
         "_lock",
         "_next_sequence",
+        "_read_lock",
         "_recovered",
         "_segment_bytes",
         "_spare_due_offset",
@@ -107,8 +108,10 @@ class SegmentedLog:
         self._segment_bytes = segment_bytes
         self._catalog: LogCatalog = catalog
         self._lock = threading.Lock()
-        """Guards changes of the catalog and reads of records, so that no segment is recycled under a reader.
-        It is never held during a write, which would block readers for the disk's latency."""
+        """Guards the catalog. The event loop takes it, so it is never held during a system call."""
+        self._read_lock = threading.Lock()
+        """Held from finding a record until it is read, so that no segment is closed or recycled under a
+        reader. It is taken before `_lock`."""
         self._next_sequence = recovery.next_sequence
         self._chain = recovery.chain
         self._end_offset = recovery.end_offset
@@ -306,9 +309,8 @@ class SegmentedLog:
             self._catalog.apply(record.write, record.previous_term, offset)
             if record.write.installed_snapshot is not None:
                 superseded = self._catalog.drop_all_but_last()
-                _close_all(superseded)
         if superseded:
-            self._spares.retire(superseded)
+            self._retire(superseded)
         if self._end_offset >= self._spare_due_offset:
             self._spares.prepare()
             self._spare_due_offset += self._catalog.segments[-1].size_bytes // 8
@@ -342,9 +344,14 @@ class SegmentedLog:
         """See `LogStorage.compact`. The files are deleted or recycled in the background."""
         with self._lock:
             dropped = self._catalog.drop(base_index)
-            _close_all(dropped)
         if dropped:
-            self._spares.retire(dropped)
+            self._retire(dropped)
+
+    def _retire(self, segments: list[Segment]) -> None:
+        """Disposes of segments that the catalog has dropped, after any read that is still in progress."""
+        with self._read_lock:
+            _close_all(segments)
+        self._spares.retire(segments)
 
     def rebase(self, snapshot: InstalledSnapshot) -> None:
         """See `LogStorage.rebase`."""
@@ -366,7 +373,7 @@ class SegmentedLog:
         """Waits for the background work, and closes the files."""
         self._failure = f"the log in {self._directory} is closed"
         self._spares.close()
-        with self._lock:
+        with self._read_lock:
             _close_all(self._catalog.segments)
 
     def _check_write(self, write: LogWrite) -> Term:
@@ -407,15 +414,17 @@ class SegmentedLog:
         self._end_offset = len(record)
         self._is_fresh = True
         self._spare_due_offset = size_bytes // 2
-        with self._lock:
+        with self._read_lock:
             self._catalog.segments[-1].close()  # frees its writer; a read reopens it
+        with self._lock:
             self._catalog.segments.append(segment)
 
     def _read_entries(self, first: Index) -> list[Entry]:
         """Returns the live entries of one record, from `first` on. It verifies the checksums again, so that
         damage since recovery is neither applied nor replicated."""
-        with self._lock, _storage_errors("read the log", self._directory):
-            segment, offset, last = self._catalog.find(first)
+        with self._read_lock, _storage_errors("read the log", self._directory):
+            with self._lock:
+                segment, offset, last = self._catalog.find(first)
             data = segment.read(offset, _READ_BYTES)
             header = parse_header(memoryview(data), 0, self._catalog.seed)
             if header is not None and header.size_bytes > len(data):

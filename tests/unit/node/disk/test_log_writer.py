@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,9 +16,11 @@ from kvraft.node.disk.log_writer import LogWriter
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import LogWrite
 from kvraft.storage.log import SegmentedLog
+from kvraft.storage.log.segment import Segment
 from tests.unit.storage.log_samples import IDENTITY, SEGMENT_BYTES, entry, hard_state, snapshot, write
 
 EXTENSION = "kvraft.storage.write_thread"
+PATIENCE_S = 20
 
 
 @pytest.fixture(params=["in C", "in Python"], autouse=True)
@@ -141,6 +144,31 @@ def test_stopping_waits_for_the_append_in_flight(tmp_path: Path) -> None:
     async def story(writing: Writing) -> None:
         await writing.append(write(1, 1))
         writing.append(write(2, 2))
+        assert writing.recovered_entries() == [entry(1), entry(2)]
+
+    run(story, tmp_path)
+
+
+def test_a_stalled_read_in_another_thread_does_not_block_the_event_loop(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    is_reading, may_end, read = threading.Event(), threading.Event(), Segment.read
+
+    def stalled_read(segment: Segment, offset: int, length: int) -> bytes:
+        is_reading.set()
+        assert may_end.wait(PATIENCE_S), "the event loop has waited for the read"
+        return read(segment, offset, length)
+
+    async def story(writing: Writing) -> None:
+        await writing.append(write(1, 1))
+        with monkeypatch.context() as patch:
+            patch.setattr(Segment, "read", stalled_read)
+            reading = asyncio.create_task(asyncio.to_thread(writing.log.entries, 1, 1, 1 << 20))
+            await asyncio.to_thread(is_reading.wait)
+            await writing.append(write(2, 2))
+            assert writing.log.size_bytes
+            may_end.set()
+            assert await reading == [entry(1)]
         assert writing.recovered_entries() == [entry(1), entry(2)]
 
     run(story, tmp_path)
