@@ -83,10 +83,10 @@ class ThreadedDisk:
         is_steady = self._is_steady_write  # `log_written` may begin the next write
         self._note_latency(node.replica)
         node.replica.log_written()
-        if not is_steady:
+        if is_steady:
+            node.schedule()
+        else:
             node.wake()
-        elif node.replica.has_work:
-            node.advance()
 
     def _note_latency(self, replica: Replica) -> None:
         replica.health.latency.note_write(int(1000 * self._log_writer.last_s), replica.now_ms)

@@ -100,6 +100,7 @@ class Node:
         self.node_id = replica.node_id
         self._lease_reads = replica.raft.lease_reads
         self.watches = replica.watches
+        self.watches.on_added = self.schedule  # a watch ends the wait for a follower's batch
         self.deliveries = replica.deliveries
         self.queue_waiters = replica.queue_waiters
         replica.applying.timer = TurnTimer(time.perf_counter, count_page_faults)
@@ -461,9 +462,16 @@ class Node:
             self.wake()
             return
         self._note_turn(began_s, time.perf_counter())
-        if replica.has_work or (self._is_behind_entry and not self._awaits_entry()):
+        if self._is_behind_entry and not self._awaits_entry():
             self.advance()
-        elif (deadline_s := replica.deadline_ms / 1000) < self._timer_s:
+        else:
+            self.schedule()
+
+    def schedule(self) -> None:
+        """Schedules a turn at once if the replica has work, and otherwise for its deadline."""
+        if self.replica.has_work:
+            self.advance()
+        elif (deadline_s := self.replica.deadline_ms / 1000) < self._timer_s:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = self._loop.call_at(deadline_s, self._on_timer, context=self._context)

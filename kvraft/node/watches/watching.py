@@ -147,6 +147,8 @@ class WatchHub:
         self._waiting: dict[Watch, None] = {}
         self._streams: dict[WatchStream, None] = {}
         self.is_shut = False
+        self.on_added: Callable[[], None] = lambda: None
+        """Called after a watch has been created."""
 
     def open_stream(self, on_ready: Callable[[], None]) -> WatchStream:
         """Opens a stream. `on_ready` is called whenever there is something to take or to catch up with."""
@@ -246,6 +248,7 @@ class WatchHub:
         watch = stream.watches[order.watch_id] = Watch(stream, order, position)
         stream.queue(Created(order.watch_id, revision))
         self._place(watch)
+        self.on_added()
 
     def cancel(self, watch: Watch, reason: Reason, message: str) -> None:
         """Ends a watch, and queues `Canceled` with the revision from which the client can resume it."""

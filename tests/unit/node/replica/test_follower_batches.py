@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
 import pytest
 
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
+from kvraft.node.disk import log_writer
+from kvraft.node.disk_threads import ThreadedDisk
+from kvraft.node.node import Node
 from kvraft.node.protocols.forwarding import ReadIndexAnswer
 from kvraft.node.settings import NodeSettings
+from kvraft.node.watches.watching import WatchOrder
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import RequestVote
 from tests.unit.node.replica.test_replica import (
@@ -20,6 +29,7 @@ from tests.unit.node.replica.test_replica import (
     append,
     entry,
 )
+from tests.unit.node.test_node import idle
 
 INTERVAL_MS = NodeSettings().apply_interval_ms
 
@@ -40,13 +50,16 @@ class Follower(Surroundings):
 
     def replicate(self, command: bytes = PUT) -> None:
         """Receives and writes an entry that is committed already."""
+        self.receive(command)
+        self.finish_write()
+
+    def receive(self, command: bytes = PUT) -> None:
         self.last += 1
         batch = CommandBatch(
             version=BATCH_VERSION, time_ms=1, groups=[{"origin_id": 1, "commands": [command]}]
         )
         new = entry(self.last, 1, batch.SerializeToString())
         self.turn(append(1, new, after=self.last - 1, after_term=min(1, self.last - 1), commit=self.last))
-        self.finish_write()
 
 
 @pytest.fixture
@@ -123,3 +136,56 @@ def test_a_short_turn_runs_the_timers_that_are_due(node: Follower) -> None:
     node.take_sent()
     node.replica.short_turn(node.now_ms + 60_000, 0)
     assert {type(message) for message in node.sent} == {RequestVote}
+
+
+@asynccontextmanager
+async def running(follower: Follower, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
+    """Yields an idle node whose clock stands still, so that no timer fires."""
+    monkeypatch.setattr(Node, "now_ms", staticmethod(lambda: follower.now_ms))
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: follower.now_ms / 1000)
+    node = Node(lambda _: follower.replica)
+    turns = asyncio.create_task(node.run())
+    await idle()
+    yield node
+    assert not turns.done()
+    turns.cancel()
+
+
+def test_a_batch_that_begins_with_a_log_write_needs_no_later_message(
+    node: Follower, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(log_writer, "HAS_WRITE_THREAD", False)  # the log is in memory
+
+    async def story() -> None:
+        node.turn(after_ms=INTERVAL_MS)
+        node.receive()
+        async with running(node, monkeypatch) as turns:
+            disk = ThreadedDisk(
+                log=node.log,
+                state=node.replica.store,
+                state_directory=tmp_path,
+                loop=asyncio.get_running_loop(),
+                on_failure=pytest.fail,
+            )
+            disk.start(turns)
+            disk.write_log(node.writes.pop())
+            while accepted(1, 3) not in node.sent:
+                await idle()
+            assert node.applied == 2
+            node.now_ms += INTERVAL_MS
+            await idle()
+            disk.close(flush=False)
+            assert node.applied == 3
+
+    asyncio.run(story())
+
+
+def test_a_new_watch_does_not_wait_for_the_batch(node: Follower, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story() -> None:
+        async with running(node, monkeypatch) as turns:
+            assert node.applied == 1
+            turns.watches.open_stream(lambda: None).create(WatchOrder(watch_id=1, bounds=(b"a", b"z")))
+            await idle()
+            assert node.applied == 2
+
+    asyncio.run(story())
