@@ -9,6 +9,7 @@ import time
 import traceback
 from collections import Counter
 from types import FrameType
+from typing import Any
 
 from kvraft.process.log_output import LogOutput
 
@@ -34,11 +35,15 @@ def recent_lines() -> str:
 
 def tasks(loop: asyncio.AbstractEventLoop) -> str:
     """Returns where the tasks of a loop wait, those that wait at the same place together."""
-    places: Counter[str] = Counter()
-    for task in asyncio.all_tasks(loop):
-        frames = task.get_stack(limit=1)
-        places[_place(frames[0]) if frames else "not started"] += 1
+    places = Counter(map(_place_of_task, asyncio.all_tasks(loop)))
     return "".join(f"{count:6} {place}\n" for place, count in places.most_common())
+
+
+def _place_of_task(task: asyncio.Task[Any]) -> str:
+    frames, coroutine = task.get_stack(limit=1), task.get_coro()
+    if frames and not frames[0].f_globals:  # the frame of a compiled coroutine has no names
+        return f"{coroutine.__module__}.{getattr(coroutine, '__qualname__', '?')}"
+    return _place(frames[0]) if frames else "not started"
 
 
 async def profile(seconds: float) -> str:
