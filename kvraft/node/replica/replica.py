@@ -575,7 +575,9 @@ class Replica:
             self._on_role_change(ready.role_change)
             if self.members.must_set_first_level:
                 self._expect_requests(now_ms)
-            if not self.leads:
+            if self.leads:
+                self.entry_traces.forget()
+            else:
                 self.deliveries.lose_leadership(ready.role_change.leader or 0)
         # Before any message is sent, because it may be for a new member.
         self.members.update_peers()

@@ -17,6 +17,9 @@ class EntryTraces:
     def follow(self, index: Index, traces: Iterable[str]) -> None:
         """Starts tracking an entry that this node has proposed or received."""
 
+    def forget(self) -> None:
+        """Stops tracking all entries, because this node has become the leader."""
+
     def among(self, entries: Sequence[Entry]) -> Iterable[tuple[Index, str]]:
         """Returns the trace parents to send to a follower with these entries, by index."""
         del entries

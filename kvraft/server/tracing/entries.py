@@ -41,6 +41,9 @@ class EntrySpans(EntryTraces):
         if index in self._followed:
             self._followed[index].traces.update(dict.fromkeys(traces))  # frames are sent again
 
+    def forget(self) -> None:
+        self._followed.clear()  # or the first acknowledgements would add spans to finished traces
+
     def among(self, entries: Sequence[Entry]) -> Iterable[tuple[Index, str]]:
         if not self._followed:
             return ()

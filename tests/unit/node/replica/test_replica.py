@@ -28,10 +28,12 @@ from kvraft.raft.messages import (
     Message,
     RequestVote,
     RequestVoteResponse,
+    TimeoutNow,
 )
 from kvraft.raft.ready import Ready, SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
+from kvraft.server.tracing.entries import EntrySpans
 from kvraft.storage.interfaces import (
     Applied,
     Cleaned,
@@ -515,3 +517,18 @@ def test_a_follower_without_waiters_applies_after_the_write_that_it_has_just_sta
     assert node.replica.state.applied.index == applied_during_write
     node.finish_write()
     assert node.replica.state.applied.index == 1
+
+
+def test_a_new_leader_adds_no_span_for_an_entry_that_it_traced_as_a_follower(node: Surroundings) -> None:
+    spans = []
+    traces = node.replica.entry_traces = EntrySpans(lambda name, *_: spans.append(name))
+    traces.follow(Index(1), ["00-trace-span-01"])
+    node.turn(append(1, entry(1, 1), after=0, after_term=0, commit=1))
+    node.finish_write()
+    assert spans == ["write log", "commit and apply"]
+    node.turn(TimeoutNow(sender=LEADER, target=SELF, term=Term(1)))
+    node.finish_write()
+    node.turn(RequestVoteResponse(sender=OTHER, target=SELF, term=Term(2), granted=True))
+    assert node.replica.leads
+    traces.accepted(OTHER, Index(2))
+    assert len(spans) == 2
