@@ -5,6 +5,9 @@
 The format is that of `audit_files`. The replicated time decides whether an erasure follows a backup, because
 revisions start again in a cluster that is recreated under its old name, where the ID may have a new user.
 
+A list that is started after the audit log has dropped an erasure lacks it, and `backup_command` may upload
+that list over a complete one. So each node also hands on a copy that only grows, under a name of its own.
+
 Plain code that blocks, for threads.
 """
 
@@ -13,6 +16,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import secrets
 from collections.abc import Callable, Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -26,6 +30,9 @@ from kvraft.process.shared_files import create
 from kvraft.v1 import admin_pb2
 
 _CELL_LIST = re.compile(r"\.cell([0-9]+)-erasures\.jsonl$")
+_LIST = re.compile(r"(.+?)((?:\.cell[0-9]+)?-erasures\.jsonl)")
+_COPY = r"\.copy-[0-9]+-[0-9a-f]{12}"
+"""What a copy's name has after the cluster's name: its node, and a random part."""
 _LEVEL_OF_EMPTY_LISTS = 2
 """Release 0.3.0 wrote an empty file for a cell without erasures."""
 
@@ -34,7 +41,7 @@ class ErasureList:
     """The file of one cluster, which all its nodes may share. All methods raise OSError."""
 
     def __init__(self, path: Path, node_id: int) -> None:
-        self.path = path
+        self.path, self._node_id = path, node_id
         self._part = path.with_name(f"{path.name}.{node_id}.part")
 
     def version(self) -> tuple[int, ...] | None:
@@ -45,14 +52,31 @@ class ErasureList:
             return None
         return status.st_ino, status.st_size, status.st_mtime_ns
 
+    def own_copy(self) -> ErasureList:
+        """Returns this node's copy. If the directory has none, it gets a name that no earlier copy had."""
+        named = _LIST.fullmatch(self.path.name)
+        assert named is not None
+        prefix = f"{named[1]}.copy-{self._node_id}-"
+        new = self.path.with_name(f"{prefix}{secrets.token_hex(6)}{named[2]}")
+        own = (each for each in _copies_of(self.path) if each.name.startswith(prefix))
+        return ErasureList(next(own, new), self._node_id)
+
     def note(
-        self, entries: Iterable[admin_pb2.AuditEntry], deployment_id: int = 0, *, creates: bool = False
+        self,
+        entries: Iterable[admin_pb2.AuditEntry],
+        deployment_id: int = 0,
+        *,
+        creates: bool = False,
+        source: Path | None = None,
     ) -> int:
         """Adds the erasures that are not in the list. Leaves out damaged lines, and returns their number. The
         new list replaces the old one atomically; if two nodes write at once, the first one repeats its
-        addition later. `creates`: also write a list without erasures."""
+        addition later. `creates`: also write a list without erasures.
+        `source`: also add those of that list."""
         before = self.path.read_bytes() if self.path.exists() else None
         intact, damaged = ([], 0) if before is None else audit_files.intact(self.path)
+        if source is not None and source.exists():
+            intact += audit_files.intact(source)[0]
         # An entry that a restore has inherited stays with the deployment that listed it first.
         listed = {
             (each.revision, each.user_id_sha256, each.time): each.deployment_id
@@ -71,6 +95,11 @@ class ErasureList:
         text = "".join(f"{json.dumps(each)}\n" for each in audit_files.numbered(objects)).encode()
         if text == before or (before is None and not objects and not creates):
             return 0
+        self.write(text)
+        return damaged
+
+    def write(self, text: bytes) -> None:
+        """Replaces the file atomically."""
         self._part.unlink(missing_ok=True)
         with create(self._part) as file:
             file.write(text)
@@ -78,7 +107,14 @@ class ErasureList:
             os.fsync(file.fileno())
         self._part.rename(self.path)
         fsync_directory(self.path.parent)
-        return damaged
+
+
+def _copies_of(file: Path) -> list[Path]:
+    """Returns the copies beside a list."""
+    if (named := _LIST.fullmatch(file.name)) is None:
+        return []
+    name = re.compile(re.escape(named[1]) + _COPY + re.escape(named[2]))
+    return sorted(each for each in file.parent.glob("*.jsonl") if name.fullmatch(each.name))
 
 
 def erased_after(file: Path, backup: Backup, *, accept_resurrection: bool = False) -> list[audit_files.Line]:
@@ -142,12 +178,14 @@ def _cell_of_list(file: Path, backup: Backup) -> int | None:
 
 
 def lists_in(paths: Iterable[Path], cluster_name: str) -> list[Path]:
-    """Replaces each directory with the cluster's erasure lists in it. Raises BackupError, OSError."""
-    name, found = re.compile(rf"{re.escape(cluster_name)}(\.cell[0-9]+)?-erasures\.jsonl"), []
+    """Replaces each directory with the cluster's erasure lists in it, and adds the copies beside each list.
+    Raises BackupError, OSError."""
+    name, found = re.compile(rf"{re.escape(cluster_name)}({_COPY})?(\.cell[0-9]+)?-erasures\.jsonl"), []
     for path in paths:
-        files = (
-            sorted(each for each in path.iterdir() if name.fullmatch(each.name)) if path.is_dir() else [path]
-        )
+        if path.is_dir():
+            files = sorted(each for each in path.iterdir() if name.fullmatch(each.name))
+        else:
+            files = [path, *_copies_of(path)]
         if not files:
             raise BackupError(f"{path} holds no erasure list of cluster {cluster_name}")
         found += files

@@ -55,6 +55,7 @@ from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import BACKUP_SCRATCH
 from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Identity
+from kvraft.v1.admin_pb2 import AuditEntry
 
 logger = structlog.get_logger(__name__)
 
@@ -128,6 +129,8 @@ class ScheduledBackups:
         """The revision up to which erasures are in the list ..."""
         self._noted_in: tuple[int, ...] | None = None
         """... when it was this version, which was handed on."""
+        self._copied: int | None = None
+        """The revision up to which erasures were handed on in this node's copy of the list."""
         self._last: datetime | None = None
         """When `done` was last time, by which one that is overdue may go for each that is made."""
         self._ahead: set[Path] = set()
@@ -338,18 +341,33 @@ class ScheduledBackups:
             after = self._noted if before == self._noted_in else 0
             entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
             noted, is_complete = read_revision(view), audit.is_complete(view)
+            # Well before the log drops an entry, because this node may be gone by then.
+            needs_copy = bool(self._settings.command) and audit.is_half_full(view)
         # A restore needs the list of every cell, even an empty one, so that a missing one is noticed.
         # A trimmed log does not show that nobody was erased, and an empty list could replace a true copy.
         creates = self._is_sharded or (follows_backup and is_complete)
-        damaged = await blocking.call(
-            self._erasures.note, entries, origin.deployment_id if origin else 0, creates=creates
-        )
+        deployment_id = origin.deployment_id if origin else 0
+        damaged = await blocking.call(self._erasures.note, entries, deployment_id, creates=creates)
         if damaged:
             logger.warning("skipped truncated lines in the erasure list", lines=damaged)
+        if needs_copy and (self._copied is None or (entries and entries[-1].revision > self._copied)):
+            await self._hand_on_copy(entries, deployment_id)
+            self._copied = noted
         version = await blocking.call(self._erasures.version)
         if version is not None and version != self._noted_in:
             await self._hand_on(self._erasures.path)
         self._noted, self._noted_in = noted, version
+
+    async def _hand_on_copy(self, entries: list[AuditEntry], deployment_id: int) -> None:
+        """Hands on the list under a name that no list with fewer erasures can have."""
+        copy = await blocking.call(self._erasures.own_copy)
+        await blocking.call(copy.note, entries, deployment_id, source=self._erasures.path)
+        if await blocking.call(copy.version) is None:
+            return
+        text = await blocking.call(copy.path.read_bytes)
+        await self._hand_on(copy.path)
+        if await blocking.call(copy.version) is None:  # the command has moved it, but it must be continued
+            await blocking.call(copy.write, text)
 
     # --- leases -------------------------------------------------------------------------------
 

@@ -362,3 +362,28 @@ def test_a_follower_keeps_the_list_of_erased_users_and_hands_it_on(tmp_path: Pat
         assert (at.folder / "chat-erasures.jsonl").read_text().splitlines() == lines
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("cell", [0, 2])
+@pytest.mark.parametrize("program", ["cp", "mv"])
+def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, program: str, cell: int
+) -> None:
+    async def story() -> None:
+        (remote := tmp_path / "remote").mkdir()
+        at = Story(tmp_path, command=f"{program} --target-directory '{remote}'", cell=cell)
+        await at.made_elsewhere()
+        for user_id in ("ann", "bob", "cleo", "dora", "eve"):
+            if user_id == "eve":  # a new disk
+                for path in at.folder.iterdir():
+                    path.unlink()
+            await at.erase(user_id)
+            await at.backups.run_once()
+        assert at.backups.failures == 0
+        for given in (remote, remote / ("chat.cell2-erasures.jsonl" if cell else LIST)):
+            lines = [line for file in lists_in([given], "chat") for _, line in audit_files.read(file)]
+            assert sorted({line.revision for line in lines}) == at.erased
+        assert len(list(remote.iterdir())) == 3  # the list, and a copy for each disk
+
+    monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
+    asyncio.run(story())

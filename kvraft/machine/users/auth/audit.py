@@ -85,6 +85,12 @@ def is_complete(state: StateReader) -> bool:
     return oldest is None or _number(oldest[1]) == 1
 
 
+def is_half_full(state: StateReader) -> bool:
+    """Returns whether the log has reached half of its capacity."""
+    newest = next(state.scan(*keys.AUDIT, reverse=True), None)
+    return newest is not None and 2 * _number(newest[1]) >= ENTRIES_MAX
+
+
 def erasure_at(state: StateReader, revision: int) -> admin_pb2.AuditEntry | None:
     """Returns the entry of a revision, if it is an erasure."""
     entry = decode(row) if (row := state.get(keys.audit_key(revision))) is not None else None
