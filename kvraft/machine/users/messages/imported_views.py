@@ -52,10 +52,16 @@ _NO_MESSAGE = Message()
 
 
 def _read_positions(
-    space: UserSpace, log: Place, read_times: Sequence[ImportHistoryRequest.ReadTime], through: int
+    space: UserSpace,
+    log: Place,
+    read_times: Sequence[ImportHistoryRequest.ReadTime],
+    through: int,
+    *,
+    beyond_markers: bool = False,
 ) -> dict[str, Position]:
     """Returns how far each listed user has read. The search goes back from the log's end or, if the request
-    only repeats messages, `through` its last one. An entry that is too far back was in an earlier request."""
+    only repeats messages, `through` its last one. Below level 8, it ignores an entry that is too far back.
+    `beyond_markers`: it may also ignore one that the user's shared marker has reached."""
     thread = decode_thread(space.get(log.thread()) or b"")
     positions = {each.user_id: (0, 0) for each in read_times}
     waiting = sorted((each.time.ToMicroseconds(), each.user_id) for each in read_times)
@@ -68,7 +74,29 @@ def _read_positions(
                 positions[waiting.pop()[1]] = entry.number, entry.revision
         if not waiting:
             break
+        last = entry.revision - 1
+    if space.level >= features.COMPARED_IMPORTS:
+        for time_us, user_id in waiting:
+            marker = int.from_bytes(space.get(log.marker(user_id)) or b"") if beyond_markers else 0
+            positions[user_id] = _last_until(space, log, time_us, max(thread.floor_revision(), marker), last)
     return positions
+
+
+def _last_until(space: UserSpace, log: Place, time_us: int, after: int, through: int) -> Position:
+    """Returns the last imported entry up to a time, or zeros, by bisecting a range of revisions. The first
+    probe is at its start, which ends most searches."""
+    found, middle = (0, 0), after
+    while after < through:
+        for entry in entries.scan(space.state, log, middle, through):
+            space.looked_at += 1
+            if (message := Message.FromString(entry.message)).HasField("original_time"):
+                if message.original_time.ToMicroseconds() <= time_us:
+                    found, after = (entry.number, entry.revision), entry.revision
+                break
+        if after <= middle:  # nothing beyond the middle is early enough
+            through = middle
+        middle = (after + through) // 2
+    return found
 
 
 def _share_marker(space: UserSpace, log: Place, user_id: str, revision: int) -> bool:
@@ -221,7 +249,7 @@ def send_to_group(
 ) -> Iterator[int]:
     """Stores the read markers in a group's log, and sends each participant their part of the import."""
     group_id, log = request.group_id, history_rows.group_log(request.group_id)
-    positions = _read_positions(space, log, request.read_times, through)
+    positions = _read_positions(space, log, request.read_times, through, beyond_markers=True)
     default = (added[-1].number, added[-1].revision) if added else (0, 0)
     member_ids, readers = group_rows.member_ids(space.state, group_id), defaultdict[Position, list[str]](list)
     for user_id in member_ids:

@@ -11,6 +11,7 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.history import history_rows, import_rows
+from kvraft.machine.users.messages import imported_views
 from kvraft.v1 import common_pb2
 from tests.unit.machine.users.history_store import GROUP
 from tests.unit.machine.users.test_import import item
@@ -221,6 +222,19 @@ def test_read_state_is_found_behind_many_live_messages(store: App, to: str) -> N
         store.post("ada", to, f"live{number}")
     store.run(to, read_times=[{"user_id": "bob", "time": {"seconds": 1}}], update=True)
     assert store.unread("bob", of_bob(to)) == 1_001
+
+
+@in_both_kinds
+def test_read_state_is_found_far_before_the_messages_of_a_partial_file(
+    store: App, to: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(imported_views, "READ_RECEIPT_MESSAGES_MAX", 3)
+    store.begin()
+    messages = lines(to, 60)
+    store.load(to, *messages[:40], bob=0)
+    for count, read in enumerate((0, 1, 2, 17, 18, 33), 41):
+        store.load(to, messages[count - 1], bob=read)
+        assert store.unread("bob", of_bob(to)) == count - read
 
 
 def test_a_group_with_many_events_is_searched_in_steps(store: App, monkeypatch: pytest.MonkeyPatch) -> None:
