@@ -105,6 +105,9 @@ class Rights:
             if operation.name == "ListAuditEntries" and self._may_use(_READ, operation_pb2.RESOURCE_ALL_DATA):
                 return  # a backup contains the audit log, and a restore needs its erasure entries
             if not self._may_use(access, operation.resource):
+                if (operation.resource, access) == (operation_pb2.RESOURCE_CLUSTER, _WRITE):
+                    # A library registers before its first write, so the user has not asked for this call.
+                    raise self._forbidden(access, "any keys or data of users: its roles allow no writes")
                 raise self._forbidden(access, _resource_name(operation.resource))
             return
         if request is None:

@@ -174,3 +174,9 @@ def test_the_operator_sees_no_data() -> None:
     for request, operation in operations().items():
         if operation.owners and not operation.owners[0].startswith(("lease_id", "client_id")):
             assert not may(request(), *grants), operation.name
+
+
+def test_a_reader_who_registers_a_client_is_told_that_they_cannot_write() -> None:
+    request = client_pb2.RegisterClientRequest()
+    with pytest.raises(RequestError, match="write any keys or data of users: its roles allow no writes"):
+        Rights("worker", (), [users(READ)]).check(operations()[type(request)], request)
