@@ -43,7 +43,7 @@ STORE, TOTAL = b"\x0f\x00", b"\x0f\x01"
 OBJECTS, GARBAGE = b"\x0f\x02", b"\x0f\x03"
 GARBAGE_ENTRY_BYTES = 8 + NAME_BYTES
 GARBAGE_SEARCHED_MAX = 2_000
-"""A user counts as having garbage if this many entries of others come first."""
+"""For `has_garbage`, a user counts as having some if this many entries of others come first."""
 
 _DIGEST_BYTES, _TIME_BYTES = 2 + 16, 6
 """The parts of a <message>."""
@@ -237,8 +237,12 @@ def owner_mark(user_id_sha256: bytes) -> bytes:
 def has_garbage(state: StateReader, through_revision: int, user_id_sha256: bytes = b"") -> bool:
     """Returns whether content that was deleted up to a revision may still be in the object store: that of a
     user, or else anybody's."""
-    rows = state.scan(GARBAGE, prefix_end(garbage_key(through_revision)))
-    marks = [mark for _, mark in islice(rows, GARBAGE_SEARCHED_MAX if user_id_sha256 else 1)]
-    if not user_id_sha256:
-        return bool(marks)
-    return len(marks) == GARBAGE_SEARCHED_MAX or keys.NO_ROW in marks or owner_mark(user_id_sha256) in marks
+    found = islice(search_garbage(state, through_revision, user_id_sha256), GARBAGE_SEARCHED_MAX)
+    return any(is_own or number == GARBAGE_SEARCHED_MAX for number, is_own in enumerate(found, 1))
+
+
+def search_garbage(state: StateReader, through_revision: int, user_id_sha256: bytes) -> Iterator[bool]:
+    """Yields for each entry up to a revision whether it may be the user's. Without a user, each one is."""
+    marks = keys.NO_ROW, owner_mark(user_id_sha256)
+    for _, mark in state.scan(GARBAGE, prefix_end(garbage_key(through_revision))):
+        yield not user_id_sha256 or mark in marks

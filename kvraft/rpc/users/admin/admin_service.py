@@ -115,12 +115,13 @@ class AdminServicer(UserService):
             raise invalid("erasure_id", f"is not an erasure of cell {cells.cell_id}; ask the user's cell")
         entry = audit.erasure_at(self._node.state, request.erasure_id)
         user = b"" if entry is None else entry.user_id_sha256
+        media_pending = await self._has_garbage(request.erasure_id, user)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
             applied=progress.applied,
             log_clean=progress.log_clean,
             state_clean=progress.state_clean,
-            media_pending=media_rows.has_garbage(self._node.state, request.erasure_id, user),
+            media_pending=media_pending,
             replaced_directories=self._node.jobs.replaced_directories,
         )
         if progress.clean_ms is not None and not response.media_pending:
@@ -132,6 +133,18 @@ class AdminServicer(UserService):
             if (until := self._backups_until(entry.time.ToDatetime(UTC))) is not None:
                 response.backups_until.FromDatetime(until)
         return response
+
+    async def _has_garbage(self, erasure_id: int, user: bytes) -> bool:
+        """Returns whether a user's files await deletion. Any number of others' files may precede them."""
+        if not media_rows.has_garbage(self._node.state, erasure_id, user):
+            return False
+        with self._node.views.open() as view:
+            for number, is_own in enumerate(media_rows.search_garbage(view, erasure_id, user), 1):
+                if is_own:
+                    return True
+                if number % SLICE_ROWS == 0:
+                    await asyncio.sleep(0)
+        return False
 
     async def _remote_erasure(self, request: admin_pb2.GetErasureRequest) -> admin_pb2.GetErasureResponse:
         """It counts as applied once no outbox entry or move of this cell can hold the user's data."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from hashlib import sha256
 from typing import Any
 
 import grpc
@@ -10,6 +11,7 @@ import pytest
 
 from kvraft.internal.v1 import command_pb2, row_pb2
 from kvraft.machine.users.core import keys
+from kvraft.machine.users.media import media_rows
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.rpc.core import page_tokens
@@ -236,6 +238,21 @@ def test_get_erasure_returns_the_nodes_progress(service: Service) -> None:
     with pytest.raises(Failed) as failed:
         service.call(service.admin.GetErasure, admin_pb2.GetErasureRequest())
     assert (failed.value.code, failed.value.field) == (INVALID, "erasure_id")
+
+
+@pytest.mark.parametrize("last_owner", ["alice", "bob"])
+def test_an_erasure_does_not_wait_for_many_undeletable_files_of_others(
+    alice: Service, last_owner: str
+) -> None:
+    erasure_id = erase(alice).erasure_id
+    alice.node.erasures[erasure_id] = ErasureProgress(
+        applied=True, log_clean=True, state_clean=True, clean_ms=1_500
+    )
+    for number, owner in enumerate(["bob"] * media_rows.GARBAGE_SEARCHED_MAX + [last_owner]):
+        mark = media_rows.owner_mark(sha256(owner.encode()).digest())
+        alice.node.state.put(media_rows.garbage_key(1, number.to_bytes(16)), mark, None)
+    response = alice.call(alice.admin.GetErasure, admin_pb2.GetErasureRequest(erasure_id=erasure_id))
+    assert response.media_pending == (last_owner == "alice")
 
 
 # --- checks -------------------------------------------------------------------------------------
