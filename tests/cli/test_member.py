@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from unittest.mock import patch
 
 import pytest
 
 from kvraft.client import OutcomeUnknown
 from kvraft.client.wire.failover import Failover
-from tests.cli.served import Served, run_at
+from kvraft.rpc.cluster.cluster_service import ClusterServicer
+from tests.cli.served import Served, run_at, serving
 from tests.fakes.cell_service import fake_cells
 
 HOSTS = {
@@ -97,3 +99,11 @@ def test_a_second_removal_of_a_cell_says_that_it_saved_and_changed_nothing(tmp_p
     assert first.stdout.startswith("cell 1 removed")
     assert (again.exit_code, again.stdout) == (0, "nothing was changed: cell 1 was removed earlier\n")
     assert "audit was not written" in again.stderr
+
+
+def test_a_join_command_with_flags_is_not_taken_for_a_complete_configuration() -> None:
+    servicer = partial(ClusterServicer, serve_flags=["--defaults=0.9"])
+    with patch("tests.fakes.client_port.ClusterServicer", servicer), serving() as served:
+        added = served.run("member", "add", "10.0.0.4:7001", "10.0.0.4:7002")
+    assert added.stdout.startswith("kvraft serve --data-dir DIRECTORY --defaults=0.9 --join ")
+    assert "add the other nodes' settings, such as those for backups and media" in added.stderr

@@ -220,8 +220,8 @@ async def add_member(request: PageRequest) -> Plan:
             added.invitation,
         ]
         return (
-            f"Node {added.member.id} was added. Start it with its own empty data "
-            f"directory:\n{shlex.join(command)}"
+            f"Node {added.member.id} was added. Start it with its own empty data directory, and add the "
+            f"other nodes' settings, such as those for backups and media:\n{shlex.join(command)}"
         )
 
     return Plan(
