@@ -3,12 +3,12 @@ SHELL := /bin/bash
 VENV := .venv
 BIN := $(VENV)/bin
 # The first suitable interpreter, if possible an optimized one that can create a venv and compile extensions. Distributions optimize theirs,
-# which saves about a fifth of the CPU time; pyenv by default does not.
+# which saves about a fifth of the CPU time; pyenv by default does not. 3.11 comes first because it is the fastest (docs/reference/benchmarks.md).
 IS_SUITABLE := sys.version_info >= (3, 11)
 IS_PREFERRED := $(IS_SUITABLE) and __import__("ensurepip") and os.path.exists(sysconfig.get_path("include") + "/Python.h") \
 	and (sys.base_prefix == "/usr" or "--enable-optimizations" in sysconfig.get_config_var("CONFIG_ARGS"))
 PYTHON ?= $(shell for condition in '$(IS_PREFERRED)' '$(IS_SUITABLE)'; do \
-	IFS=$$'\n'; for p in $$(type -aP python3.14 python3.13 python3.12 python3.11 python3); do \
+	IFS=$$'\n'; for p in $$(type -aP python3.11 python3.14 python3.13 python3.12 python3); do \
 		"$$p" -c "import os, sys, sysconfig; sys.exit(not ($$condition))" 2> /dev/null && printf %q "$$p" && exit; \
 	done; done)
 # Protos: the public API, the peer and storage formats, and etcd's API.

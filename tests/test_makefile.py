@@ -122,6 +122,21 @@ def test_a_failed_step_runs_again(step: str) -> None:
     assert step in make("install-demo")
 
 
+@pytest.mark.parametrize(("is_optimized", "expected"), [(True, "python3.11"), (False, "python3.14")])
+def test_the_fastest_interpreter_is_chosen(
+    is_optimized: bool, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusal = "" if is_optimized else 'case "$*" in *--enable-optimizations*) exit 1; esac'
+    Path("bin").mkdir()
+    for name, script in {"python3.11": refusal, "python3.14": ""}.items():
+        Path("bin", name).write_text(f"#!/bin/sh\n{script}\n")
+        Path("bin", name).chmod(0o755)
+    Path("bin/make").symlink_to(str(shutil.which("make")))
+    monkeypatch.delenv("PYTHON")
+    monkeypatch.setenv("PATH", "bin")
+    assert f"bin/{expected} -m venv" in subprocess.getoutput("make --dry-run .venv/bin/python")
+
+
 def test_a_changed_lock_is_installed() -> None:
     make("install")
     for stamp in Path(".venv").glob(".installed*"):
