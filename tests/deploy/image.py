@@ -22,13 +22,8 @@ from tests.nightly import SKIPPED
 ROOT = Path(__file__).parents[2]
 DOCKERFILE = ROOT / "deploy" / "container" / "Dockerfile"
 PATIENCE_S = 60.0
-BASE = "docker.io/library/python:3.14-slim"
-AS_PYTHON_IMAGES_ARE = (
-    'ln -s python3 "$1/usr/bin/python"; rm -f "$1"/usr/lib/python3*/EXTERNALLY-MANAGED; '
-    # Debian's pip brings these, and cannot replace them with the locked versions.
-    'rm -rf "$1"/usr/lib/python3/dist-packages/packaging* "$1"/usr/lib/python3/dist-packages/wheel*'
-)
-OF_THIS_MACHINE = ("/etc/ssl/certs", "/etc/hosts")
+BASE = "docker.io/library/debian:bookworm-slim"
+OF_THIS_MACHINE = ("/usr/local/share/ca-certificates", "/etc/hosts")
 
 
 def buildah(*words: str | Path) -> str:
@@ -37,20 +32,19 @@ def buildah(*words: str | Path) -> str:
 
 
 def make_base(directory: Path) -> None:
-    """Makes an image with Python and pip under the name that the Dockerfile has for it."""
+    """Makes a minimal Debian under the name that the Dockerfile has for it."""
     archive = directory / "base.tar"
-    packages = "--include=python3,python3-dev,python3-pip,ca-certificates"
-    command = ["mmdebstrap", "--variant=minbase", packages, f"--customize-hook={AS_PYTHON_IMAGES_ARE}"]
-    subprocess.run([*command, "trixie", archive, "http://deb.debian.org/debian"], check=True)
+    command = ["mmdebstrap", "--variant=minbase", "bookworm"]
+    subprocess.run([*command, archive, "http://deb.debian.org/debian"], check=True)
     container = buildah("from", "scratch")
     buildah("add", "--quiet", container, archive, "/")
-    buildah("config", "--env", "PATH=/usr/local/bin:/usr/bin:/bin", container)
+    buildah("config", "--env", "PATH=/usr/local/bin:/usr/sbin:/usr/bin", container)
     buildah("commit", "--quiet", "--rm", container, BASE)
 
 
 def build() -> str:
     """Builds the image as the comment in the Dockerfile says, and returns a container of it."""
-    volumes = [word for path in OF_THIS_MACHINE for word in ("--volume", f"{path}:{path}:ro")]
+    volumes = [f"--volume={path}:{path}:ro" for path in OF_THIS_MACHINE if Path(path).exists()]
     ignored = DOCKERFILE.with_name("Dockerfile.dockerignore")
     buildah(
         "build",

@@ -33,7 +33,7 @@ Real:      Kubernetes {kubernetes} (API server with RBAC, controllers, scheduler
            SeaweedFS as S3, XFS and ext4 volumes, and the `restricted` Pod Security Standard in every
            namespace but `default`. DNS has the usual 30 s cache in the namespace `upgrade`, otherwise 2 s.
 Imitated:  cert-manager, Let's Encrypt, the storage driver, Argo CD's sync, the docker command (by buildah),
-           the base image (Debian with conda-forge's Python) and the node's 16 CPUs. Add-ons are not pods.
+           the base image (by debootstrap) and the node's 16 CPUs. Add-ons are not pods.
            The last release's image is its source over today's dependencies, and runs interpreted.
 Missing:   a second machine, enforcement of NetworkPolicy, and the metrics server."""
 

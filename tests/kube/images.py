@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.kube.cache import BASE, CACHE, EXTENSIONS, IMAGES, MIRROR, on_node
 from tests.kube.cluster import IS_INSIDE, Cluster
-from tests.kube.prepare import PYTHON
+from tests.kube.prepare import BASE_DEBIAN, PYTHON
 from tests.lab.preparation import locked
 
 DOCKERFILE = Path("deploy", "container", "Dockerfile")
@@ -26,6 +26,13 @@ _BUILT = CACHE / "built"
 _BUILD = "buildah build --format docker --pull=never --isolation chroot"
 _LIMITS = "--ulimit nofile=4096:4096 --ulimit nproc=4096:4096"
 """Raising them, as buildah does by default, needs CAP_SYS_RESOURCE."""
+_EARLIER_BASE = "python:3.14-slim"
+"""The base image of the releases up to 0.8.0. Debian's Python stands in for it."""
+_EARLIER_DOCKERFILE = f"""
+FROM debian:{BASE_DEBIAN}-slim
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3-dev python3-venv
+RUN python3 -m venv /usr/local
+"""
 
 
 def build(context: Path, dockerfile: Path) -> str:
@@ -39,11 +46,18 @@ def build(context: Path, dockerfile: Path) -> str:
         name = f"built:{digest.hexdigest()[:20]}"
         if not (_BUILT / name).exists():
             print(f"building {dockerfile} ...", flush=True)
-            volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
-            script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/Dockerfile -t {name} /scratch/context"
-            _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", EXTENSIONS: "/extensions"})
+            if f"FROM {_EARLIER_BASE}" in dockerfile.read_text():
+                (scratch / "earlier").write_text(_EARLIER_DOCKERFILE)
+                _build(scratch, "earlier", _EARLIER_BASE)
+            _build(scratch, "Dockerfile", name)
         _keep(name)
     return name
+
+
+def _build(scratch: Path, dockerfile: str, name: str) -> None:
+    volumes = "-v /mirror:/mirror:ro -v /extensions:/root/.cache/kvraft"
+    script = f"{_BUILD} {_LIMITS} {volumes} -f /scratch/{dockerfile} -t {name} /scratch/context"
+    _buildah(script, {scratch: "/scratch:ro", MIRROR: "/mirror:ro", EXTENSIONS: "/extensions"})
 
 
 def patch(context: Path) -> str:
@@ -151,7 +165,7 @@ def _base() -> str:
             container=$(buildah from scratch)
             cp -a /base/. "$(buildah mount $container)"
             buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin $container
-            buildah commit --quiet --rm $container localhost/python:{PYTHON}-slim
+            buildah commit --quiet --rm $container localhost/debian:{BASE_DEBIAN}-slim
         """
         _buildah(script, {BASE: "/base:ro"})
         done.touch()
