@@ -351,12 +351,20 @@ class ScheduledBackups:
         if damaged:
             logger.warning("skipped truncated lines in the erasure list", lines=damaged)
         if needs_copy and (self._copied is None or (entries and entries[-1].revision > self._copied)):
-            await self._hand_on_copy(entries, deployment_id)
+            try:
+                await self._hand_on_copy(entries, deployment_id)
+            except (BackupError, OSError):
+                await self._hand_on_list()  # the command may refuse only the copy's name
+                raise
             self._copied = noted
+        self._noted, self._noted_in = noted, await self._hand_on_list()
+
+    async def _hand_on_list(self) -> tuple[int, ...] | None:
+        """Hands on the list if it has changed, and returns its version."""
         version = await blocking.call(self._erasures.version)
         if version is not None and version != self._noted_in:
             await self._hand_on(self._erasures.path)
-        self._noted, self._noted_in = noted, version
+        return version
 
     async def _hand_on_copy(self, entries: list[AuditEntry], deployment_id: int) -> None:
         """Hands on the list under a name that no list with fewer erasures can have."""

@@ -387,3 +387,20 @@ def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
 
     monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
     asyncio.run(story())
+
+
+def test_the_list_is_handed_on_even_if_its_copy_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story() -> None:
+        (remote := tmp_path / "remote").mkdir()
+        at = Story(tmp_path, command=f"""sh -c 'test "${{0##*/}}" = {LIST} && cp "$0" "{remote}"'""")
+        await at.made_elsewhere()
+        for failures, user_id in enumerate(("ann", "bob"), 1):
+            await at.erase(user_id)
+            await at.backups.run_once()
+            assert [line.revision for _, line in audit_files.read(remote / LIST)] == at.erased
+            assert at.backups.failures == failures
+
+    monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
+    asyncio.run(story())
