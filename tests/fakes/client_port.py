@@ -36,12 +36,10 @@ def client_port(
     """Adds everything that clients are served. `members`: what the node tells of the addresses of all."""
     address_book = AddressBook(IDENTITY.founders, members)
     headers = ResponseHeaders(node, CLUSTER_ID, address_book)
+    # Only if given, because other tests bind this argument to the class.
+    settings = {"recommended_settings": recommended_settings} if recommended_settings else {}
     cluster = ClusterServicer(
-        node,
-        headers,
-        log or MemoryLog(IDENTITY),
-        address_book=address_book,
-        recommended_settings=recommended_settings,
+        node, headers, log or MemoryLog(IDENTITY), address_book=address_book, **settings
     )
     port = ClientPort(
         server,
