@@ -6,7 +6,8 @@ The format is that of `audit_files`. The replicated time decides whether an eras
 revisions start again in a cluster that is recreated under its old name, where the ID may have a new user.
 
 A list that is started after the audit log has dropped an erasure lacks it, and `backup_command` may upload
-that list over a complete one. So each node also hands on a copy that only grows, under a name of its own.
+that list over a complete one. So each node can also hand on a copy that only grows, under a name of its own.
+A copy may be a removed node's, and lack later erasures, so it adds to a list but never replaces one.
 
 Plain code that blocks, for threads.
 """
@@ -109,6 +110,12 @@ class ErasureList:
         fsync_directory(self.path.parent)
 
 
+def is_copy(file: Path) -> bool:
+    """Returns whether a file is one node's copy of a list."""
+    named = _LIST.fullmatch(file.name)
+    return named is not None and re.search(f"{_COPY}$", named[1]) is not None
+
+
 def _copies_of(file: Path) -> list[Path]:
     """Returns the copies beside a list."""
     if (named := _LIST.fullmatch(file.name)) is None:
@@ -158,7 +165,8 @@ def check_continuous(files: Sequence[Path], backup: Backup, hashes_in: Callable[
     lines = [(file, *each) for file in files for each in audit_files.intact(file)[0]]
     known = {b"", *(line.sha256 for _, _, line in lines)}
     exports = {file for file, _, line in lines if line.sha256 or line.previous_sha256}
-    listed = {_cell_of_list(file, backup) for file in files if file not in exports}  # a list has no gaps
+    # A list has no gaps.
+    listed = {_cell_of_list(file, backup) for file in files if file not in exports and not is_copy(file)}
     for file, number, line in lines:
         cell_id = line.cell_id or 0
         if line.previous_sha256 in known or cell_id in listed or not _follows(line, backup):
@@ -177,23 +185,25 @@ def _cell_of_list(file: Path, backup: Backup) -> int | None:
     return 0 if backup.cell is None and file.name.endswith("-erasures.jsonl") else None
 
 
-def lists_in(paths: Iterable[Path], cluster_name: str) -> list[Path]:
+def lists_in(paths: Iterable[Path], cluster_name: str, *, is_required: bool = True) -> list[Path]:
     """Replaces each directory with the cluster's erasure lists in it, and adds the copies beside each list.
-    Raises BackupError, OSError."""
+    `is_required`: refuse a directory without a list. Raises BackupError, OSError."""
     name, found = re.compile(rf"{re.escape(cluster_name)}({_COPY})?(\.cell[0-9]+)?-erasures\.jsonl"), []
     for path in paths:
         if path.is_dir():
             files = sorted(each for each in path.iterdir() if name.fullmatch(each.name))
+            if is_required and all(map(is_copy, files)):
+                raise BackupError(f"{path} holds no erasure list of cluster {cluster_name}")
         else:
             files = [path, *_copies_of(path)]
-        if not files:
-            raise BackupError(f"{path} holds no erasure list of cluster {cluster_name}")
         found += files
     return found
 
 
 def cells_covered(file: Path) -> set[int]:
     """Returns the cells whose erasures are in a file that `erased_after` has accepted. Raises OSError."""
+    if is_copy(file):
+        return set()
     if named := _CELL_LIST.search(file.name):
         return {int(named[1])}
     return {line.cell_id for _, line in audit_files.intact(file)[0] if line.cell_id is not None}

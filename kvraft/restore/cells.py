@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from kvraft.backup.cell_set import CellSet
-from kvraft.backup.erasures import cells_covered
+from kvraft.backup.erasures import cells_covered, is_copy
 from kvraft.backup.errors import BackupError
 from kvraft.backup.parts import Backup, verify
 from kvraft.machine import shards
@@ -54,6 +54,11 @@ def find_backup(path: Path, cell_id: int, key: bytes | None, *, rejoin: bool = F
 
 def check_covered(backup: Backup, erasures: Sequence[Path]) -> None:
     """Raises BackupError unless the lists cover every cell of a backup: its users may have moved to any."""
+    if erasures and all(map(is_copy, erasures)):
+        raise BackupError(
+            "--erasures names no erasure list, only copies that may lack later erasures. Also pass the list, "
+            "or add --accept-resurrection"
+        )
     if backup.cell is not None and (
         missing := set(backup.cell.cell_ids).difference(*map(cells_covered, erasures))
     ):

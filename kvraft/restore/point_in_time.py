@@ -23,7 +23,7 @@ from kvraft.backup.archive.lineage import Choice
 from kvraft.backup.archive.names import milliseconds, time_of
 from kvraft.backup.archive.store import Store
 from kvraft.backup.audit_files import intact
-from kvraft.backup.erasures import cells_covered, lists_in
+from kvraft.backup.erasures import cells_covered, is_copy, lists_in
 from kvraft.backup.errors import AmbiguousError, BackupError
 from kvraft.backup.parts import Backup
 from kvraft.config.settings import ServerConfig
@@ -259,7 +259,8 @@ class _Restore:
             return
         source, choice, since_ms = self._source, self._choice, milliseconds(oldest.clock)
         covered = {each for each in choice.cell_ids if source.check_erasures(choice.possible(each), since_ms)}
-        if missing := cell_ids.difference(covered, *(cells_covered(each) or {0} for each in self._lists)):
+        listed = [cells_covered(each) or {0} for each in self._lists if not is_copy(each)]
+        if missing := cell_ids.difference(covered, *listed):
             raise BackupError(
                 f"it lacks the erasures of cell {', '.join(map(str, sorted(missing)))}. Copy the files "
                 "of all cells into it, pass their lists as --erasures, or add --accept-resurrection"

@@ -216,9 +216,7 @@ def _lists_beside_archive(location: str, cluster_name: str, options: Options) ->
     if location.startswith(S3_SCHEME):
         return []
     try:
-        return lists_in([Path(location)] if Path(location).is_dir() else [], cluster_name)
-    except BackupError:  # there is none
-        return []
+        return lists_in([Path(location)] if Path(location).is_dir() else [], cluster_name, is_required=False)
     except OSError:
         if options.accept_resurrection:
             return []

@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from kvraft.backup.erasures import ErasureList, erased_after
+from kvraft.backup.erasures import ErasureList, erased_after, lists_in
 from kvraft.backup.errors import BackupError
-from kvraft.backup.parts import Backup
+from kvraft.backup.parts import Backup, BackupCell
+from kvraft.restore.cells import check_covered
 from kvraft.v1 import admin_pb2, backup_pb2
 
 THEN = datetime(2026, 12, 20, tzinfo=UTC)
@@ -118,3 +119,15 @@ def test_the_list_of_an_earlier_release_is_accepted_and_continued(tmp_path: Path
     assert ErasureList(file, 1).note([erasure("dora", 1), erasure("eve", 2)]) == 0
     assert users_erased(file, backup(0)) == {digest("dora"), digest("eve")}
     assert len(file.read_text().splitlines()) == 2
+
+
+def test_a_copy_adds_erasures_but_covers_no_cell(tmp_path: Path) -> None:
+    sharded = replace(backup(1), cell=BackupCell(0, 1, (0, 1)))
+    first, second = (ErasureList(tmp_path / f"chat.cell{each}-erasures.jsonl", 1) for each in (0, 1))
+    first.note([], creates=True)
+    second.own_copy().note([erasure("dora", 5)])
+    with pytest.raises(BackupError, match="does not cover cell 1"):
+        check_covered(sharded, lists_in([tmp_path], "chat"))
+    second.note([], creates=True)
+    check_covered(sharded, lists := lists_in([tmp_path], "chat"))
+    assert {user for each in lists for user in users_erased(each, sharded)} == {digest("dora")}

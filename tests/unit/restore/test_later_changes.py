@@ -14,9 +14,10 @@ from kvraft.machine.users.accounts import prekeys
 from kvraft.machine.users.auth import audit, rbac, revocations
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.restore import point_in_time
+from kvraft.restore import point_in_time, terminal
 from kvraft.restore.later_changes import LaterChanges
 from kvraft.restore.repairs import Repairs
+from kvraft.restore.restoring import Options
 from kvraft.v1.auth_pb2 import Issuer
 from kvraft.v1.user_data_pb2 import ConnectDeviceCommand, UserDataCommand
 from tests.unit.restore.sites import Site, World, erase, register
@@ -156,6 +157,22 @@ def test_a_shared_erasure_list_counts_only_for_its_deployment(world: World) -> N
     for named, left in ((site, ["ann"]), (test, [])):
         restored, _ = world.restore(erasures=[listed.path], history_ids=[named.origin.history_id])
         assert list(users_after(restored.state, "")) == left
+
+
+def test_a_copy_of_the_erasure_list_adds_to_the_archive_but_fills_no_gap(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    site = world.found()
+    register(site, "ann")
+    site.archive()
+    erase(site, "ann")
+    copy = ErasureList(Path(world.location) / "chat-erasures.jsonl", 1).own_copy()
+    copy.note(audit.erasures_after(site.state, 0), site.origin.deployment_id)
+    lists = terminal._lists_beside_archive(world.location, "chat", Options())
+    assert not list(users_after(world.restore(erasures=lists)[0].state, ""))
+    monkeypatch.setattr(point_in_time.Source, "check_erasures", lambda *_: False)
+    with pytest.raises(BackupError, match="lacks the erasures of cell 0"):
+        world.restore(erasures=lists)
 
 
 def test_each_history_records_its_deployment_its_parent_and_its_fork(world: World) -> None:

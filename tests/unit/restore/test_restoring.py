@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from kvraft.backup.erasures import ErasureList
 from kvraft.commands.main import main
 from kvraft.node.protocols import levels
 from kvraft.process import exit_codes
@@ -56,4 +57,14 @@ def test_restore_needs_a_valid_erasure_list_or_explicit_consent(tmp_path: Path) 
     erasures.write_text('{"revision": 8}\n')
     result = restore(file, tmp_path / "node", f"--erasures={erasures}")
     assert "line 1 of" in result.stderr
+    assert not (tmp_path / "node").exists()
+
+
+@pytest.mark.parametrize("names_file", [False, True])
+def test_a_copy_does_not_replace_the_erasure_list(tmp_path: Path, names_file: bool) -> None:
+    (file := tmp_path / "backup").write_bytes(written(parts(data_format=FORMAT_VERSION)))
+    copy = ErasureList(tmp_path / "chat-erasures.jsonl", 1).own_copy()
+    copy.note([], creates=True)
+    result = restore(file, tmp_path / "node", f"--erasures={copy.path if names_file else tmp_path}")
+    assert (result.exit_code, "no erasure list" in result.stderr) == (exit_codes.CORRUPTION, True)
     assert not (tmp_path / "node").exists()
