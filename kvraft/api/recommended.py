@@ -86,6 +86,15 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="backup_erasure_copies",
+        value=True,
+        release="0.9",
+        reason="Without it, `backup_command` can upload an incomplete erasure list over the complete one.",
+        remedy="Make sure that any `backup_command` accepts every `*-erasures.jsonl`, and then set "
+        "`backup_erasure_copies = true`.",
+    ),
+    Setting(
+        component="node",
         key="pace_writes",
         value=True,
         release="0.6",

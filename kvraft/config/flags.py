@@ -124,6 +124,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "path as its last argument.",
         "backup_partial_command": "Like `backup_command`, for the partial backups that a sharded cluster "
         "writes while a cell is unavailable.",
+        "backup_erasure_copies": "Also run `backup_command` for this node's copy of the erasure list, which "
+        "no other node's upload replaces.",
         "backup_archive_interval_ms": "Archive the log at this interval, for `kvraft restore --until`. 0 "
         "disables the archive. Requires `backup_key_file`.",
         "backup_archive_keep_ms": "How far back the log archive can restore, in milliseconds.",

@@ -98,6 +98,7 @@ class ServerConfig:
     """Is run with the path of each new backup behind it."""
     backup_partial_command: str = ""
     """The same for partial backups, which `backup_command` might take for complete."""
+    backup_erasure_copies: bool = False
     backup_archive_interval_ms: int = 0
     """How often the leader archives its log; 0: never."""
     backup_archive_keep_ms: int = 172_800_000

@@ -280,6 +280,7 @@ KEYS: Mapping[str, ValueKind] = {
     "backup_key_file": _string("the path of a file", "FILE", _read_file_path),
     "backup_command": _string("a command", "COMMAND", _read_command),
     "backup_partial_command": _string("a command", "COMMAND", _read_command),
+    "backup_erasure_copies": _BOOLEAN,
     "backup_archive_interval_ms": _duration(0, 30_000),
     "backup_archive_keep_ms": _duration(5_000, LEASE_TTL_MS_MAX),
     "backup_archive_store": _STORE,

@@ -45,6 +45,7 @@ class Story:
         keep: Retention = LAST,
         cell: int = 0,
         key_file: Path | None = None,
+        **options: bool,
     ) -> None:
         self.folder, self.scratch = tmp_path / "backups", tmp_path / "rehearsal"
         self.folder.mkdir()
@@ -58,6 +59,7 @@ class Story:
             command=command,
             scratch=self.scratch,
             cell=cell,
+            **options,
         )
         self.backups = ScheduledBackups(self.node, IDENTITY, settings)
         self.erased: list[int] = []
@@ -371,7 +373,9 @@ def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
 ) -> None:
     async def story() -> None:
         (remote := tmp_path / "remote").mkdir()
-        at = Story(tmp_path, command=f"{program} --target-directory '{remote}'", cell=cell)
+        at = Story(
+            tmp_path, command=f"{program} --target-directory '{remote}'", cell=cell, copies_erasures=True
+        )
         await at.made_elsewhere()
         for user_id in ("ann", "bob", "cleo", "dora", "eve"):
             if user_id == "eve":  # a new disk
@@ -389,18 +393,21 @@ def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
     asyncio.run(story())
 
 
-def test_the_list_is_handed_on_even_if_its_copy_is_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("options", [{}, {"copies_erasures": True}])
+def test_a_command_that_refuses_copies_gets_the_list_and_fails_only_if_they_are_enabled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, bool]
 ) -> None:
     async def story() -> None:
         (remote := tmp_path / "remote").mkdir()
-        at = Story(tmp_path, command=f"""sh -c 'test "${{0##*/}}" = {LIST} && cp "$0" "{remote}"'""")
+        at = Story(
+            tmp_path, command=f"""sh -c 'test "${{0##*/}}" = {LIST} && cp "$0" "{remote}"'""", **options
+        )
         await at.made_elsewhere()
         for failures, user_id in enumerate(("ann", "bob"), 1):
             await at.erase(user_id)
             await at.backups.run_once()
             assert [line.revision for _, line in audit_files.read(remote / LIST)] == at.erased
-            assert at.backups.failures == failures
+            assert at.backups.failures == (failures if options else 0)
 
     monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
     asyncio.run(story())

@@ -28,7 +28,13 @@ CHECKS = {"node": "config check", "gateway": "gateway --check", "push": "push ch
 BACKUPS = 'backup_directory = "/backups"\nbackup_key_file = "vapid.pem"\n'
 NODE_KEYS = ("require_auth", "pace_writes", "avoid_slow_nodes", "flush_replay_ms")
 BACKUP_KEYS = ("backup_directory", "backup_key_file", "backup_archive_interval_ms")
-LATER_KEYS = ("confirm_damage", "strict_backup_location", "strict_delete_range", "strict_import")
+LATER_KEYS = (
+    "backup_erasure_copies",
+    "confirm_damage",
+    "strict_backup_location",
+    "strict_delete_range",
+    "strict_import",
+)
 """The node's settings that `DEFAULTS` does not select."""
 PUSH_KEYS = ("per_conversation", "badge_excludes_muted", "fast_recovery")
 
