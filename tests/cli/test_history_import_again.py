@@ -72,6 +72,17 @@ def test_ids_after_an_inserted_line_duplicate_nothing(
     assert texts(node) == [each["text"] for each in lines]
 
 
+@pytest.mark.parametrize("options", [(), UPDATE])
+@pytest.mark.parametrize("old", [1, 100])
+def test_old_lines_before_one_with_the_last_time_refuse_only_an_update(
+    node: Served, old: int, options: tuple[str, ...]
+) -> None:
+    """After 100 old lines, the new message begins a request."""
+    load(node, line(101))
+    load(node, *(line(each) for each in range(1, old + 1)), line(101, id="new"), options=options)
+    assert ids(node, "bob", peer="ann") == (["m101"] if options else ["m101", "new"])
+
+
 def test_a_plain_run_advances_read_state_after_a_live_message(node: Served) -> None:
     def read(number: int) -> dict[str, Any]:
         return {"kind": "read", "user": "bob", "peer": "ann", "time": line(number)["time"]}

@@ -65,14 +65,16 @@ async def create_user(client: Client, user_id: str) -> None:
     await write(client._pipeline, "import_history", ImportHistoryRequest(user_id=user_id, peer_id=user_id))
 
 
-def _ends_with_conflict(response: ImportHistoryResponse, *, follows_conflict: bool) -> bool:
+def _ends_with_conflict(request: ImportHistoryRequest, response: ImportHistoryResponse) -> bool:
     """Returns `follows_conflict` for the next request."""
     for outcome in reversed(response.outcomes):
-        if outcome in (_Response.OUTCOME_CONFLICT, _Response.OUTCOME_OUT_OF_ORDER):
+        if outcome == _Response.OUTCOME_CONFLICT or (
+            request.update and outcome == _Response.OUTCOME_OUT_OF_ORDER
+        ):
             return True
         if outcome in (_Response.OUTCOME_PRESENT, _Response.OUTCOME_IMPORTED):
             return False
-    return follows_conflict
+    return request.follows_conflict
 
 
 class HistoryImporter:
@@ -172,7 +174,7 @@ class HistoryImporter:
             if batch.is_last and not options.dry_run:
                 await turn.wait()
             request, response = await self._send(batch, follows_conflict=follows_conflict)
-            follows_conflict = _ends_with_conflict(response, follows_conflict=follows_conflict)
+            follows_conflict = _ends_with_conflict(request, response)
             if response.is_sharded and request.peer_id:
                 await self._compare_peer(request, response)
             await self._count(conversation, batch, request, response)

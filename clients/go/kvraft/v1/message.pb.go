@@ -5351,9 +5351,9 @@ type ImportHistoryRequest struct {
 	// shows the request's messages to the members who joined after their import: to all until the group has
 	// such a message, and then to those whom the last ImportGroup listed. `update` includes this.
 	UpdateViews bool `protobuf:"varint,12,opt,name=update_views,json=updateViews,proto3" json:"update_views,omitempty"`
-	// Whether a message of this run was a conflict or out of order, and none has been present or added since. The
-	// request is refused if its first new message has the time of the last imported one and follows such a
-	// message, here or in the request itself, because it is probably that one under another ID.
+	// Whether a message of this run was a conflict or, with `update`, out of order, and none has been present or
+	// added since. The request is refused if its first new message has the time of the last imported one and
+	// follows such a message, here or in the request itself, because it is probably that one under another ID.
 	FollowsConflict bool `protobuf:"varint,13,opt,name=follows_conflict,json=followsConflict,proto3" json:"follows_conflict,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

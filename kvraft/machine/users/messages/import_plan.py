@@ -45,14 +45,15 @@ class Plan:
     """Whether one side has missed an earlier import of these messages."""
 
 
-def shifted_id(plan: Plan, last_us: int, *, follows_conflict: bool) -> str:
+def shifted_id(plan: Plan, last_us: int, *, follows_conflict: bool, is_update: bool) -> str:
     """Returns the ID of a new message that is probably the last imported one, or an empty string. It has the
-    same time, and the lines before it do not match their messages."""
+    same time, and follows a conflict or, in an update, a line that is too old. Other requests only report
+    such a line, as they did below feature level 8."""
     times = {each.message.message_id: each.message.original_time.ToMicroseconds() for each in plan.new}
     for message_id, outcome in plan.outcomes.items():
         if message_id in times and times[message_id] >= last_us:
             return message_id if follows_conflict and times[message_id] == last_us else ""
-        if message_id in times or outcome == _Response.OUTCOME_CONFLICT:
+        if (is_update and message_id in times) or outcome == _Response.OUTCOME_CONFLICT:
             follows_conflict = True
         elif outcome == _Response.OUTCOME_PRESENT:
             follows_conflict = False

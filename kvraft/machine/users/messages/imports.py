@@ -160,7 +160,10 @@ def _live_refusal(
 
 def _id_refusal(request: ImportHistoryRequest, plan: Plan, last_us: int) -> Failed | None:
     """Refuses a request whose changed IDs would duplicate a message, or leave a new one behind."""
-    if message_id := import_plan.shifted_id(plan, last_us, follows_conflict=request.follows_conflict):
+    message_id = import_plan.shifted_id(
+        plan, last_us, follows_conflict=request.follows_conflict, is_update=request.update
+    )
+    if message_id:
         return import_rows.refusal(
             f"the IDs seem to have changed, because {message_id!r} has the time of the last imported message "
             "and follows a conflicting or older one; keep the IDs of the first import"

@@ -98,6 +98,21 @@ def test_the_id_of_another_message_is_a_conflict(store: Source, to: str) -> None
 
 
 @in_both_kinds
+@pytest.mark.parametrize("level", [RELEASED_LEVEL, features.LATEST])
+def test_an_old_line_does_not_refuse_a_new_message_with_the_last_time(
+    store: Source, to: str, level: int
+) -> None:
+    store.level = level
+    store.run(to, *lines(to, 3))
+    later = [item(each, "ada", to, message={"message_id": f"n{each}", "payload": b"new"}) for each in (2, 3)]
+    if level == features.LATEST:
+        assert store.run(to, *later, update=True) is Reason.IMPORT_REFUSED
+        assert store.outcomes(to, *later, validate_only=True) == ["out_of_order", "imported"]
+    assert store.run(to, *later).out_of_order_message_ids == ["n2"]
+    assert store.shown(to) == ["m1", "m2", "m3", "new"]
+
+
+@in_both_kinds
 def test_an_update_undoes_nothing_that_a_user_has_done(store: Source, to: str) -> None:
     store.run(to, *lines(to, 3))
     store.edit_imported(to, 0, b"by ada")
