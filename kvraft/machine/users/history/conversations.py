@@ -49,13 +49,22 @@ class Conversation:
     log: Thread
 
     def entries(
-        self, after: int = 0, through: int | None = None, *, reverse: bool = False
+        self,
+        after: int = 0,
+        through: int | None = None,
+        *,
+        reverse: bool = False,
+        with_early_edits: bool = True,
     ) -> Iterator[Entry]:
-        """Yields the visible entries with `after` < revision <= `through`, each in the user's version."""
+        """Yields the visible entries with `after` < revision <= `through`, each in the user's version. A
+        command must choose `with_early_edits` (`versions.as_seen`)."""
         for entry in self._stored(
             after, self.view.last_revision if through is None else through, reverse=reverse
         ):
-            yield self._as_seen(entry)
+            if entry.has_versions:
+                yield versions.as_seen(self.state, self.place, entry, with_early_edits=with_early_edits)
+            else:
+                yield entry
 
     def _as_seen(self, entry: Entry) -> Entry:
         """Returns the version of an edited entry that the user may see (`versions`)."""

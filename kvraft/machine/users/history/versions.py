@@ -5,6 +5,7 @@ member at the time and did not block the author. Otherwise they get the last ver
 if that is no longer kept, an earlier one.
 
 The update of an import has no `edit_time`. Later members see it too, and a block hides it while it lasts.
+An import can show a message to a later member, who then also sees the edits from before they first joined.
 """
 
 from __future__ import annotations
@@ -174,8 +175,10 @@ def _put_bounds(space: UserSpace, row_key: bytes, bounds: Iterable[int]) -> None
     space.put(row_key, b"".join(each.to_bytes(8) for each in bounds), space.get(row_key))
 
 
-def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
-    """Returns an entry that has earlier versions as the user of a view sees it."""
+def as_seen(state: StateReader, view: Place, entry: Entry, *, with_early_edits: bool = True) -> Entry:
+    """Returns an entry that has earlier versions as the user of a view sees it. `with_early_edits`: including
+    those of an imported message from before the user joined. A command must omit them below feature level 8,
+    because the version determines its work and the rows that it reads."""
     log, message = view.log(), Message.FromString(entry.message)
     user_id = keys.owner_of_row(view.owner)
     member = group_rows.member(state, message.group_id, user_id)
@@ -193,12 +196,18 @@ def as_seen(state: StateReader, view: Place, entry: Entry) -> Entry:
         row = state.get(log.key(VERSION, edit.revision))
         return not (message if row is None else Message.FromString(row)).HasField("edit_time")
 
+    def is_early(edit: Version) -> bool:
+        """Returns whether an imported message was edited before the user first joined."""
+        if not (with_early_edits and message.HasField("original_time")) or len(memberships) == _BOUNDS_MAX:
+            return False
+        return edit.revision < min(memberships, default=0 if member is None else member.join_revision)
+
     def is_visible(edit: Version) -> bool:
         if is_of_import(edit):
             is_reader = member is not None or edit.revision < max(memberships, default=0)
             return is_reader and (block_ms is None or edit.write_ms < block_ms)
         is_member = member is not None and member.join_revision < edit.revision
-        if not is_member and not bisect_right(memberships, edit.revision) % 2:
+        if not (is_member or bisect_right(memberships, edit.revision) % 2 or is_early(edit)):
             return False
         # An edit from another shard is in the log before it reaches the view.
         is_blocked = (

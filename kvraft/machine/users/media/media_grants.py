@@ -131,7 +131,9 @@ def _was_member(state: StateReader, grant: MediaShareRow, viewer_id: str) -> boo
     if member is not None and member.join_revision <= grant.revision:
         return True
     seen = conversations.find(state, history_rows.group_view(viewer_id, grant.group_id))
-    return seen is not None and next(seen.entries(grant.revision - 1, grant.revision), None) is not None
+    if seen is None:
+        return False
+    return next(seen.entries(grant.revision - 1, grant.revision, with_early_edits=False), None) is not None
 
 
 def prepare(space: UserSpace, message: Outgoing, times: Times) -> Failed | None:

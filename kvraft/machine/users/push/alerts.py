@@ -178,8 +178,13 @@ def _from_history(
     if not placement.serves(space, group_id or user_id):
         is_message = 0 < view.messages_from <= view.last_number and view.last_revision > after
         return Alert(group_id=group_id, revision=view.last_revision) if is_message else None
-    found = conversations.find(space.state, place)
-    newer = () if found is None else found.entries(max(after, row.notified_revision), reverse=True)
+    if (found := conversations.find(space.state, place)) is None:
+        return None
+    newer = found.entries(
+        max(after, row.notified_revision),
+        reverse=True,
+        with_early_edits=space.level >= features.COMPARED_IMPORTS,
+    )
     for each in islice(newer, SEARCH_MAX):
         space.looked_at += work.of_row(each.message)
         if each.number <= view.seen_number:
@@ -191,12 +196,19 @@ def _from_history(
 
 
 def newest_in_history(
-    state: StateReader, clock_ms: int, user_id: str, conversation: missed.Conversation, after: int
+    state: StateReader,
+    clock_ms: int,
+    user_id: str,
+    conversation: missed.Conversation,
+    after: int,
+    *,
+    level: int = features.LATEST,
 ) -> tuple[Message, int] | None:
     """Returns the newest unread message after a revision that may cause an alert, and its revision."""
     if (found := conversations.find(state, history_rows.view_of(user_id, *conversation))) is None:
         return None
-    for each in islice(found.entries(after, reverse=True), SEARCH_MAX):
+    newer = found.entries(after, reverse=True, with_early_edits=level >= features.COMPARED_IMPORTS)
+    for each in islice(newer, SEARCH_MAX):
         if each.number <= found.view.seen_number:
             break
         message = Message.FromString(each.message)

@@ -269,7 +269,9 @@ class Notifications:
             return Alert(group_id=conversation[1], revision=view.last_revision)
         space.looked_at += alerts.SEARCH_MAX
         after = chat.announced_revision
-        found = alerts.newest_in_history(space.state, space.clock_ms, self._user_id, conversation, after)
+        found = alerts.newest_in_history(
+            space.state, space.clock_ms, self._user_id, conversation, after, level=space.level
+        )
         if found is None:
             return None
         self._note_disappearance(chat, found[0])

@@ -10,7 +10,7 @@ import pytest
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
-from kvraft.machine.users.history import history_rows, import_rows
+from kvraft.machine.users.history import conversations, entries, history_rows, import_rows
 from kvraft.machine.users.messages import imported_views
 from kvraft.v1 import common_pb2
 from tests.unit.machine.users.history_store import GROUP
@@ -197,6 +197,22 @@ def test_a_later_member_sees_an_update_and_a_former_one_does_not(store: App) -> 
     assert store.said("dee") == ["new", "new"]
     store.run(GROUP, update=True, deleted_message_ids=["m1", "m2"])
     assert (store.said("bob"), store.contains("new")) == ([], False)
+
+
+def test_a_later_member_sees_the_edit_of_a_user(store: App) -> None:
+    store.begin()
+    store.run(GROUP, *lines(GROUP, 2))
+    store.leave("bob")
+    store.edit_imported(GROUP, 0, b"by ada")
+    store.join("dee")
+    store.run(GROUP, *lines(GROUP, 2), update_views=True)
+    assert (store.said("bob"), store.said("dee")) == (["m1", "m2"], ["by ada", "m2"])
+    store.leave("dee")
+    store.edit_imported(GROUP, 0, b"again")
+    assert store.said("dee") == ["by ada", "m2"]
+    # Commands of earlier levels count the size of the version that earlier releases chose.
+    view = conversations.find(store.state, history_rows.group_view("dee", GROUP))
+    assert not any(b"by ada" in each.message for each in view.entries(with_early_edits=False))
 
 
 @at_both_levels
