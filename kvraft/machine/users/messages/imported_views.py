@@ -49,6 +49,8 @@ DirectImport = cell_pb2.Effect.DirectImport
 Position = tuple[int, int]
 """The number and revision of an entry."""
 _NO_MESSAGE = Message()
+_SKIPPED_MAX = 10_000
+"""Entries that were not imported, which the searches for all readers of a request pass together."""
 
 
 def _read_positions(
@@ -76,27 +78,52 @@ def _read_positions(
             break
         last = entry.revision - 1
     if space.level >= features.COMPARED_IMPORTS:
+        search = _TimeSearch(space, log, last)
         for time_us, user_id in waiting:
             marker = int.from_bytes(space.get(log.marker(user_id)) or b"") if beyond_markers else 0
-            positions[user_id] = _last_until(space, log, time_us, max(thread.floor_revision(), marker), last)
+            positions[user_id] = search.last_until(time_us, max(thread.floor_revision(), marker))
     return positions
 
 
-def _last_until(space: UserSpace, log: Place, time_us: int, after: int, through: int) -> Position:
-    """Returns the last imported entry up to a time, or zeros, by bisecting a range of revisions. The first
-    probe is at its start, which ends most searches."""
-    found, middle = (0, 0), after
-    while after < through:
-        for entry in entries.scan(space.state, log, middle, through):
-            space.looked_at += 1
-            if (message := Message.FromString(entry.message)).HasField("original_time"):
-                if message.original_time.ToMicroseconds() <= time_us:
-                    found, after = (entry.number, entry.revision), entry.revision
+class _TimeSearch:
+    """Finds imported entries by their time, up to a revision. It passes each other entry only once. After
+    `_SKIPPED_MAX` of them, it ignores what lies behind further ones, so a result may be too early."""
+
+    def __init__(self, space: UserSpace, log: Place, through: int) -> None:
+        self._space, self._log, self._through = space, log, through
+        self._following: dict[int, tuple[int, Position] | None] = {}
+        """The result of `_first_after` for the revision of each entry that was passed."""
+
+    def last_until(self, time_us: int, after: int) -> Position:
+        """Returns the last imported entry up to a time, or zeros, by bisecting the revisions beyond `after`.
+        The first probe is at their start, which ends most searches."""
+        found, middle, through = (0, 0), after, self._through
+        while after < through:
+            first = self._first_after(middle)
+            if first is not None and first[0] <= time_us:
+                found = first[1]
+                after = found[1]
+            else:
+                through = middle
+            middle = (after + through) // 2
+        return found
+
+    def _first_after(self, revision: int) -> tuple[int, Position] | None:
+        """Returns the time and position of the first imported entry after a revision."""
+        found, passed = None, list[int]()
+        for entry in entries.scan(self._space.state, self._log, revision, self._through):
+            self._space.looked_at += 1
+            if entry.revision in self._following:
+                found = self._following[entry.revision]
                 break
-        if after <= middle:  # nothing beyond the middle is early enough
-            through = middle
-        middle = (after + through) // 2
-    return found
+            if (message := Message.FromString(entry.message)).HasField("original_time"):
+                found = message.original_time.ToMicroseconds(), (entry.number, entry.revision)
+                break
+            if len(self._following) + len(passed) >= _SKIPPED_MAX:
+                break
+            passed.append(entry.revision)
+        self._following.update(dict.fromkeys(passed, found))
+        return found
 
 
 def _share_marker(space: UserSpace, log: Place, user_id: str, revision: int) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -251,6 +252,27 @@ def test_read_state_is_found_far_before_the_messages_of_a_partial_file(
     for count, read in enumerate((0, 1, 2, 17, 18, 33), 41):
         store.load(to, messages[count - 1], bob=read)
         assert store.unread("bob", of_bob(to)) == count - read
+
+
+@pytest.mark.parametrize(("skipped_max", "scanned_max"), [(1_000, 100), (10, 40)])
+def test_the_search_for_read_state_is_bounded_for_all_readers_together(
+    store: App, monkeypatch: pytest.MonkeyPatch, skipped_max: int, scanned_max: int
+) -> None:
+    def counted(*arguments: Any, **options: Any) -> Iterator[history_rows.Entry]:
+        for entry in scan(*arguments, **options):
+            scanned.append(entry)
+            yield entry
+
+    store.begin()
+    for each in range(60):
+        store.post("ada", GROUP, f"live{each}")
+    scan, scanned = entries.scan, []
+    monkeypatch.setattr(imported_views, "READ_RECEIPT_MESSAGES_MAX", 3)
+    monkeypatch.setattr(imported_views, "_SKIPPED_MAX", skipped_max, raising=False)
+    monkeypatch.setattr(imported_views, "entries", SimpleNamespace(scan=counted))
+    read_times = [{"user_id": f"user{each}", "time": {"seconds": 1}} for each in range(20)]
+    store.run(GROUP, read_times=read_times, update_views=True)
+    assert 0 < len(scanned) <= scanned_max
 
 
 def test_a_group_with_many_events_is_searched_in_steps(store: App, monkeypatch: pytest.MonkeyPatch) -> None:
