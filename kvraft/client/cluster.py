@@ -151,7 +151,8 @@ class AlarmKind(StrEnum):
     MEDIA_STORE_UNUSABLE = "media-store-unusable"
     """The member cannot use its media store, or has none although the cluster holds media files."""
     ARCHIVE_STALLED = "archive-stalled"
-    """The log archive cannot be written or pruned, or its newest restorable time is over a minute old."""
+    """The log archive cannot be written, listed or pruned, or its newest restorable time is over a minute
+    old."""
     ISSUERS_OVERLAP = "issuers-overlap"
     """Several JWT issuers sign for the same user IDs, and nobody has chosen that."""
     JOB_FAILED = "job-failed"

@@ -128,7 +128,7 @@ const (
 	// This member cannot use its `media_store`, or has none although the cluster holds media files.
 	// Advisory.
 	AlarmKind_ALARM_KIND_MEDIA_STORE_UNUSABLE AlarmKind = 14
-	// The log archive cannot be written or pruned, or its newest restorable time is over a minute old.
+	// The log archive cannot be written, listed or pruned, or its newest restorable time is over a minute old.
 	// Advisory.
 	AlarmKind_ALARM_KIND_ARCHIVE_STALLED AlarmKind = 15
 	// Several JWT issuers sign for the same user IDs, and `shared_users` does not confirm it. Advisory.
