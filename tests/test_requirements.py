@@ -119,5 +119,6 @@ def test_no_test_searches_for_programs() -> None:
         "docs/console_pictures.py",
         *(f"docs/{name}.py" for name in ("test_messenger_webkit", "webkit_window")),  # the system's Python
         "powerloss/strace.py",
+        "test_makefile.py",  # only make, which needs no mark
         *(f"unit/commands/apply/{name}.py" for name in ("machines", "test_changes")),
     }
