@@ -184,6 +184,12 @@ class Raft:
         role = self._state.role
         return isinstance(role, Leader) and membership.has_caught_up(self._state, role, learner)
 
+    def can_transfer_to(self, target: NodeId | None) -> bool:
+        """Returns whether this node leads, and a transfer to `target`, or else to any voter, would begin."""
+        role = self._state.role
+        eligible = transfer.targets(self._state, role) if isinstance(role, Leader) else []
+        return bool(eligible) if target is None else target in eligible
+
     @property
     def deadline_ms(self) -> int:
         """When `TimePassed` is due, if nothing else happens before."""

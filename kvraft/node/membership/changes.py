@@ -104,6 +104,8 @@ class Members:
         """The changes that await the leader's response, by ID."""
         self._deferred: list[_Request] = []
         """The changes to retry after a `_TRANSIENT` refusal."""
+        self._transfer: tuple[NodeId | None, int] | None = None
+        """The target of a requested transfer that has not begun, and until when it may."""
         self._known = replica.raft.configuration
         """The configuration that the peer connections have."""
         self._last_applied = replica.store.applied.configuration
@@ -204,7 +206,7 @@ class Members:
         """Starts a change on the leader. One that is already applied succeeds at once, so retries are
         safe."""
         if isinstance(request, cluster_pb2.TransferLeadershipRequest):
-            self._replica.enqueue(TransferLeadership(target=NodeId(request.member_id) or None))
+            self.transfer_leadership(NodeId(request.member_id) or None)
         applied = self._replica.store.applied.configuration
         if isinstance(request, cluster_pb2.ReseedMemberRequest):
             member = applied.member(NodeId(request.member_id))
@@ -247,10 +249,27 @@ class Members:
 
         self._replica.change_membership(pending.change, on_outcome, heard_after_ms=pending.at_ms)
 
+    def transfer_leadership(self, target: NodeId | None) -> None:
+        """Starts a transfer to `target`, or else to a voter of Raft's choice. It waits an election timeout
+        for the target to respond, because a new leader has not heard from its followers yet."""
+        self._transfer = target, self._replica.now_ms + self._replica.settings.leaderless_timeout_ms
+        self._try_transfer()
+
+    def _try_transfer(self) -> None:
+        if self._transfer is None:
+            return
+        target, until_ms = self._transfer
+        if self._replica.raft.can_transfer_to(target):
+            self._transfer = None
+            self._replica.enqueue(TransferLeadership(target=target))
+        elif not self._replica.leads or self._replica.now_ms > until_ms:
+            self._transfer = None
+
     @property
     def waits(self) -> bool:
-        """Whether a deferred change awaits its retry, or requests await the first feature level."""
-        return bool(self._deferred) or self.must_set_first_level
+        """Whether a deferred change or transfer awaits its retry, or requests await the first feature
+        level."""
+        return bool(self._deferred) or self._transfer is not None or self.must_set_first_level
 
     # --- automatic changes by the leader ------------------------------------------------------
 
@@ -267,6 +286,7 @@ class Members:
         deferred, self._deferred = self._deferred, []
         for pending in deferred:
             self._try(pending)
+        self._try_transfer()
         if now_ms < self._due_ms and not (self.must_set_first_level and self._replica.knows_all_committed):
             return
         self._due_ms = now_ms + CHECK_INTERVAL_MS

@@ -62,6 +62,7 @@ class Replica:
         self.is_applied: Configuration | None = None
         """Where the log is ahead."""
         self.steady: set[NodeId] = set()
+        self.silent: set[NodeId] = set()
         self.outcome: Configuration | Refusal | RequestError = FOUNDERS
         self.changes: list[MembershipChange] = []
         self.told: list[Event] = []
@@ -75,6 +76,9 @@ class Replica:
 
     def keeps_up(self, learner: NodeId) -> bool:
         return learner in self.steady
+
+    def can_transfer_to(self, target: NodeId | None) -> bool:
+        return self.leads and target not in self.silent
 
     def enqueue(self, event: Event) -> None:
         self.told.append(event)
@@ -165,6 +169,19 @@ def test_a_leader_transfers_leadership_when_its_peer_address_changes() -> None:
     assert replica.told == []
     asked(members, cluster_pb2.UpdateMemberRequest(member_id=1, peer_address="new:2"))
     assert replica.told == [TransferLeadership(target=None)]
+
+
+@pytest.mark.parametrize(("silence_ms", "begins"), [(100, True), (60_000, False)])
+def test_a_transfer_waits_briefly_for_a_voter_that_has_not_responded(silence_ms: int, begins: bool) -> None:
+    replica = Replica()
+    members, replica.silent = members_of(replica), {NodeId(2)}
+    asked(members, cluster_pb2.TransferLeadershipRequest(member_id=2))
+    assert (replica.told, members.waits) == ([], True)
+    for replica.now_ms in range(0, 61_000, 100):
+        if replica.now_ms >= silence_ms:
+            replica.silent.clear()
+        members.tick(replica.now_ms)
+    assert (replica.told, members.waits) == ([TransferLeadership(target=NodeId(2))] * begins, False)
 
 
 def test_the_first_leader_sets_the_feature_level_without_delay() -> None:
