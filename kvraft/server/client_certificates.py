@@ -37,8 +37,8 @@ class _Use:
     certificate: Certificate
     seen_s: float = 0.0
     is_watched: bool = False
-    is_replaced: bool = False
-    """Whether a later certificate has appeared since its last call. Streams outlast a renewal."""
+    replaced_s: float | None = None
+    """When a later certificate appeared, unless this one has made calls since. Streams outlast a renewal."""
 
 
 class ClientCertificates:
@@ -59,7 +59,10 @@ class ClientCertificates:
     def note_call(self, call: Call) -> None:
         """Records the certificate of a new call."""
         if (use := self._connections.get(call.connection) or self._identify(call)) is not None:
-            use.seen_s, use.is_replaced = self._swept_s, False
+            use.seen_s = self._swept_s
+            # The last calls of the old connection can arrive after the first of the new one.
+            if use.replaced_s is not None and self._swept_s - use.replaced_s >= SWEEP_INTERVAL_S:
+                use.replaced_s = None
 
     def note_refusal(self, connection: str) -> None:
         """Records a handshake that has failed because the client's certificate has expired."""
@@ -74,7 +77,8 @@ class ClientCertificates:
         if (use := self._uses.setdefault(host, {}).get(pem)) is None:
             for each in self._uses[host].values():
                 is_older = each.certificate.not_valid_after_utc < certificate.not_valid_after_utc
-                each.is_replaced |= is_older and each.certificate.subject == certificate.subject
+                if is_older and each.certificate.subject == certificate.subject:
+                    each.replaced_s = monotonic()
             # Other CAs renew automatically, and a client may keep its connection when they do.
             use = _Use(host, certificate, is_watched=is_from_own_authority(certificate))
             self._uses[host][pem] = use
@@ -108,7 +112,7 @@ class ClientCertificates:
             f"a client at {host} was refused {now_s - at:.0f} s ago because its certificate has expired"
             for host, at in self._refused_s.items()
         ]
-        problems += sorted(f"{_warning(u)} (at {u.host})" for u in self._expiring if not u.is_replaced)
+        problems += sorted(f"{_warning(u)} (at {u.host})" for u in self._expiring if u.replaced_s is None)
         if problems:
             more = f", and {len(problems) - _NAMED_MAX:,} more" if problems[_NAMED_MAX:] else ""
             yield cluster_pb2.Alarm(

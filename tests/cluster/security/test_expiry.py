@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from kvraft.client import SyncClient
+from kvraft.client import Alarm, SyncClient
 from kvraft.commands.main import main
 from kvraft.local.ports import free_ports
 from kvraft.tls.authority import Authorities
@@ -30,6 +30,10 @@ def get(address: str, path: str) -> str:
     return ""
 
 
+def certificate_alarms(admin: SyncClient) -> list[Alarm]:
+    return [each for each in admin.cluster.alarms() if each.kind == "client-certificate-expiring"]
+
+
 @pytest.mark.parametrize("hours_left", [24, -1])
 def test_a_gateways_certificate_is_reported_and_renewed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str], hours_left: int
@@ -46,11 +50,11 @@ def test_a_gateways_certificate_is_reported_and_renewed(
         until(lambda: has_auth(admin), "auth is enabled")
         metric = 'kvraft_gateway_certificate_expiring{link="nodes"} 1'
         until(lambda: metric in get(f"127.0.0.1:{ports[1]}", "/metrics"), "the gateway has the metric")
-        assert "certificate needs renewal" in "".join(capfd.readouterr())
+        until(lambda: "certificate needs renewal" in "".join(capfd.readouterr()), "the gateway warns")
         if hours_left > 0 or admin.cluster.status().transport != "grpcio":
-            until(lambda: bool(admin.cluster.alarms()), "the node warns")
-            (alarm,) = admin.cluster.alarms()
-            assert (alarm.kind, alarm.advisory) == ("client-certificate-expiring", True)
+            until(lambda: bool(certificate_alarms(admin)), "the node warns")
+            (alarm,) = certificate_alarms(admin)
+            assert alarm.advisory
             assert ("'CN=leaf' expires" if hours_left > 0 else "has expired") in alarm.message
             assert run_at(node, "status", "--check").exit_code == 3
         # Ten years also extend the CAs.

@@ -50,6 +50,15 @@ def test_a_stream_warns_until_its_own_host_has_renewed(monkeypatch: pytest.Monke
     assert not port.alarm_after(KEEP_S)
 
 
+def test_a_late_call_on_the_old_connection_does_not_undo_a_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
+    port, old, new = Port(monkeypatch), issue(OWN, hours=(-8_000, 24)).pem, issue(OWN).pem
+    port.call("a:1", old)
+    assert port.alarm_after(20)
+    port.call("a:2", new)
+    port.call("a:1", old)
+    assert not any(port.alarm_after(20) for _ in range(3))
+
+
 def test_another_cas_certificate_counts_only_on_a_new_connection(monkeypatch: pytest.MonkeyPatch) -> None:
     port, pem = Port(monkeypatch), issue(OTHER, hours=(0, 1)).pem
     port.streams.append(port.call("a:1", pem))
