@@ -12,7 +12,10 @@ touch "$scratch/results" "$scratch/started"
 summarize() {
     local report
     for report in "$PWD"/failures/*; do
-        [[ $report -nt $scratch/started ]] && echo "report saved in $report"
+        [[ $report -nt $scratch/started ]] || continue
+        echo "report saved in $report"
+        # A CI service may keep only the end of the output.
+        grep -s -E '^(E  |tests/.*:[0-9]+: )' "$report/report.txt" | tail -n 8 | cut -c 1-240
     done
     printf '\n%8s  %s\n' time step
     cat "$scratch/results"
