@@ -176,15 +176,16 @@ async def _serve(
                 data.state.close()
                 data.log.close()
                 return exit_codes.OK
-        server = _Server(
-            config,
-            tls=tls,
-            peer_port=peer_port,
-            data=data,
-            stop_requested=stop_requested,
-            ops=ops,
-            supervisor=supervisor,
-        )
+        with data.scans.assembling(data.state):
+            server = _Server(
+                config,
+                tls=tls,
+                peer_port=peer_port,
+                data=data,
+                stop_requested=stop_requested,
+                ops=ops,
+                supervisor=supervisor,
+            )
         loop = asyncio.get_running_loop()
         signals.on_reload(lambda: loop.call_soon_threadsafe(server.reload, load))
         async with reload_socket.listening(lambda: server.reload(load)):
@@ -636,7 +637,7 @@ class _Server:
         replica.stopping = True
         deadline = time.monotonic() + min(DRAIN_TIMEOUT_S + self._node.slack_s, DRAIN_TIMEOUT_S_MAX)
         if _needs_successor(replica):
-            replica.transfer_leadership()
+            replica.members.transfer_leadership(None)
         self._node.wake()
         while time.monotonic() < deadline and not owner.done():
             handed_over = not _needs_successor(replica)

@@ -16,7 +16,7 @@ import faulthandler
 import math
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,6 +25,7 @@ import structlog
 
 from kvraft.api.errors import RequestError
 from kvraft.config.settings import ServerConfig
+from kvraft.machine.users.core import keys
 from kvraft.node.disk_threads import ThreadedDisk
 from kvraft.node.node import Node
 from kvraft.node.scans import Scan
@@ -58,6 +59,7 @@ class ScanSchedule:
         self._finding = _read(self._state_path() / DAMAGED)
         self._mismatch: DigestMismatchError | None = None
         """A finding of the scan at start-up that the disk has refused to store."""
+        self._on_damage: Callable[[str], None] = self._record_damage
         with contextlib.suppress(OSError):
             self._descriptor = os.open(self._crashes, os.O_WRONLY | os.O_CREAT, 0o600)
             os.lseek(self._descriptor, 0, os.SEEK_END)
@@ -97,6 +99,19 @@ class ScanSchedule:
         else:
             self._forget_crashes()  # or every start would scan, until a paced scan has finished
 
+    @contextlib.contextmanager
+    def assembling(self, state: LayeredState) -> Iterator[None]:
+        """Surrounds the assembly of the node, which is fenced if its first reads meet damage. It must still
+        be certain whether auth is enabled."""
+        state.tolerate_damage(self._note_damage, vital_key=keys.AUTH)
+        yield
+        if not self._finding:
+            state.stop_tolerating_damage()
+
+    def _note_damage(self, finding: str) -> None:
+        if not self._finding:
+            self._on_damage(finding)
+
     def attach(self, node: Node, disk: ThreadedDisk) -> None:
         """Fences the node if its state is known to be damaged, so it must precede the first turn."""
         self._state_path = lambda: disk.state_path
@@ -107,6 +122,7 @@ class ScanSchedule:
         if self._finding:
             node.replica.fence.close_damaged(self._finding)
         node.replica.fence.on_damage = self._record_damage
+        self._on_damage = node.replica.fence.close_damaged
         if self._mismatch is not None:
             node.replica.fence.report(self._mismatch)
 

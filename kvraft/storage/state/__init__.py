@@ -20,6 +20,7 @@ Modules:
     lmdb_engine, lmdb_errors  its LMDB implementation
     lmdb_pages                reads and verifies the pages of a long scan
     resumable_scan            verifies a state before it is used, across restarts
+    tolerant_reader           lets a node start, fenced, beside damaged rows
     map_size                  the size of LMDB's memory map
     sizes                     bytes by kind of data and by shard
     meta_records              checksummed metadata

@@ -19,6 +19,7 @@ from kvraft.storage.state.engine import Engine, EngineReader
 from kvraft.storage.state.history import History, HistoryFlush
 from kvraft.storage.state.rewrite import Rewrite, RewriteTarget
 from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, Table, Tombstones
+from kvraft.storage.state.tolerant_reader import TolerantReader
 from kvraft.storage.state.views import LayeredView, SharedEngine
 
 SMALL_TABLE_ROWS = 512
@@ -357,6 +358,13 @@ class LayeredState(RowAccess):
         DamagedStateError."""
         with closing(self.view()) as view:
             return sum(1 for _ in view.consume())
+
+    def tolerate_damage(self, on_damage: Callable[[str], None], vital_key: bytes) -> None:
+        """Reads through a `TolerantReader` until `stop_tolerating_damage`. Nothing may be applied."""
+        self._reader = TolerantReader(self._reader, on_damage, vital_key)
+
+    def stop_tolerating_damage(self) -> None:
+        self._renew_reader()
 
     def _renew_reader(self) -> None:
         """Moves the read transaction to the last commit, which lets LMDB reuse older pages, and clears its

@@ -172,6 +172,24 @@ def test_by_default_a_damaged_node_exits_with_code_6_until_it_is_told_to_keep_vo
     asyncio.run(story())
 
 
+def test_a_node_starts_fenced_if_its_first_reads_meet_a_damaged_key_value_pair(tmp_path: Path) -> None:
+    """The first pair is next to rows that a node looks for when it starts."""
+
+    async def story() -> None:
+        async with Cluster(tmp_path, nodes=1, flags=FLAGS) as cluster:
+            await fill(cluster, KEYS[:3])
+            await cluster.kill(1)
+            file = data_file(cluster, 1)
+            flip(file, key_offset(file, KEYS[0]) + 20, 0)
+            for _ in range(2):
+                cluster.start(1)
+                assert "is damaged" in await alarm_of(cluster, 1)
+                assert "checksum mismatch" in cluster.log(1)
+                await cluster.kill(1)
+
+    asyncio.run(story())
+
+
 def test_a_requested_scan_fences_a_node_that_keeps_voting(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as client:
