@@ -396,6 +396,24 @@ SETTINGS = (
     ),
     Setting(
         component="chart",
+        key="tls.watchAuthorities",
+        value=True,
+        release="0.9",
+        reason="Without it, nothing reports that cert-manager has replaced a deleted CA, until a renewal "
+        "breaks connections.",
+        remedy="Set `tls.watchAuthorities` to true.",
+    ),
+    Setting(
+        component="chart",
+        key="gateway.memoryMaxPercent",
+        value=80,
+        release="0.9",
+        reason="Without it, SSE or gRPC clients can exceed a gateway's memory limit before its connection "
+        "limit.",
+        remedy="Set `gateway.memoryMaxPercent` to 80.",
+    ),
+    Setting(
+        component="chart",
         key="livenessProbe.timeoutSeconds",
         value=10,
         release="0.9",

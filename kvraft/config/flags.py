@@ -48,6 +48,9 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "peer_tls_cert_file": "PEM certificate for mTLS on incoming and outgoing peer connections.",
         "peer_tls_key_file": "PEM private key of the peer certificate.",
         "peer_tls_ca_file": "PEM file of peer CAs. Peers need a certificate signed by one of them.",
+        "tls_issuer_file": "PEM file of the CA that renews the client port's certificate. If it exists and "
+        "did not sign the current one, the node raises `TLS_MISCONFIGURED`.",
+        "peer_tls_issuer_file": "The same for the peer certificate.",
         "insecure": "Allow plaintext on addresses other than loopback.",
         "require_auth": "While auth is disabled, report not ready and serve only administrators and "
         "`local_socket`.",

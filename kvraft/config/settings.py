@@ -135,6 +135,9 @@ class ServerConfig:
     """The certificate for connections to and from other members."""
     peer_tls_key_file: Path | None = None
     peer_tls_ca_file: Path | None = None
+    tls_issuer_file: Path | None = None
+    """The CA that will sign the next certificate of the client port. It is never trusted."""
+    peer_tls_issuer_file: Path | None = None
     insecure: bool = False
     """Plaintext also beyond this machine."""
     require_auth: bool = False
@@ -467,6 +470,8 @@ class _Found:
             )
         self._check_complete("tls_cert_file", "tls_key_file", with_them="tls_client_ca_file")
         self._check_complete("peer_tls_cert_file", "peer_tls_key_file", "peer_tls_ca_file")
+        self._check_complete("tls_cert_file", with_them="tls_issuer_file")
+        self._check_complete("peer_tls_cert_file", with_them="peer_tls_issuer_file")
         if config.tls_client_ca_file is not None and config.tls_client_ca_file == config.peer_tls_ca_file:
             self._refuse(
                 "peer_tls_ca_file",

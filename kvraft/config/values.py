@@ -229,6 +229,7 @@ _DIRECTORY = _string(
 
 _BOOLEAN = ValueKind("true or false", "BOOLEAN", _read_boolean, text_files.boolean)
 _PEM_FILE = _string("the path of a PEM file", "FILE", _read_file_path)
+_LATER_PEM_FILE = _string("the path of a PEM file, which may be missing", "FILE", read_directory)
 
 _MEMBER_KEYS = {"id": _NODE_ID, "client_address": _ADDRESS, "peer_address": _ADDRESS}
 
@@ -309,6 +310,8 @@ KEYS: Mapping[str, ValueKind] = {
     "peer_tls_cert_file": _PEM_FILE,
     "peer_tls_key_file": _PEM_FILE,
     "peer_tls_ca_file": _PEM_FILE,
+    "tls_issuer_file": _LATER_PEM_FILE,
+    "peer_tls_issuer_file": _LATER_PEM_FILE,
     "insecure": _BOOLEAN,
     "require_auth": _BOOLEAN,
     "pace_writes": _BOOLEAN,

@@ -10,6 +10,7 @@ It is stateless and has no permissions of its own: each client's credentials are
     calls            rules shared by REST, Connect and gRPC: credentials, policy, idempotency keys, timeouts
     slots            admission control for requests and streams
     capacity         refuses callers at --connections-max
+    memory_limit     refuses streams at --memory-max
     refusals         the cheapest way to refuse a request under overload
     transcoding      converts between HTTP and protobuf messages
     reading          strict parsing of JSON requests

@@ -26,6 +26,7 @@ from kvraft.gateway.devices.outbox import Total
 from kvraft.gateway.grpc_frames import is_grpc
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.identity import origin_refusal
+from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
@@ -63,6 +64,7 @@ class Gateway:
             self._streams,
             budget=Budget(on_refusal=self.note_refusal),
             slots=Slots(queues_by_timeout=settings.queue_by_timeout),
+            memory=MemoryLimit(settings.memory_max, self.note_refusal),
             hook=self._hook,
             requires_leader=settings.require_leader,
             keeps_removed_out=settings.keep_removed_out,
@@ -131,8 +133,9 @@ class Gateway:
         return None
 
     async def _serve_socket(self, scope: Scope, receive: Receive, send: Send) -> None:
-        if (refusal := _handshake_refusal(scope, self._settings.origins)) is not None:
-            response = Response(refusal.body, refusal.status, media_type=TYPE)
+        refusal = _handshake_refusal(scope, self._settings.origins) or self._shared.memory_refusal()
+        if refusal is not None:
+            response = Response(refusal.body, refusal.status, refusal.headers, TYPE)
             await WebSocket(scope, receive, send).send_denial_response(response)
         elif scope["path"] == endpoints.SOCKET_PATH:
             await endpoints.serve_socket(self._devices, scope, receive, send)
@@ -143,7 +146,10 @@ class Gateway:
         """Answers a request, and counts it."""
         is_call = is_grpc(scope, headers)
         if is_call and scope["path"] == endpoints.GRPC_PATH:
-            await endpoints.serve_grpc(self._devices, scope, receive, send)
+            if (refusal := self._shared.memory_refusal()) is not None:
+                await relay.refuse_unread(send, refusal)
+            else:
+                await endpoints.serve_grpc(self._devices, scope, receive, send)
             return
         rpc = unary.unary_methods().get(scope["path"])
         if rpc is None or not is_call or self._streams.is_stopping:

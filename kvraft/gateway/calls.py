@@ -25,6 +25,7 @@ from kvraft.gateway import grpc_frames, reader_epochs
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import CHECKED
 from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.readiness import Readiness
@@ -34,6 +35,7 @@ from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
+from kvraft.proxy.problems import Overloaded
 from kvraft.v1 import change_pb2, message_pb2, push_pb2
 from kvraft.v1.lease_pb2 import GetLeaseRequest
 
@@ -58,6 +60,7 @@ class Shared:
     streams: OpenStreams = field(default_factory=OpenStreams)
     budget: Budget = field(default_factory=Budget)
     slots: Slots = field(default_factory=Slots)
+    memory: MemoryLimit = field(default_factory=MemoryLimit)
     hook: Authorizer | None = None
     requires_leader: bool = False
     keeps_removed_out: bool = False
@@ -68,6 +71,10 @@ class Shared:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
         readiness = Readiness(self.backend, self.streams, requires_leader=self.requires_leader)
         object.__setattr__(self, "readiness", readiness)
+
+    def memory_refusal(self) -> Overloaded | None:
+        """Returns the refusal of a new stream, if there is no memory for it."""
+        return self.memory.refusal(self.streams.total)
 
     def hook_for(self, token: str) -> Authorizer | None:
         """Returns the authorization hook, unless there is none or the caller is a service."""
@@ -135,6 +142,8 @@ class GatewayCall:
     ) -> Message:
         """Applies the policy, the memory budget and admission control, and returns the request with its
         idempotency key. `target` is the part of the request that is in the URL."""
+        if is_stream and (refusal := self._shared.memory_refusal()) is not None:
+            raise refusal
         name = self._method.name
         is_probe = name == "GetLease" and body == _PROBE and not target
         self.caller = await self._shared.backend.caller(self.token, "" if is_probe else name)

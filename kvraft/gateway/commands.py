@@ -14,6 +14,7 @@ import structlog
 
 from kvraft.api import advice, origins, recommended
 from kvraft.api.addresses import AddressError, listen, parse_address
+from kvraft.api.units import parse_size
 from kvraft.gateway.config_file import check_unchanged, config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
@@ -36,6 +37,11 @@ def allowed_origins(texts: Sequence[str], *, is_strict: bool = False) -> tuple[s
                 raise ValueError(f"--allow-origin: {error}") from None
             structlog.get_logger(__name__).error("--allow-origin is ignored", problem=str(error))
     return tuple(allowed)
+
+
+def _size(text: str) -> int:
+    """Returns a number of bytes. Raises ValueError."""
+    return int(parse_size(str(text)))
 
 
 def _given(flags: dict[str, Any]) -> dict[str, Any]:
@@ -111,6 +117,14 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "instead of logging them. Default: false.",
 )
 @click.option(
+    "--memory-max",
+    type=_size,
+    default="0",
+    metavar="SIZE",
+    help="Refuse new streams and WebSockets while the gateway uses more memory than this, such as 800MiB. "
+    "Needs Linux. Default: 0, which is unlimited.",
+)
+@click.option(
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "
@@ -177,7 +191,7 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     default=1,
     show_default=True,
     help="Number of processes that serve the port. Each uses about one core, applies the policy's limits "
-    "separately, and accepts an equal part of --connections-max.",
+    "separately, and has an equal part of --connections-max and --memory-max.",
 )
 @click.option("--stop-at-eof", is_flag=True, help="Shut down when standard input is closed.")
 def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> None:
@@ -201,7 +215,8 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
     inherited = become_worker()
     if stop_at_eof and inherited is None and not check:
         signals.stop_at_eof()
-    flags["connections_max"] = math.ceil(flags["connections_max"] / workers)
+    for limit in ("connections_max", "memory_max"):
+        flags[limit] = math.ceil(flags[limit] / workers)
     given = _given(flags)
     settings = GatewaySettings(**flags | given)
     begin(settings)

@@ -31,6 +31,11 @@ class OpenStreams:
         self._heap = Heap()
         self._heap.trim()  # records the size without streams
 
+    @property
+    def total(self) -> int:
+        """How many there are."""
+        return len(self._ends)
+
     @contextmanager
     def open(self, kind: str) -> Iterator[asyncio.Future[None]]:
         """Counts one. Yields what is done when it has to end."""

@@ -84,6 +84,9 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
     try:
         if path == _MULTIPLEX:  # its calls would bypass the policy
             raise RequestError(Reason.UNIMPLEMENTED, "only nodes serve Multiplex; devices use ConnectDevice")
+        is_exempt = path.startswith(_HEALTH) or path in _FOR_MEDIA
+        if not is_exempt and (refusal := shared.memory_refusal()) is not None:
+            raise refusal
         token, timeout_s = token_of(headers), timeout_of(headers)
         caller = await shared.backend.caller(token, scope[METHOD])
         if (hook := shared.hook_for(token)) is not None:

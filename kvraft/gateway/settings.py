@@ -32,6 +32,8 @@ class GatewaySettings(WebSettings):
     """Whether a request waits for admission for half of its timeout, even if that is over 2 s."""
     strict_settings: bool = False
     """Whether an invalid origin, or a policy that does not apply inside a Pipeline, is an error."""
+    memory_max: int = 0
+    """The resident bytes of this process beyond which it refuses streams; 0: unlimited."""
     sse_online: bool = False
     """Whether devices that read over SSE get a session by default."""
     cached: tuple[str, ...]

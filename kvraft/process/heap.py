@@ -50,18 +50,23 @@ class Heap:
     def trim(self) -> bool:
         """Trims the heap if that is worthwhile, and returns whether it did. A trim can block other threads'
         allocations for several milliseconds."""
-        if self._info is None or self._trim is None or not os.path.exists(_STATM):
+        if self._info is None or self._trim is None or not is_measurable():
             return False
-        resident_bytes = _resident_bytes()
-        self._baseline_bytes = min(self._baseline_bytes or resident_bytes, resident_bytes)
-        if resident_bytes - self._baseline_bytes < TRIM_BYTES_MIN or self._info().fordblks < TRIM_BYTES_MIN:
+        size_bytes = resident_bytes()
+        self._baseline_bytes = min(self._baseline_bytes or size_bytes, size_bytes)
+        if size_bytes - self._baseline_bytes < TRIM_BYTES_MIN or self._info().fordblks < TRIM_BYTES_MIN:
             return False
         self._trim(0)
-        self._baseline_bytes = _resident_bytes()
+        self._baseline_bytes = resident_bytes()
         return True
 
 
-def _resident_bytes() -> int:
+def is_measurable() -> bool:
+    """Returns whether this system has `resident_bytes`."""
+    return os.path.exists(_STATM)
+
+
+def resident_bytes() -> int:
     """Returns the resident set size."""
     with open(_STATM, "rb") as file:
         return int(file.read().split()[1]) * _PAGE_BYTES

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 
+from kvraft.api import text_files
 from kvraft.api.addresses import MemberAddresses
 from kvraft.config.settings import ServerConfig
 from kvraft.tls.credentials import CallerCredentials, PortCredentials
@@ -41,6 +42,7 @@ class NodeTls:
         self.alarms: dict[cluster_pb2.AlarmKind, str] = {}
         """Messages of the active certificate alarms; updated in place."""
         self._remind_at_s = 0.0
+        self._issuer_files = {"clients": config.tls_issuer_file, "peers": config.peer_tls_issuer_file}
         has_data = _has_data(config)
         self._addresses = _configured_addresses(config, has_data=has_data)
         if config.tls_cert_file is not None:
@@ -68,7 +70,7 @@ class NodeTls:
         defects = self._defects()
         if errors := [message for message, name in defects.items() if name != "shared-ca"]:
             raise TlsError("; ".join(errors))
-        return [*defects, *self._expiry_warnings()]
+        return [*defects, *self._replaced_issuers(), *self._expiry_warnings()]
 
     async def watch(
         self, redial: Callable[[], None], addresses: Callable[[], MemberAddresses | None]
@@ -92,7 +94,7 @@ class NodeTls:
             if port.watched.rejection
         ]
         self.alarms.clear()
-        if problems := [*self._defects(), *rejections]:
+        if problems := [*self._defects(), *rejections, *self._replaced_issuers()]:
             self.alarms[cluster_pb2.ALARM_KIND_TLS_MISCONFIGURED] = "; ".join(problems)
         if warnings := "; ".join(self._expiry_warnings()):
             self.alarms[cluster_pb2.ALARM_KIND_CERTIFICATE_EXPIRING] = warnings
@@ -115,6 +117,30 @@ class NodeTls:
             for name, message in port.watched.defects().items()
             if (link, name) not in _RENEWAL_ONLY
         }
+
+    def _replaced_issuers(self) -> Iterator[str]:
+        """Describes each port whose next certificate will come from another CA. A missing file is no sign of
+        that, because Kubernetes can mount an optional Secret after the start."""
+        for link, port in self.ports():
+            if (file := self._issuer_files[link]) is None:
+                continue
+            from kvraft.tls import validation
+
+            try:
+                issuers = text_files.read_pem(file)
+            except FileNotFoundError:
+                continue
+            except OSError as error:
+                yield f"{file} cannot be read: {error.strerror}"
+                continue
+            chain = validation.chain_of(port.certificate, issuers)
+            if not validation.certificates_in(issuers):
+                yield f"{file} contains no CA certificates"
+            elif any(validation.trust_defects(chain, issuers, str(file))):
+                yield (
+                    f"the CA in {file} did not sign {port.watched.files.cert_file}, so {link} will not "
+                    "trust the next renewal: restore the earlier CA, or replace all certificates of this port"
+                )
 
     def _expiry_warnings(self) -> Iterator[str]:
         for _, port in self.ports():

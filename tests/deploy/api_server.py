@@ -15,7 +15,7 @@ from kvraft.tls.authority import Authorities
 
 KINDS = {
     "v1": ("Secret", "ConfigMap", "Pod", "PersistentVolumeClaim"),
-    "apps/v1": ("StatefulSet",),
+    "apps/v1": ("StatefulSet", "Deployment"),
     "batch/v1": ("Job",),
 }
 TOKEN = "service-account-token"

@@ -98,6 +98,9 @@ class Release:
         return script("setup.py")["signing_key"]() if key == "signing" else {"key": secrets.token_hex(32)}
 
     def _certificate(self, spec: dict[str, Any]) -> dict[str, str]:
+        if spec.get("isCA"):
+            port = "peer" if spec["secretName"].endswith("-peers-ca") else "client"
+            return {"ca.crt": (self.directory / "certificates" / f"{port}-ca.pem").read_text()}
         if "commonName" in spec:
             caller = self._authorities.certify_caller(spec["commonName"])
             files = caller.cert_file, caller.key_file, caller.ca_file

@@ -20,6 +20,7 @@ tls:
   clients: {issuer: {name: company, kind: ClusterIssuer}, dnsNames: [kvraft.example.org]}
   peers: {issuer: {kind: Issuer}}
   existingSecrets: {}
+  watchAuthorities: true
 clusterDomain: cluster.example.org
 auth:
   enabled: true
@@ -44,6 +45,7 @@ gateway:
   config: {sse_online: true, log_format: text}
   autoscaling: {maxReplicas: 4, cpuPercent: 60, memoryPercent: 80, streamsPerPod: 8000, scaleDownSeconds: 600}
   workers: 2
+  memoryMaxPercent: 90
   connectionsMax: 20000
   hook: {url: "https://backend.example.org/hook", secret: hook, timeout: 1s, content: true, failOpen: false, failOpenOnOutage: true}
   resources: {requests: {cpu: "2", memory: 1Gi}, limits: {memory: 2Gi}}

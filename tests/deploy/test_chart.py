@@ -493,6 +493,20 @@ def test_the_connection_limit_leaves_space_for_the_stream_target_unless_it_is_se
 
 
 @pytest.mark.needs("helm")
+@pytest.mark.parametrize(
+    ("setting", "flags"),
+    [
+        ("defaults=0.9", ["--memory-max=819MiB"]),
+        ("defaults=0.9,gateway.memoryMaxPercent=0", []),
+        ("defaults=0.9,gateway.resources.limits=null", []),
+        ("defaults=0.8", []),
+    ],
+)
+def test_a_gateway_refuses_streams_below_its_memory_limit(setting: str, flags: list[str]) -> None:
+    assert [each for each in gateway_container(SCALED, setting)["args"] if "memory" in each] == flags
+
+
+@pytest.mark.needs("helm")
 def test_a_full_or_busy_gateway_passes_its_probes() -> None:
     container = gateway_container("gateway.replicas=2")
     for probe in (container["livenessProbe"], container["readinessProbe"]):

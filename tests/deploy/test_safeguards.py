@@ -12,9 +12,12 @@ from typing import Any
 import jwt
 import pytest
 
+from kvraft.config.settings import load_config
+from kvraft.server.tls import NodeTls
+from tests.certificates import issue
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import Release, script
-from tests.deploy.rendering import rendered, template, validated
+from tests.deploy.rendering import objects_of, rendered, template, validated
 from tests.deploy.upgrades import READY, checked, running
 
 pytestmark = pytest.mark.needs("helm")
@@ -230,3 +233,51 @@ def test_after_a_failed_restore_no_empty_cluster_starts(tmp_path: Path) -> None:
     release.objects = rendered(f"--set={BACKUPS}")
     refused = run("StatefulSet/chat", 1)
     assert (refused.returncode, "unfinished-restore" in refused.stderr) == (4, True), refused.stderr
+
+
+@pytest.mark.parametrize("port", ["clients", "peers"])
+def test_a_node_notices_that_its_ca_was_replaced(port: str, tmp_path: Path) -> None:
+    release = Release(validated(rendered("--set=defaults=0.9")), tmp_path)
+    node = release.container("StatefulSet/chat", 1)
+    config, _ = load_config(file=node.root / "etc/kvraft/config/pod-1.toml", environment={}, flags={})
+    tls = NodeTls(config)
+    assert tls.check() == []
+
+    replacement = issue(None, ca_name=f"chat-{port}-ca")
+    release.secret(f"chat-{port}-ca").update({"ca.crt": replacement.pem.decode(), "tls.key": "private"})
+    release.container("StatefulSet/chat", 1)
+    (warning,) = tls.check()
+    assert f"{port} will not trust the next renewal" in warning
+    assert sorted(os.listdir(node.root / "etc/kvraft/authorities")) == ["clients.crt", "peers.crt"]
+
+
+def test_only_the_charts_own_cas_are_watched() -> None:
+    objects = rendered("--set=defaults=0.9,cells=2,tls.peers.issuer.name=mine")
+    volumes = objects["StatefulSet/chat-cell1"]["spec"]["template"]["spec"]["volumes"]
+    (sources,) = (each["projected"]["sources"] for each in volumes if each["name"] == "authorities")
+    assert [(each["secret"]["name"], each["secret"]["optional"]) for each in sources] == [
+        ("chat-clients-ca", True)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("owner", "values", "is_handed_over"),
+    [
+        ({}, "defaults=0.9,gateway.autoscaling.maxReplicas=10", True),
+        ({"subresource": "scale"}, "defaults=0.9,gateway.autoscaling.maxReplicas=10", False),
+        ({}, "defaults=0.9", False),
+        ({}, "defaults=0.8,gateway.autoscaling.maxReplicas=10", False),
+    ],
+)
+def test_the_upgrade_that_enables_the_autoscaler_keeps_the_gateways(
+    owner: dict[str, str], values: str, is_handed_over: bool
+) -> None:
+    fields = {"operation": "Apply", "fieldsV1": {"f:spec": {"f:replicas": {}}}} | owner
+    deployment = {"metadata": {"managedFields": [fields]}, "spec": {"replicas": 3}}
+    hooks = validated(
+        objects_of(checked({"Deployment/chat-gateway": deployment}, values, only="handover.yaml"))
+    )
+    assert bool(hooks) == is_handed_over
+    if is_handed_over:
+        (container,) = hooks["Job/chat-handover"]["spec"]["template"]["spec"]["containers"]
+        assert [each["value"] for each in container["env"]] == ["chat-gateway", "3"]

@@ -30,9 +30,14 @@ def running(manifests: Objects) -> Objects:
 
 
 def checked(
-    installed: Objects, values: str, *, is_install: bool = False, alias: str = "kvraft"
+    installed: Objects,
+    values: str,
+    *,
+    is_install: bool = False,
+    alias: str = "kvraft",
+    only: str = "checks.yaml",
 ) -> subprocess.CompletedProcess[str]:
-    """Renders only checks.yaml, because Helm would ask the server for the schemas of the other objects. Its
+    """Renders only one template, because Helm would ask the server for the schemas of the other objects. Its
     output is the hook that Helm would run first, if there is one."""
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "chart"))
@@ -41,7 +46,7 @@ def checked(
         for each in (chart / "templates").glob("*.yaml"):
             if each.name == "nodes.yaml":
                 each.write_text(each.read_text().partition("\n")[2])  # only its definitions
-            elif each.name != "checks.yaml":
+            elif each.name != only:
                 each.unlink()
         words = ["--dry-run=server", f"--kubeconfig={directory}/kubeconfig", f"--set={values}"]
         with api_server(installed, Path(directory)):

@@ -136,6 +136,7 @@ def enable_the_autoscaler_and_roll_back(reader: Reader, load: Load) -> None:
     with load.phase("enabling the autoscaler, and a rollback", PAUSE_MAX_S):
         reader.follow(MAINTENANCE, "Gateway autoscaling")
         assert get("horizontalpodautoscalers")
+        assert get("deployment/chat-gateway")["spec"]["replicas"] == 2
         roll_back(reader, without_autoscaler)
     assert get("horizontalpodautoscalers") == []
     assert get("deployment/chat-gateway")["spec"]["replicas"] == 2

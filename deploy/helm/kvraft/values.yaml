@@ -28,7 +28,8 @@ stopped: false
 # Also refuses upgrades that may be harmless, such as the deletion of any cell or member whose pods are ready. `defaults` sets it.
 strictChecks: null
 # A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. `defaults: "0.9"` sets it.
-# Its role can list the namespace's pods and StatefulSets. With it, the setup Job also refuses to replace a deleted key.
+# Its role can list the namespace's pods and StatefulSets. With it, the setup Job also refuses to replace a deleted key,
+# and another hook keeps the number of gateways when you enable the autoscaler.
 guardJob: null
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
@@ -80,6 +81,8 @@ tls:
   # Your own Secrets with tls.crt, tls.key and ca.crt, instead of cert-manager's (docs/operating/kubernetes.md#certificates).
   # The keys are clients and peers for the nodes of all cells, and gateway, admin, service, push and balance for their callers.
   existingSecrets: {}
+  # The nodes raise an alarm if a CA of the chart is replaced. They mount its certificate, but not its key. `defaults: "0.9"` sets it.
+  watchAuthorities: null
 # DNS suffix of the fully qualified names in the certificates.
 clusterDomain: cluster.local
 
@@ -205,6 +208,8 @@ gateway:
     scaleDownSeconds: 300
   workers: 1 # processes per pod; each uses up to one core and 80 MiB more, so raise `resources` with it
   connectionsMax: 0 # per pod; 0: 12,000, or more if the autoscaler's targets need it
+  # A pod refuses new streams beyond this percentage of resources.limits.memory; 0: never. `defaults: "0.9"` sets 80.
+  memoryMaxPercent: null
   origins: [] # allowed CORS origins, such as https://chat.example.org
   # Lets your back end allow or refuse end users' messages (docs/guides/authorization-hook.md). Needs RBAC.
   hook:

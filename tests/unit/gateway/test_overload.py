@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any
@@ -13,9 +14,12 @@ import pytest
 from kvraft.gateway.app import Gateway, application
 from kvraft.gateway.capacity import WhenFull
 from kvraft.gateway.commands import gateway as command
+from kvraft.gateway.devices import endpoints
 from kvraft.gateway.grpc_frames import framed
+from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.machine import features
+from kvraft.process import heap
 from kvraft.proxy import admission
 from kvraft.proxy.admission import Kind
 from tests.fakes.one_node import one_node
@@ -65,7 +69,7 @@ class Exchange:
             "raw_path": path.encode(),
             "query_string": query.encode(),
             "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
-            "extensions": {"http.response.trailers": {}},
+            "extensions": {"http.response.trailers": {}, "websocket.http.response": {}},
             "scheme": "http",
             "http_version": "2",
         }
@@ -209,3 +213,45 @@ def test_refusals_for_connections_and_memory_are_counted_once() -> None:
                 assert (status, gateway._shared.slots.refused) == (429, count)
 
     asyncio.run(story())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_a_gateway_beyond_its_memory_refuses_only_new_streams() -> None:
+    async def story() -> None:
+        async with serving("--memory-max=1MiB") as gateway:
+            assert (await Exchange(gateway, f"PUT {DEVICE}", {}, body(b"{}")).response())[0] == 200
+            first = Exchange(gateway, f"GET {DEVICE}/messages", EVENTS, body())
+            await until(lambda: len(first.sent) > 1)
+
+            _, _, text = await Exchange(gateway, f"GET {DEVICE}/messages", EVENTS, body()).response()
+            check_problem(json.loads(text.partition(b"data: ")[2]))
+            for path in ("/v1/device", "/v1/socket"):
+                socket = Exchange(gateway, f"WS {path}", {}, {"type": "websocket.connect"})
+                status, headers, _ = await socket.response()
+                assert (status, b"retry-after" in headers) == (429, True)
+            for path in (endpoints.GRPC_PATH, "/kvraft.v1.PipelineService/Pipeline"):
+                _, headers, _ = await Exchange(gateway, f"POST {path}", GRPC, body(framed(b""))).response()
+                assert (headers[b"grpc-status"], b"grpc-retry-pushback-ms" in headers) == (b"8", True)
+            assert gateway._shared.slots.refused == 5
+
+            assert (await Exchange(gateway, "PUT /v1/keys/a", {}, body(b"1")).response())[0] == 200
+            assert not first.task.done()
+            first.task.cancel()
+            await asyncio.wait((first.task,))
+
+    asyncio.run(story())
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_memory_that_closed_streams_left_behind_is_used_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    limit = MemoryLimit(1_000)
+    for resident_bytes, streams, is_admitted in [
+        (1_000, 99, True),
+        (1_010, 100, False),
+        (1_005, 51, False),
+        (1_005, 50, True),
+        (1_020, 40, False),  # larger streams have replaced the earlier ones
+        (900, 40, True),
+    ]:
+        monkeypatch.setattr(heap, "resident_bytes", lambda size=resident_bytes: size)
+        assert (limit.refusal(streams) is None) == is_admitted, (resident_bytes, streams)

@@ -216,3 +216,26 @@ def test_a_new_member_gets_the_transport_settings(files: Files) -> None:
     plaintext = {key: value for key, value in files.flags.items() if key not in NODE_FILES}
     config, _ = load_config(file=None, environment={}, flags={**plaintext, "insecure": "true"})
     assert config.join_flags == ["--insecure"]
+
+
+@pytest.mark.parametrize(
+    ("key", "name"), [("tls_issuer_file", "client-ca"), ("peer_tls_issuer_file", "peer-ca")]
+)
+def test_a_replaced_issuer_raises_the_alarm_before_the_renewal(
+    files: Files, tmp_path: Path, key: str, name: str
+) -> None:
+    files.flags[key] = str(tmp_path / "issuer.pem")
+    tls, original = files.start(), Issued.read(tmp_path, name)
+    assert tls.alarms == {}, "the file may appear later"
+    subject = original.certificate.subject.rfc4514_string().removeprefix("CN=")
+    for issuer, is_replaced in [
+        (original, False),
+        (issue(None, ca_name=subject), True),
+        (issue(None, ca_name=subject, key=original.key), False),  # renewed
+    ]:
+        issuer.write(tmp_path, "issuer")
+        tls.refresh()
+        alarm = tls.alarms.get(ALARM_KIND_TLS_MISCONFIGURED, "")
+        assert ("issuer.pem did not sign" in alarm, bool(alarm)) == (is_replaced, is_replaced)
+        assert bool(files.start().check()) == is_replaced, "even a new node starts, with a warning"
+    assert peers_connect(tls)

@@ -33,6 +33,9 @@
 {{- $_ := set $own "peer_tls_cert_file" "/etc/kvraft/peers/tls.crt" }}
 {{- $_ := set $own "peer_tls_key_file" "/etc/kvraft/peers/tls.key" }}
 {{- $_ := set $own "peer_tls_ca_file" "/etc/kvraft/peers/ca.crt" }}
+{{- range include "kvraft.watchedAuthorities" . | fromJsonArray }}
+{{- $_ := set $own (ternary "peer_tls_issuer_file" "tls_issuer_file" (eq . "peers")) (printf "/etc/kvraft/authorities/%s.crt" .) }}
+{{- end }}
 {{- else }}
 {{- $_ := set $own "insecure" true }}
 {{- end }}

@@ -33,6 +33,8 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- if not ($gateway.config).log_format }}{{ $flags = append $flags "--log-format=json" }}{{ end }}
 {{- if gt (int $gateway.workers) 1 }}{{ $flags = append $flags (printf "--workers=%d" (int $gateway.workers)) }}{{ end }}
 {{- with include "kvraft.connectionsMax" . }}{{ $flags = append $flags (print "--connections-max=" .) }}{{ end }}
+{{- $memory := dig "limits" "memory" 0 ($gateway.resources | default dict) | include "kvraft.mebibytes" }}
+{{- with div (mul $memory ($gateway.memoryMaxPercent | default 0)) 100 }}{{ $flags = append $flags (printf "--memory-max=%dMiB" .) }}{{ end }}
 {{- if .Values.tls.enabled }}{{ $flags = append $flags "--ca-file=/etc/kvraft/clients/ca.crt" }}{{ end }}
 {{- if include "kvraft.isMutual" . }}
 {{- $flags = concat $flags (list "--cert-file=/etc/kvraft/clients/tls.crt" "--key-file=/etc/kvraft/clients/tls.key") }}

@@ -7,6 +7,20 @@
 {{- toJson $keys }}
 {{- end }}
 
+{{/* The ports for which cert-manager generates a CA, as a JSON list. */}}
+{{- define "kvraft.generatedAuthorities" -}}
+{{- $ports := list }}
+{{- range list "clients" "peers" }}
+{{- if and $.Values.tls.enabled (not ((get $.Values.tls .).issuer).name) (not (include "kvraft.ownTlsSecret" (list $ .))) }}{{ $ports = append $ports . }}{{ end }}
+{{- end }}
+{{- toJson $ports }}
+{{- end }}
+
+{{/* Those whose CA the nodes compare with their certificate, because cert-manager replaces a deleted one at once. */}}
+{{- define "kvraft.watchedAuthorities" -}}
+{{ if .Values.tls.watchAuthorities }}{{ include "kvraft.generatedAuthorities" . }}{{ else }}[]{{ end }}
+{{- end }}
+
 {{/* The error for a generated Secret that has been deleted. The argument is its name. */}}
 {{- define "kvraft.lostKey" -}}
 the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key. For a new, empty cluster, delete the ConfigMap {{ . }} instead (docs/operating/kubernetes.md)

@@ -12,6 +12,9 @@ volumeMounts:
   - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
   - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
   {{- end }}
+  {{- if include "kvraft.watchedAuthorities" . | fromJsonArray }}
+  - {name: authorities, mountPath: /etc/kvraft/authorities, readOnly: true}
+  {{- end }}
   {{- if include "kvraft.backupClaim" . }}
   - {name: backups, mountPath: /backups}
   {{- end }}
@@ -31,6 +34,16 @@ volumeMounts:
 {{- if .Values.tls.enabled }}
 - {name: clients, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "clients") | quote }}, defaultMode: 0440}}
 - {name: peers, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "peers") | quote }}, defaultMode: 0440}}
+{{- end }}
+{{- with include "kvraft.watchedAuthorities" . | fromJsonArray }}
+{{- /* Only the certificates, without the keys. A node must start even if a CA's Secret is missing. */}}
+- name: authorities
+  projected:
+    defaultMode: 0440
+    sources:
+      {{- range . }}
+      - secret: {name: {{ include "kvraft.name" (dict "Release" $.Release) }}-{{ . }}-ca, optional: true, items: [{key: ca.crt, path: {{ . }}.crt}]}
+      {{- end }}
 {{- end }}
 {{- with include "kvraft.backupClaim" . }}
 - {name: backups, persistentVolumeClaim: {claimName: {{ quote . }}}}

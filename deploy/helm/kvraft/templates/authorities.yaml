@@ -1,10 +1,7 @@
 {{- /* A CA for each port for which the values name neither an issuer nor a Secret. */ -}}
 {{- include "kvraft.complete" . }}
 {{- $name := include "kvraft.name" . }}
-{{- $ports := list }}
-{{- range list "clients" "peers" }}
-{{- if and $.Values.tls.enabled (not ((get $.Values.tls .).issuer).name) (not (include "kvraft.ownTlsSecret" (list $ .))) }}{{ $ports = append $ports . }}{{ end }}
-{{- end }}
+{{- $ports := include "kvraft.generatedAuthorities" . | fromJsonArray }}
 {{- if $ports }}
 apiVersion: cert-manager.io/v1
 kind: Issuer
