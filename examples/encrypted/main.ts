@@ -12,8 +12,10 @@ const first = <T, R>({ subscribe }: Observable<T>, pick: (value: T) => R | undef
     });
   });
 
-const open = (userId: string) =>
-  connect({ url: process.argv[2], userId, deviceId: "example", encryption: endToEnd(mlsHooks()) });
+const open = (userId: string) => {
+  const encryption = endToEnd(mlsHooks(), { required: true });
+  return connect({ url: process.argv[2], userId, deviceId: "example", encryption });
+};
 const [ann, bob] = await Promise.all([open("ann"), open("bob")]);
 await Promise.all([ann, bob].map(({ status }) => first(status, ({ state }) => state === "online")));
 const [toBob, toAnn] = [ann.conversation({ peerId: "bob" }), bob.conversation({ peerId: "ann" })];

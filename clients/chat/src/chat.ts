@@ -110,8 +110,9 @@ export async function assemble(
   const silentListeners = new Set<(message: SilentMessage, conversation: Conversation) => void>();
   const views: Views = new Views(store, userId, (interests) => tabs.setInterests(interests));
   const device = { deviceId, deviceLabel: options.deviceLabel, replaceIdleDevice, pushWhenUnreachable };
+  const network = { url, WebSocket, isSameRoute: WebSocket === globalThis.WebSocket || !options.WebSocket };
   const tabs: Tabs = new Tabs(name, isShared, store, database, {
-    createEngine: () => new Engine({ url, userId, ...device, WebSocket, tokens, store, files, encryption, onMessage }),
+    createEngine: () => new Engine({ ...network, userId, ...device, tokens, store, files, encryption, onMessage }),
     onLogout: () => close(true).catch(() => {}),
   });
   let closed: Promise<void> | undefined;
@@ -235,7 +236,7 @@ export async function assemble(
     if (begun.deviceId !== logout.deviceId) recordLogout(databases, begun, false);
     announceDevice(logout.deviceId ?? "");
     finishLogout(logout, (error) => {
-      views.setLogoutError(error);
+      views.setClosingError(error);
       recorded = recordLogout(databases, logout, error?.reason === "LOGOUT_PENDING");
     });
     await closeOrLogOut();
@@ -253,10 +254,11 @@ export async function assemble(
     if (!store.isErased && knownDeviceId()) announceDevice(knownDeviceId());
     if (state === "stopped" && error?.reason === "FORBIDDEN") void forget?.(); // the issuer's settings have changed
   });
-  let lacksEncryption = false;
+  let lackOfEncryption: ChatError | undefined;
   store.listen((table, id, row, previous) => {
-    if (table === REQUIRES_ENCRYPTION && row && !encryption) {
-      lacksEncryption = true;
+    if (table === REQUIRES_ENCRYPTION && row && !encryption && !closed) {
+      lackOfEncryption = new ChatError("ENCRYPTION_FAILED", "This user's chat needs the option `encryption`.");
+      views.setClosingError(lackOfEncryption);
       close(false).catch(() => {}); // it would acknowledge messages that it cannot decrypt
     }
     if (table === FILES && !row) {
@@ -266,7 +268,7 @@ export async function assemble(
   });
   try {
     await tabs.start();
-    if (lacksEncryption) throw new ChatError("ENCRYPTION_FAILED", "This user's chat needs the option `encryption`.");
+    if (lackOfEncryption) throw lackOfEncryption;
     local?.start();
   } catch (error) {
     await close(false);

@@ -1,5 +1,5 @@
 // Keeps a device connected: the hello, reconnection with backoff, and token refresh.
-import { Alarm, backoff, randomId, startTimer, type Timer } from "./async.js";
+import { Alarm, backoff, randomId } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
 import { setServerTime } from "./clock.js";
 import { ChatError } from "./errors.js";
@@ -51,6 +51,8 @@ export interface ConnectionOptions {
   replaceIdleDevice: boolean;
   pushWhenUnreachable: boolean;
   WebSocket: WebSocketClass;
+  /** Whether `fetch` takes the same route. The application's own WebSocket class may use a proxy or a tunnel. */
+  isSameRoute: boolean;
   tokens: Tokens;
   encryption: EncryptionModule | undefined;
 }
@@ -67,7 +69,7 @@ export class Connection {
   readonly #host: ConnectionHost;
   readonly #alarm = new Alarm();
   readonly #closed = new Alarm();
-  readonly #handshakes = new Handshakes();
+  readonly #handshakes: Handshakes;
   #socket: Socket | undefined;
   #isClosed = false;
   #isStopped = false;
@@ -85,6 +87,7 @@ export class Connection {
     this.#options = options;
     this.#store = store;
     this.#host = host;
+    this.#handshakes = new Handshakes(options.isSameRoute ? `${options.url}/livez` : undefined);
     this.cursor = store.get(QUEUE_CURSOR) ?? { deviceRevision: 0, seq: 0 };
   }
 
@@ -193,22 +196,12 @@ export class Connection {
       },
     });
     this.#socket = socket;
-    const timer = this.#replaceWhenOverdue(socket);
+    this.#handshakes.watch(() => socket.close(OVERDUE));
     const error = await socket.closed;
-    clearTimeout(timer);
+    this.#handshakes.noteEnded();
     if (socket.hasTimedOut) this.#timeouts++;
     if (Date.now() - readyTime >= STABLE_MS) this.#failures = 0;
     return error;
-  }
-
-  #replaceWhenOverdue(socket: Socket): Timer | undefined {
-    const { limitMs } = this.#handshakes;
-    if (limitMs === undefined) return undefined;
-    return startTimer(() => {
-      if (!socket.isHandshaking) return;
-      this.#handshakes.noteReplaced();
-      socket.close(OVERDUE);
-    }, limitMs);
   }
 
   async #storedDeviceId(): Promise<string> {

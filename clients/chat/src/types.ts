@@ -202,12 +202,13 @@ export interface Status {
    * - `stopped`: the SDK does not retry until `reconnect` is called. `error.reason` is, for example, `SESSION_REVOKED`
    *   (logged out), `DEVICE_NOT_FOUND` (the device was removed, or the user erased), `SESSION_SUPERSEDED` (the device
    *   has connected elsewhere) or `TOO_MANY_DEVICES`. The stored messages remain until `logout` is called.
-   * - `closed`: `close` or `logout` was called.
+   * - `closed`: `close` or `logout` was called. With the error `ENCRYPTION_FAILED`, another tab requires the option
+   *   `encryption`, which this chat lacks. That is no logout.
    */
   readonly state: "connecting" | "synchronizing" | "online" | "offline" | "stopped" | "closed";
   /**
-   * Why the state is `offline` or `stopped`, or what remains of a logout. In other states, a failure of the storage or of
-   * synchronization, or of something that the SDK keeps retrying.
+   * Why the state is `offline`, `stopped` or `closed`, or what remains of a logout. In other states, a failure of the
+   * storage or of synchronization, or of something that the SDK keeps retrying.
    */
   readonly error?: ChatError;
   /** The device's ID, once it has connected. */

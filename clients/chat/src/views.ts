@@ -79,7 +79,7 @@ export class Views {
   #listCopy: readonly ConversationState[] = [];
   #interestsReported: Promise<void> | undefined;
   #isClosed = false;
-  #logoutError: ChatError | undefined;
+  #closingError: ChatError | undefined;
 
   readonly conversations = new Derived(() => this.#updateList(), 0);
   readonly status = new Derived(() => this.#status(), 2);
@@ -126,9 +126,9 @@ export class Views {
     this.#demand("foreground ")(!isBackground);
   }
 
-  /** Shows what remains of a logout, once the chat is closed. */
-  setLogoutError(error: ChatError | undefined): void {
-    this.#logoutError = error;
+  /** Shows why the chat has closed itself, or what remains of a logout, once it is closed. */
+  setClosingError(error: ChatError | undefined): void {
+    this.#closingError = error;
     this.status.invalidate();
   }
 
@@ -209,7 +209,7 @@ export class Views {
   }
 
   #status(): Status {
-    if (this.#isClosed) return { state: "closed", error: this.#logoutError, deviceId: undefined };
+    if (this.#isClosed) return { state: "closed", error: this.#closingError, deviceId: undefined };
     const {
       state = "connecting",
       deviceId,

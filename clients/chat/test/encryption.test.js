@@ -486,7 +486,8 @@ test("a tab without encryption yields to one that requires it", async (t) => {
   const plain = await gateway.open({ deviceId: "phone" });
   const { bob } = await gateway.openBob({ deviceId: "phone", encryption: endToEnd(hooks, { required: true }) });
   await settle();
-  assert.equal(plain.status.get().state, "closed");
+  const { state, error } = plain.status.get();
+  assert.deepEqual([state, error?.reason], ["closed", "ENCRYPTION_FAILED"]);
   await gateway.deliver(secret(1, "a", 1));
   assert.deepEqual(states(bob), ["a:encrypted"]);
 });

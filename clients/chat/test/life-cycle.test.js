@@ -179,6 +179,51 @@ for (const [before, after, expected] of [
   });
 }
 
+/** Makes the gateway the platform's network, on which each HTTP request takes the next of these times, or the last. */
+function serveProbes(t, gateway, ...delaysMs) {
+  const before = globalThis.WebSocket;
+  const { handshakeMs } = gateway;
+  globalThis.WebSocket = function WebSocket() {
+    gateway.handshakeMs = gateway.lostHandshakes-- > 0 ? DAY : handshakeMs;
+    return new gateway.WebSocket();
+  };
+  t.after(() => Object.assign(globalThis, { WebSocket: before }));
+  return t.mock.method(globalThis, "fetch", () => {
+    const delayMs = delaysMs.length > 1 ? delaysMs.shift() : delaysMs[0];
+    return new Promise((resolve) => delayMs < Infinity && setTimeout(resolve, delayMs, new Response("ok")));
+  }).mock;
+}
+
+for (const [name, faults, probesMs, expected] of [
+  ["a lost first handshake", { lostHandshakes: 1 }, [50], [0, 1_100]],
+  ["a lost handshake and probe", { lostHandshakes: 1 }, [Infinity, 50], [0, 2_100]],
+  ["three lost handshakes", { lostHandshakes: 3 }, [50], [0, 1_100, 2_100, 4_100]],
+  ["five lost handshakes", { lostHandshakes: 5 }, [50], [0, 1_100, 2_100, 4_100, 5_200, 6_200]],
+  ["a slow network", { handshakeMs: 9_000 }, [3_000], [0]],
+  ["slow WebSockets", { handshakeMs: 9_000 }, [50], [0, 1_100, 2_100, 4_100, 5_200, 6_200, 8_200]],
+]) {
+  test(`HTTP requests show when to replace a handshake: ${name}`, async (t) => {
+    const gateway = Object.assign(new Gateway(t), faults);
+    const probes = serveProbes(t, gateway, ...probesMs);
+    const chat = await gateway.open({ WebSocket: undefined });
+    await gateway.advance(20_000, 50);
+    const starts = gateway.sockets.map(({ time }) => time - START);
+    assert.deepEqual([chat.status.get().state, starts, gateway.hellos.length], ["online", expected, 1]);
+    for (const [url, { signal }] of probes.calls.map((call) => call.arguments)) {
+      assert.deepEqual([url, signal.aborted], ["http://gateway.test/livez", true]);
+    }
+  });
+}
+
+test("an outage causes few probes, and an application's own WebSocket class none", async (t) => {
+  const gateway = Object.assign(new Gateway(t), { network: "silent" });
+  const probes = serveProbes(t, gateway, Infinity);
+  await gateway.open();
+  await gateway.open({ WebSocket: undefined, userId: "bob" });
+  await gateway.advance(120_000, 250);
+  assert.equal(probes.callCount(), 12);
+});
+
 test("an outage of any length replaces only two handshakes", async (t) => {
   const gateway = new Gateway(t);
   const { starts } = await loseGateway(gateway, { network: "silent" });

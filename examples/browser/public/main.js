@@ -9,6 +9,7 @@ import { Drafts } from "./ui/drafts.js";
 import { Keys } from "./ui/keys.js";
 import { setUpNotifications } from "./ui/notifications.js";
 import { showSidebar } from "./ui/sidebar.js";
+import { isLoggedOut } from "./ui/text.js";
 
 // Replace this with a call to your login service. Without auth, there is no token.
 async function logIn(user, device) {
@@ -49,8 +50,8 @@ async function start(userId, deviceId) {
     if (conversation) keys?.show(chat, conversation, view.signal);
   };
   $("#back").onclick = () => navigate({});
-  chat.status.subscribe(({ state }) => {
-    if (state !== "closed") return;
+  chat.status.subscribe((status) => {
+    if (!isLoggedOut(status)) return;
     drafts.clear();
     keys?.clear();
     navigate({});

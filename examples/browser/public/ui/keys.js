@@ -18,7 +18,8 @@ export class Keys extends EventTarget {
   // The SDK's `encryption` option.
   encryption({ endToEnd, mlsHooks }) {
     const isTrusted = (device) => this.#check(device);
-    return endToEnd({ ...mlsHooks({ isTrusted }), identityChanged: async (device) => void isTrusted(device) });
+    const hooks = { ...mlsHooks({ isTrusted }), identityChanged: async (device) => void isTrusted(device) };
+    return endToEnd(hooks, { required: true });
   }
 
   // Shows the changed keys of a conversation's participants until `signal` is aborted.

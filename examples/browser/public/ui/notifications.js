@@ -2,6 +2,7 @@
 
 import { attempt } from "./dialogs.js";
 import { $, toast } from "./dom.js";
+import { isLoggedOut } from "./text.js";
 
 // The Content Security Policy requires a policy for the URL of a script.
 const policy = globalThis.trustedTypes?.createPolicy("service-worker", { createScriptURL: (url) => url });
@@ -45,7 +46,7 @@ export function setUpNotifications(chat, deviceId, applicationServerKey) {
     checkbox.checked = isSet ? isOn : !isOn;
     checkbox.disabled = false;
   };
-  chat.status.subscribe(({ state }) => state === "closed" && unsubscribe().catch(toast));
+  chat.status.subscribe((status) => isLoggedOut(status) && unsubscribe().catch(toast));
   // An open page gets no pushes, so it has the notifications updated itself. The delay lets a read marker reach the server.
   let timer;
   const update = async () => (await find())?.active?.postMessage(document.visibilityState);

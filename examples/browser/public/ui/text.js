@@ -78,7 +78,13 @@ export function unreadableTexts({ unreadableBy = [] }) {
 }
 
 const isSuspended = ({ error }) => error?.reason === "USER_SUSPENDED";
-export const statusText = (status) => (isSuspended(status) ? "Suspended" : (STATES[status.state] ?? errorText(status.error)));
+// A page without encryption also closes when another tab requires it.
+export const isLoggedOut = ({ state, error }) => state === "closed" && error?.reason !== "ENCRYPTION_FAILED";
+
+export function statusText(status) {
+  if (status.state === "closed" && !isLoggedOut(status)) return "Another tab uses encryption";
+  return isSuspended(status) ? "Suspended" : (STATES[status.state] ?? errorText(status.error));
+}
 
 export function bannerText(status) {
   if (status.error?.reason.startsWith("LOGOUT_")) return errorText(status.error);
