@@ -42,6 +42,19 @@ def test_an_issuer_loses_no_setting_silently() -> None:
         assert set_("--audience-claim=").stderr == ""
 
 
+def test_an_update_can_keep_the_other_settings_of_an_issuer() -> None:
+    with serving() as served:
+        served.node.node.told.feature_level = features.LATEST
+        set_ = partial(served.run, "issuer", "set", "login", str(JWKS), "--audience=web", "--keep-others")
+        flags = "--operations-per-second=100 --audience-claim=azp --subject-claim=oid --user-id-prefix=a:"
+        assert set_(*flags.split()).exit_code == 0
+        before = json.loads(served.run("issuer", "list", "-o", "json").stdout)
+        updated = set_("--audience-claim=client_id")
+        assert (updated.exit_code, updated.stderr) == (0, "")
+        after = json.loads(served.run("issuer", "list", "-o", "json").stdout)
+    assert (after, after["operations_per_second"]) == (before | {"audience_claim": "client_id"}, 100)
+
+
 def test_several_audiences_are_not_sent_to_a_release_that_keeps_one(run: Run) -> None:
     result = run("issuer", "set", "login", str(JWKS), "--audience=web", "--audience=ios")
     assert result.exit_code == 1

@@ -77,7 +77,11 @@ _SECTIONS: dict[Component, tuple[str, str]] = {
         "[lifetime policy](../operating/upgrades.md#lifetime-policy), the [quotas](../guides/quotas.md) and "
         "`evict_reactions`.",
     ),
-    "issuer": ("JWT issuer", "These are stored with each [issuer](../guides/jwts.md)."),
+    "issuer": (
+        "JWT issuer",
+        "These are stored with each [issuer](../guides/jwts.md). Pass `--keep-others` (since 0.9) to every "
+        "`kvctl issuer set`. Without it, an update removes a rate limit that it does not repeat.",
+    ),
     "chart": ("Helm chart", "See [Kubernetes](../operating/kubernetes.md)."),
 }
 

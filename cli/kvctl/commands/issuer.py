@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -126,31 +126,36 @@ def list_(settings: Settings) -> None:
     "alternatives with commas. Repeatable; replaces all earlier requirements (default: unchanged).",
 )
 @click.option("--no-required-claims", is_flag=True, help="Remove the issuer's required claims.")
+@click.option(
+    "--keep-others",
+    is_flag=True,
+    help="Keep the rate limit, JWKS URL, audience claim, subject claim and prefix of an existing issuer, "
+    "unless you give them. Recommended for an update (default: reset them).",
+)
 @operations_option
 @pass_settings
 def set_(
     settings: Settings,
+    /,
     *,
     name: str,
     file: Path | None,
     audiences: tuple[str, ...],
-    audience_claim: str,
-    jwks_url: str,
-    subject_claim: str,
-    user_id_prefix: str,
     shared_users: bool,
     login_time_claim: str,
     required_claims: tuple[str, ...],
     no_required_claims: bool,
-    operations: int,
+    keep_others: bool,
+    **replaced: Any,
 ) -> None:
     """Trust a JWT issuer, or replace its keys and settings.
 
     NAME is the 'iss' claim of its tokens. Give JWKS_FILE, --jwks-url, or both. To rotate keys by file, set
     both keys, sign with the new one, then set the new one alone.
 
-    A further issuer needs --user-id-prefix or --shared-users, unless it has shared these users before. Repeat
-    the prefix and the subject claim in every update: they change only if you remove the issuer first.
+    A further issuer needs --user-id-prefix or --shared-users, unless it has shared these users before. In an
+    update, repeat every setting or pass --keep-others. The prefix and the subject claim change only if you
+    remove the issuer first.
 
     \b
     kvctl issuer set https://login.example.com jwks.json --audience chat
@@ -159,7 +164,7 @@ def set_(
 
     if required_claims and no_required_claims:
         raise click.UsageError("specify either --require-claim or --no-required-claims")
-    if file is None and not jwks_url:
+    if file is None and not replaced["jwks_url"]:
         raise click.UsageError("specify JWKS_FILE or --jwks-url")
     audiences = tuple(dict.fromkeys(audiences))
     jwks = "" if file is None else _read_keys(file)
@@ -170,31 +175,39 @@ def set_(
             jwks,
             audience=audiences[0],
             additional_audiences=audiences[1:],
-            operations_per_second=operations,
-            jwks_url=jwks_url,
-            audience_claim=audience_claim,
-            subject_claim=subject_claim,
-            user_id_prefix=user_id_prefix,
             shared_users=shared_users,
             login_time_claim=login_time_claim,
             required_claims=required_claims if required_claims or no_required_claims else KEEP,
+            **_settings(replaced, previous if keep_others else None),
         )
-        if previous is not None:
+        if previous is not None and not keep_others:
             _warn_of_resets(previous)
         if file is None:
             _wait_for_keys(client, name)
     show(settings, header, f"{name} is trusted for audience {', '.join(audiences)}")
 
 
+def _is_omitted(parameter: str) -> bool:
+    return click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.DEFAULT
+
+
+def _settings(options: dict[str, Any], kept: Issuer | None) -> dict[str, Any]:
+    """Returns the values of options by the names of an issuer's fields. Omitted ones come from `kept`."""
+    settings = {}
+    for parameter, value in options.items():
+        field = "operations_per_second" if parameter == "operations" else parameter
+        settings[field] = getattr(kept, field) if kept is not None and _is_omitted(parameter) else value
+    return settings
+
+
 def _warn_of_resets(previous: Issuer) -> None:
     """Names the settings that the command has not repeated, and so has removed."""
-    context = click.get_current_context()
     for parameter, flag, value in (
         ("operations", "--operations-per-second", previous.operations_per_second),
         ("jwks_url", "--jwks-url", previous.jwks_url),
         ("audience_claim", "--audience-claim", previous.audience_claim),
     ):
-        if value and context.get_parameter_source(parameter) is click.core.ParameterSource.DEFAULT:
+        if value and _is_omitted(parameter):
             warn(f"the issuer no longer has {flag} {value}; to keep it, repeat the command with it")
 
 
