@@ -34,6 +34,7 @@ from kvraft.config.settings import ServerConfig
 from kvraft.machine import erased_answers
 from kvraft.machine.cells import directory
 from kvraft.machine.users.core import calendar_time
+from kvraft.media.settings import S3_SCHEME
 from kvraft.media.threads import DaemonThreads
 from kvraft.node.node import Node
 from kvraft.process.children import IncompleteCheckError
@@ -46,7 +47,7 @@ logger = structlog.get_logger(__name__)
 SURVEY_S = 600.0
 """The interval at which the listing is checked for gaps and expired files."""
 RECHECK_S = 30.0
-"""The interval after a listing has failed. A second failure raises the alarm."""
+"""The interval after a listing or a trial write has failed. A second failure raises the alarm."""
 REHEARSAL_MS = 7 * 86_400_000
 _UNDELETED_MAX = 100
 """After so many failures, the other expired files wait for the next survey."""
@@ -84,6 +85,10 @@ class ArchiveMaintenance:
         """Why this node's last rehearsal failed."""
         self._listing_errors: list[str] = []
         """Those of the last two listings, unless one has succeeded since. Threads replace it."""
+        self._is_write_untried = config.archive_location.startswith(S3_SCHEME)
+        """A bucket's credentials may allow only reads. `LocationWatch` checks a directory."""
+        self._write_errors: list[str] = []
+        """Like `_listing_errors`, for the trial writes."""
         self._undeleted: dict[str, str] = {}
         """The errors of files that could not be deleted, by name. Threads change it."""
         self._leftovers: list[str] = []
@@ -94,6 +99,8 @@ class ArchiveMaintenance:
         """The end of the alarm's message, or empty."""
         for error in self._listing_errors[1:]:
             return f"cannot be listed on node {self._node.node_id}: {error}"
+        for error in self._write_errors[1:]:
+            return f"cannot be written on node {self._node.node_id}: {error}"
         if self._failure:
             return f"failed its rehearsal: {self._failure}"
         for name, error in self._undeleted.copy().items():
@@ -153,7 +160,7 @@ class ArchiveMaintenance:
                     "maintaining the log archive failed", kind=type(error).__name__, error=str(error)
                 )
         usual_s = self.survey_s * random.uniform(0.5, 1)
-        return min(usual_s, RECHECK_S) if self._listing_errors else usual_s
+        return min(usual_s, RECHECK_S) if self._listing_errors or self._write_errors else usual_s
 
     async def _maintain(self, *, may_change: bool) -> None:
         node, oldest_ms = self._node, self._node.time_ms() - self._keep_ms
@@ -167,6 +174,8 @@ class ArchiveMaintenance:
                 await self._threads.run(partial(self._prune_removed, cell.cell_id, origin, calendar_ms))
         if not (may_change and self._base_times_ms and self.is_sound):
             return
+        if self._write_errors or (self._is_write_untried and not node.leads):
+            await self._threads.run(partial(self._try_write, origin))
         if not any(each.time_ms >= oldest_ms for each in catalog.of_kind(history, Kind.BASE)):
             if not node.leads:
                 await self._add_base()
@@ -174,6 +183,21 @@ class ArchiveMaintenance:
             await self._add_base()
         elif self._is_rehearsal_due(history):
             await self._rehearse(history)
+
+    def _try_write(self, origin: Origin) -> None:
+        """Shows before an election that this node could continue the archive. The file is named like an
+        unfinished one, which readers ignore, and which expires if this node cannot delete it."""
+        cell_id, time_ms = self._config.cell, self._node.time_ms()
+        file = File(
+            cell_id=cell_id, history_id=origin.history_id, kind=Kind.REHEARSAL, time_ms=time_ms, last=0
+        )
+        try:
+            self._store.write(file.name + UNFINISHED, ())
+        except OSError as error:
+            self._write_errors = [*self._write_errors[-1:], str(error)]
+            raise
+        self._is_write_untried, self._write_errors = False, []
+        self.discard(file.name + UNFINISHED)
 
     def _writes_next_base(self, history: Sequence[File]) -> bool:
         """Returns whether this follower should spare the leader its next base. It begins so early that the

@@ -54,7 +54,7 @@ class Bucket(ThreadingHTTPServer):
         self.delay_s = 0.0
         self.bytes_per_s = 0.0
         """Of the link that all requests share; 0: unlimited."""
-        self.is_locked = self.forbids_deletion = self.has_expired_token = False
+        self.is_locked = self.forbids_deletion = self.forbids_writes = self.has_expired_token = False
         self.active = self.active_max = 0
         self.lock = threading.Lock()
         self._link = threading.Lock()
@@ -116,6 +116,8 @@ class _Handler(BaseHTTPRequestHandler):
             return _error(400, "ExpiredToken", "The provided token has expired.", token)
         if name != self.server.name:
             return _error(404, "NoSuchBucket", "The specified bucket does not exist")
+        if self.server.forbids_writes and self.command in ("PUT", "POST"):
+            return _error(403, "AccessDenied", "Access Denied")
         if self.command != "PUT":
             return None
         if (checksum := self.headers[_CHECKSUM]) and checksum != _sha256(body):

@@ -147,6 +147,21 @@ def test_a_follower_that_cannot_list_the_store_raises_the_alarm(cloud: World, bu
     assert (cloud.run(survey()) > RECHECK_S, list(site.archiver.alarms())) == (True, [])
 
 
+def test_a_follower_that_cannot_write_to_the_bucket_raises_the_alarm(cloud: World, bucket: Bucket) -> None:
+    site = cloud.found()
+    site.archive()
+    site.leads, bucket.forbids_writes = False, True
+    site.leader_id = 2
+    survey, before = partial(site.archiver.maintenance._survey, may_change=True), set(bucket.objects)
+    assert (cloud.run(survey()), list(site.archiver.alarms())) == (RECHECK_S, [])
+    cloud.run(survey())
+    (alarm,) = site.archiver.alarms()
+    assert re.search("cannot be written on node 1: .*AccessDenied", alarm.message)
+    bucket.forbids_writes = False
+    assert (cloud.run(survey()) > RECHECK_S, list(site.archiver.alarms())) == (True, [])
+    assert not [name for name in bucket.objects.keys() - before if name.endswith(".part")]
+
+
 @pytest.mark.parametrize("command", ["list", "verify"])
 def test_kvctl_tells_a_missing_bucket_from_an_unreadable_one(
     cloud: World, bucket: Bucket, command: str
