@@ -185,6 +185,16 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="media_expires_with_message",
+        value=True,
+        release="0.9",
+        reason="Without it, the file of a message with neither history nor a `ttl` fills its owner's quota "
+        "forever.",
+        remedy="Make apps download such files within 30 days, and then set "
+        "`media_expires_with_message = true` on all nodes.",
+    ),
+    Setting(
+        component="node",
         key="strict_import",
         value=True,
         release="0.9",

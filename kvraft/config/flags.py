@@ -149,6 +149,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "media_lifetime_ms": "Default and maximum lifetime of a media file, in milliseconds (0: unlimited).",
         "media_unattached_ms": "Time in milliseconds after which a media file that no message references "
         "is deleted.",
+        "media_expires_with_message": "End the access that a message with neither history nor a TTL gives to "
+        "a new file after 30 days, when the message expires. Needs feature level 8. Set it on all nodes.",
         "media_upload_timeout_ms": "Abort an upload that delivers less than 64 KiB in this many "
         "milliseconds.",
         "media_uploads_max": "Maximum concurrent uploads on this node. Each buffers up to 4 MiB.",

@@ -114,6 +114,8 @@ class ServerConfig:
     media_quota_bytes: int = MediaSettings().quota_bytes
     media_lifetime_ms: int = MediaSettings().lifetime_ms
     media_unattached_ms: int = MediaSettings().unattached_ms
+    media_expires_with_message: bool = False
+    """Off by default, because an app may download a file more than 30 days after its message."""
     media_upload_timeout_ms: int = MediaSettings().upload_timeout_ms
     media_uploads_max: int = MediaSettings().uploads_max
     ops_address: str | None = None
@@ -196,6 +198,7 @@ class ServerConfig:
             quota_bytes=self.media_quota_bytes,
             lifetime_ms=self.media_lifetime_ms,
             unattached_ms=self.media_unattached_ms,
+            expires_with_message=self.media_expires_with_message,
             upload_timeout_ms=self.media_upload_timeout_ms,
             uploads_max=self.media_uploads_max,
             disk_reserve_bytes=self.disk_reserve_bytes,

@@ -294,6 +294,7 @@ KEYS: Mapping[str, ValueKind] = {
     "media_quota_bytes": _size(0, 1 << 50),
     "media_lifetime_ms": _duration(0, 100 * LEASE_TTL_MS_MAX),
     "media_unattached_ms": _duration(1_000, LEASE_TTL_MS_MAX),
+    "media_expires_with_message": _BOOLEAN,
     "media_upload_timeout_ms": _duration(500, 3_600_000),
     "media_uploads_max": _whole_number(1, 10_000),
     "ops_address": _ADDRESS,

@@ -167,3 +167,5 @@ COMPARED_IMPORTS = 8
 A deleted message no longer ends it."""
 COUNTED_FAILURES = 8
 """A negative acknowledgement can count against a message that is not the first in its queue."""
+MEDIA_DEFAULT_TTL = 8
+"""An upload can choose that the default TTL of a message without history ends its access to the file."""

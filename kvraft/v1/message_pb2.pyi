@@ -1320,7 +1320,7 @@ class DeleteMediaResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., deleted: _Optional[bool] = ...) -> None: ...
 
 class ReserveMediaCommand(_message.Message):
-    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms", "file_name", "resumable", "lifetime_ms", "metadata")
+    __slots__ = ("user_id", "media_id", "object_name", "mime_type", "size_bytes", "sha256", "quota_bytes", "timeout_ms", "file_name", "resumable", "lifetime_ms", "metadata", "expires_with_message")
     USER_ID_FIELD_NUMBER: _ClassVar[int]
     MEDIA_ID_FIELD_NUMBER: _ClassVar[int]
     OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -1333,6 +1333,7 @@ class ReserveMediaCommand(_message.Message):
     RESUMABLE_FIELD_NUMBER: _ClassVar[int]
     LIFETIME_MS_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_WITH_MESSAGE_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     media_id: str
     object_name: bytes
@@ -1345,7 +1346,8 @@ class ReserveMediaCommand(_message.Message):
     resumable: bool
     lifetime_ms: int
     metadata: str
-    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., file_name: _Optional[str] = ..., resumable: _Optional[bool] = ..., lifetime_ms: _Optional[int] = ..., metadata: _Optional[str] = ...) -> None: ...
+    expires_with_message: bool
+    def __init__(self, user_id: _Optional[str] = ..., media_id: _Optional[str] = ..., object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., quota_bytes: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., file_name: _Optional[str] = ..., resumable: _Optional[bool] = ..., lifetime_ms: _Optional[int] = ..., metadata: _Optional[str] = ..., expires_with_message: _Optional[bool] = ...) -> None: ...
 
 class ReserveMediaResponse(_message.Message):
     __slots__ = ("media",)

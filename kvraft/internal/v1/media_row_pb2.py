@@ -15,7 +15,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\"kvraft/internal/v1/media_row.proto\x12\x12kvraft.internal.v1\"\xc9\x02\n\x08MediaRow\x12\x13\n\x0bobject_name\x18\x01 \x01(\x0c\x12\x11\n\tmime_type\x18\x02 \x01(\t\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\x12\x11\n\tcreate_ms\x18\x05 \x01(\x04\x12\x11\n\texpire_ms\x18\x06 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x07 \x01(\x04\x12\x12\n\nreferences\x18\x08 \x01(\r\x12\x1b\n\x13withdrawn_create_ms\x18\t \x01(\x04\x12\x11\n\tfile_name\x18\n \x01(\t\x12\x16\n\x0e\x65nded_forwards\x18\x0b \x03(\x0c\x12\x15\n\rpart_versions\x18\x0c \x03(\x07\x12\x36\n\tresumable\x18\r \x01(\x0b\x32#.kvraft.internal.v1.ResumableUpload\x12\x10\n\x08metadata\x18\x0e \x01(\t\"N\n\x0fResumableUpload\x12\x16\n\x0ereceived_bytes\x18\x01 \x01(\x04\x12\x0e\n\x06writer\x18\x02 \x01(\x06\x12\x13\n\x0blifetime_ms\x18\x03 \x01(\x04\"l\n\rMediaShareRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0f\n\x07readers\x18\x02 \x03(\x0c\x12\x10\n\x08group_id\x18\x03 \x01(\t\x12\x10\n\x08\x65xcluded\x18\x04 \x03(\x0c\x12\x14\n\x0cis_unchecked\x18\x05 \x01(\x08\"\x97\x02\n\x0cMediaLinkRow\x12\x0c\n\x04\x66ile\x18\x01 \x01(\x0c\x12\x30\n\x05share\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.MediaShareRow\x12\x0e\n\x06\x64ue_ms\x18\x03 \x01(\x04\x12\x11\n\texpire_ms\x18\x04 \x01(\x04\x12\x13\n\x0bhas_history\x18\x05 \x01(\x08\x12\x0f\n\x07holders\x18\x06 \x01(\r\x12\x15\n\rkeep_until_ms\x18\x07 \x01(\x04\x12\x17\n\x0fqueued_until_ms\x18\x08 \x01(\x04\x12\x16\n\tprobed_id\x18\t \x01(\tH\x00\x88\x01\x01\x12\x12\n\nis_changed\x18\n \x01(\x08\x12\x14\n\x0cis_withdrawn\x18\x0b \x01(\x08\x42\x0c\n\n_probed_id\"@\n\rMediaSweepRow\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0e\n\x06\x64ue_ms\x18\x02 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x0c\"n\n\x0cMediaHoldRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x02 \x01(\x04\x12\x13\n\x0binterval_ms\x18\x03 \x01(\x04\x12\x14\n\x0cis_delivered\x18\x04 \x01(\x08\x12\x11\n\taccept_ms\x18\x05 \x01(\x04\"2\n\rMediaUsageRow\x12\r\n\x05\x66iles\x18\x01 \x01(\x04\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\"1\n\rMediaStoreRow\x12\x10\n\x08store_id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\"kvraft/internal/v1/media_row.proto\x12\x12kvraft.internal.v1\"\xe7\x02\n\x08MediaRow\x12\x13\n\x0bobject_name\x18\x01 \x01(\x0c\x12\x11\n\tmime_type\x18\x02 \x01(\t\x12\x12\n\nsize_bytes\x18\x03 \x01(\x04\x12\x0e\n\x06sha256\x18\x04 \x01(\x0c\x12\x11\n\tcreate_ms\x18\x05 \x01(\x04\x12\x11\n\texpire_ms\x18\x06 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x07 \x01(\x04\x12\x12\n\nreferences\x18\x08 \x01(\r\x12\x1b\n\x13withdrawn_create_ms\x18\t \x01(\x04\x12\x11\n\tfile_name\x18\n \x01(\t\x12\x16\n\x0e\x65nded_forwards\x18\x0b \x03(\x0c\x12\x15\n\rpart_versions\x18\x0c \x03(\x07\x12\x36\n\tresumable\x18\r \x01(\x0b\x32#.kvraft.internal.v1.ResumableUpload\x12\x10\n\x08metadata\x18\x0e \x01(\t\x12\x1c\n\x14\x65xpires_with_message\x18\x0f \x01(\x08\"N\n\x0fResumableUpload\x12\x16\n\x0ereceived_bytes\x18\x01 \x01(\x04\x12\x0e\n\x06writer\x18\x02 \x01(\x06\x12\x13\n\x0blifetime_ms\x18\x03 \x01(\x04\"l\n\rMediaShareRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0f\n\x07readers\x18\x02 \x03(\x0c\x12\x10\n\x08group_id\x18\x03 \x01(\t\x12\x10\n\x08\x65xcluded\x18\x04 \x03(\x0c\x12\x14\n\x0cis_unchecked\x18\x05 \x01(\x08\"\x97\x02\n\x0cMediaLinkRow\x12\x0c\n\x04\x66ile\x18\x01 \x01(\x0c\x12\x30\n\x05share\x18\x02 \x01(\x0b\x32!.kvraft.internal.v1.MediaShareRow\x12\x0e\n\x06\x64ue_ms\x18\x03 \x01(\x04\x12\x11\n\texpire_ms\x18\x04 \x01(\x04\x12\x13\n\x0bhas_history\x18\x05 \x01(\x08\x12\x0f\n\x07holders\x18\x06 \x01(\r\x12\x15\n\rkeep_until_ms\x18\x07 \x01(\x04\x12\x17\n\x0fqueued_until_ms\x18\x08 \x01(\x04\x12\x16\n\tprobed_id\x18\t \x01(\tH\x00\x88\x01\x01\x12\x12\n\nis_changed\x18\n \x01(\x08\x12\x14\n\x0cis_withdrawn\x18\x0b \x01(\x08\x42\x0c\n\n_probed_id\"@\n\rMediaSweepRow\x12\x10\n\x08group_id\x18\x01 \x01(\t\x12\x0e\n\x06\x64ue_ms\x18\x02 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\x0c\"n\n\x0cMediaHoldRow\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12\x0e\n\x06\x64ue_ms\x18\x02 \x01(\x04\x12\x13\n\x0binterval_ms\x18\x03 \x01(\x04\x12\x14\n\x0cis_delivered\x18\x04 \x01(\x08\x12\x11\n\taccept_ms\x18\x05 \x01(\x04\"2\n\rMediaUsageRow\x12\r\n\x05\x66iles\x18\x01 \x01(\x04\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\"1\n\rMediaStoreRow\x12\x10\n\x08store_id\x18\x01 \x01(\x0c\x12\x0e\n\x06marker\x18\x02 \x01(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -23,19 +23,19 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.internal.v1.media_ro
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_MEDIAROW']._serialized_start=59
-  _globals['_MEDIAROW']._serialized_end=388
-  _globals['_RESUMABLEUPLOAD']._serialized_start=390
-  _globals['_RESUMABLEUPLOAD']._serialized_end=468
-  _globals['_MEDIASHAREROW']._serialized_start=470
-  _globals['_MEDIASHAREROW']._serialized_end=578
-  _globals['_MEDIALINKROW']._serialized_start=581
-  _globals['_MEDIALINKROW']._serialized_end=860
-  _globals['_MEDIASWEEPROW']._serialized_start=862
-  _globals['_MEDIASWEEPROW']._serialized_end=926
-  _globals['_MEDIAHOLDROW']._serialized_start=928
-  _globals['_MEDIAHOLDROW']._serialized_end=1038
-  _globals['_MEDIAUSAGEROW']._serialized_start=1040
-  _globals['_MEDIAUSAGEROW']._serialized_end=1090
-  _globals['_MEDIASTOREROW']._serialized_start=1092
-  _globals['_MEDIASTOREROW']._serialized_end=1141
+  _globals['_MEDIAROW']._serialized_end=418
+  _globals['_RESUMABLEUPLOAD']._serialized_start=420
+  _globals['_RESUMABLEUPLOAD']._serialized_end=498
+  _globals['_MEDIASHAREROW']._serialized_start=500
+  _globals['_MEDIASHAREROW']._serialized_end=608
+  _globals['_MEDIALINKROW']._serialized_start=611
+  _globals['_MEDIALINKROW']._serialized_end=890
+  _globals['_MEDIASWEEPROW']._serialized_start=892
+  _globals['_MEDIASWEEPROW']._serialized_end=956
+  _globals['_MEDIAHOLDROW']._serialized_start=958
+  _globals['_MEDIAHOLDROW']._serialized_end=1068
+  _globals['_MEDIAUSAGEROW']._serialized_start=1070
+  _globals['_MEDIAUSAGEROW']._serialized_end=1120
+  _globals['_MEDIASTOREROW']._serialized_start=1122
+  _globals['_MEDIASTOREROW']._serialized_end=1171
 # @@protoc_insertion_point(module_scope)

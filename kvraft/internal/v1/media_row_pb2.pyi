@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class MediaRow(_message.Message):
-    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms", "file_name", "ended_forwards", "part_versions", "resumable", "metadata")
+    __slots__ = ("object_name", "mime_type", "size_bytes", "sha256", "create_ms", "expire_ms", "due_ms", "references", "withdrawn_create_ms", "file_name", "ended_forwards", "part_versions", "resumable", "metadata", "expires_with_message")
     OBJECT_NAME_FIELD_NUMBER: _ClassVar[int]
     MIME_TYPE_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -22,6 +22,7 @@ class MediaRow(_message.Message):
     PART_VERSIONS_FIELD_NUMBER: _ClassVar[int]
     RESUMABLE_FIELD_NUMBER: _ClassVar[int]
     METADATA_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_WITH_MESSAGE_FIELD_NUMBER: _ClassVar[int]
     object_name: bytes
     mime_type: str
     size_bytes: int
@@ -36,7 +37,8 @@ class MediaRow(_message.Message):
     part_versions: _containers.RepeatedScalarFieldContainer[int]
     resumable: ResumableUpload
     metadata: str
-    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ..., file_name: _Optional[str] = ..., ended_forwards: _Optional[_Iterable[bytes]] = ..., part_versions: _Optional[_Iterable[int]] = ..., resumable: _Optional[_Union[ResumableUpload, _Mapping]] = ..., metadata: _Optional[str] = ...) -> None: ...
+    expires_with_message: bool
+    def __init__(self, object_name: _Optional[bytes] = ..., mime_type: _Optional[str] = ..., size_bytes: _Optional[int] = ..., sha256: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., expire_ms: _Optional[int] = ..., due_ms: _Optional[int] = ..., references: _Optional[int] = ..., withdrawn_create_ms: _Optional[int] = ..., file_name: _Optional[str] = ..., ended_forwards: _Optional[_Iterable[bytes]] = ..., part_versions: _Optional[_Iterable[int]] = ..., resumable: _Optional[_Union[ResumableUpload, _Mapping]] = ..., metadata: _Optional[str] = ..., expires_with_message: _Optional[bool] = ...) -> None: ...
 
 class ResumableUpload(_message.Message):
     __slots__ = ("received_bytes", "writer", "lifetime_ms")

@@ -31,6 +31,7 @@ BACKUP_KEYS = ("backup_directory", "backup_key_file", "backup_archive_interval_m
 LATER_KEYS = (
     "backup_erasure_copies",
     "confirm_damage",
+    "media_expires_with_message",
     "strict_backup_location",
     "strict_delete_range",
     "strict_import",

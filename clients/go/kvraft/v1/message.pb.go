@@ -6882,9 +6882,11 @@ type ReserveMediaCommand struct {
 	// Lifetime of a resumable upload's file in milliseconds (0: unlimited).
 	LifetimeMs uint64 `protobuf:"varint,11,opt,name=lifetime_ms,json=lifetimeMs,proto3" json:"lifetime_ms,omitempty"`
 	// A resumable upload's `metadata`.
-	Metadata      string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
+	// The node's `media_expires_with_message`.
+	ExpiresWithMessage bool `protobuf:"varint,13,opt,name=expires_with_message,json=expiresWithMessage,proto3" json:"expires_with_message,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ReserveMediaCommand) Reset() {
@@ -6999,6 +7001,13 @@ func (x *ReserveMediaCommand) GetMetadata() string {
 		return x.Metadata
 	}
 	return ""
+}
+
+func (x *ReserveMediaCommand) GetExpiresWithMessage() bool {
+	if x != nil {
+		return x.ExpiresWithMessage
+	}
+	return false
 }
 
 // Internal: result of ReserveMediaCommand.
@@ -10493,7 +10502,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"whole_file\x18\x04 \x01(\bB\x04л\x18\x04R\twholeFile\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\x82\x03\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xba\x03\n" +
 	"\x13ReserveMediaCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
@@ -10512,7 +10521,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	" \x01(\bB\x04л\x18\x04R\tresumable\x12\x1f\n" +
 	"\vlifetime_ms\x18\v \x01(\x04R\n" +
 	"lifetimeMs\x12 \n" +
-	"\bmetadata\x18\f \x01(\tB\x04ػ\x18\x05R\bmetadata\">\n" +
+	"\bmetadata\x18\f \x01(\tB\x04ػ\x18\x05R\bmetadata\x126\n" +
+	"\x14expires_with_message\x18\r \x01(\bB\x04ػ\x18\bR\x12expiresWithMessage\">\n" +
 	"\x14ReserveMediaResponse\x12&\n" +
 	"\x05media\x18\x01 \x01(\v2\x10.kvraft.v1.MediaR\x05media\"\xf1\x03\n" +
 	"\x13UpdateUploadCommand\x12\x17\n" +

@@ -79,6 +79,7 @@ def reserve(
         sha256=command.sha256,
         file_name=command.file_name,
         metadata=command.metadata if space.level >= features.UPLOAD_METADATA else "",
+        expires_with_message=command.expires_with_message and space.level >= features.MEDIA_DEFAULT_TTL,
         resumable=ResumableUpload(lifetime_ms=command.lifetime_ms) if command.resumable else None,
     )
     put(space, file, row, space.clock_ms + command.timeout_ms)

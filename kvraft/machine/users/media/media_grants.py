@@ -151,6 +151,8 @@ def prepare(space: UserSpace, message: Outgoing, times: Times) -> Failed | None:
         return Failed(Reason.MEDIA_REF_MISMATCH)
     if row.references >= MEDIA_REFERENCES_MAX:
         return Failed(Reason.TOO_MANY_MEDIA_REFERENCES)
+    if row.expires_with_message and not message.keep_history and not times.expire_ms:
+        times = Times(times.due_ms, (times.due_ms or space.clock_ms) + DEFAULT_TTL_MS)
     message.attachment = Attachment(file, row, times)
     if space.level >= features.MESSAGE_LIFETIME:
         _name_sender(space, message, file)

@@ -1,8 +1,9 @@
 """The lifetime of grants. Each is decided by its message's link, in the shard of the destination.
 
 A grant ends when its message is deleted, disappears or loses its group. Without history, it also ends with
-the message's own TTL, but not with an acknowledgement: the device may download the file later. With history,
-it ends with its last *holder*. Each log is one, and hands over to the users who may have a queued copy:
+the message's TTL, but not with an acknowledgement: the device may download the file later. The default TTL
+counts only for a file with `expires_with_message`. With history, a grant ends with its last *holder*. Each
+log is one, and hands over to the users who may have a queued copy:
 
     media_removal (log to link) -> media_probe (link to users) -> media_release (`media_holds` to link)
 

@@ -48,8 +48,8 @@ class MediaStore(MessageStore):
         command = Update(user_id="ada", media_id=media_id, object_name=name, step=step, **fields)
         return self.do("update_upload", command)
 
-    def upload(self, media_id: str = "f", lifetime_ms: int = 0) -> bytes:
-        name = self.reserve(media_id)
+    def upload(self, media_id: str = "f", lifetime_ms: int = 0, **reservation: Any) -> bytes:
+        name = self.reserve(media_id, **reservation)
         self.step(Update.STEP_COMMIT, name, media_id, timeout_ms=DAY_MS, lifetime_ms=lifetime_ms)
         return name
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -20,9 +21,10 @@ from tests.unit.machine.users.test_media import REF, USERS, MediaStore
 class Store(MediaStore):
     """Has ada's file."""
 
-    def __init__(self) -> None:
+    def __init__(self, level: int = features.LATEST, **reservation: Any) -> None:
         super().__init__()
-        self.upload()
+        self.level = level
+        self.upload(**reservation)
 
     def wait(self, ms: int = 0) -> None:
         self.pass_time(ms)
@@ -189,6 +191,37 @@ def test_without_history_a_file_outlasts_the_acknowledgement_and_the_default_ttl
     store.send(media=REF)
     store.receive("bob")
     store.wait(400 * DAY_MS)
+    assert store.readers() == {"ada", "bob"}
+
+
+def expiring_store(level: int = features.LATEST) -> Store:
+    """Returns a store whose file comes from a node with `media_expires_with_message`."""
+    store = Store(level, expires_with_message=True)
+    store.create_group("ada", "bob")
+    return store
+
+
+@pytest.mark.parametrize("to", [{"user_id": "bob"}, {"group_id": "g"}])
+@pytest.mark.parametrize(
+    ("options", "days"),
+    [({}, 30), ({"ttl": {"seconds": 40 * 86_400}}, 40), ({"deliver_time": {"seconds": 5 * 86_400}}, 35)],
+)
+def test_a_file_can_expire_with_a_message_without_history(to: Any, options: Any, days: int) -> None:
+    store = expiring_store()
+    if "deliver_time" in options:
+        options = {"deliver_time": {"seconds": store.now_ms // 1_000 + options["deliver_time"]["seconds"]}}
+    store.send(media=REF, **to, **options)
+    store.wait(days * DAY_MS - 1_000)
+    assert store.readers_of(store.receive("bob")) == {"ada", "bob"}
+    store.wait(1_000)
+    assert (store.is_gone(), store.findings()) == (True, [])
+
+
+@pytest.mark.parametrize(("level", "keep_history"), [(7, False), (features.LATEST, True)])
+def test_the_default_ttl_spares_history_and_earlier_levels(level: int, *, keep_history: bool) -> None:
+    store = expiring_store(level)
+    store.send(media=REF, keep_history=keep_history)
+    store.wait(31 * DAY_MS)
     assert store.readers() == {"ada", "bob"}
 
 
