@@ -185,6 +185,15 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="strict_update_mask",
+        value=True,
+        release="0.9",
+        reason="Without it, an update of a contact or a group without a mask clears fields that it omits.",
+        remedy="Make clients with generated stubs or REST pass `update_mask`, and then set "
+        "`strict_update_mask = true` on all nodes.",
+    ),
+    Setting(
+        component="node",
         key="media_expires_with_message",
         value=True,
         release="0.9",

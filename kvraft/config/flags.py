@@ -62,6 +62,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "the caller may not write all keys or the revision is already compacted. Set it on all nodes.",
         "strict_delete_range": "Refuse a DeleteRange that omits its range, instead of deleting every key. An "
         "empty range still covers all keys. Set it on all nodes.",
+        "strict_update_mask": "Refuse an update of a contact or a group without an `update_mask`, instead of "
+        "clearing the fields that it omits. Set it on all nodes.",
         "strict_import": "Make `kvctl msg import --history` exit with code 10 if an imported message differs "
         "from its line, instead of only warning. Set it on all nodes.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",

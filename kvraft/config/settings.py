@@ -164,6 +164,8 @@ class ServerConfig:
     """The etcd proxy reads it from `recommendations`. Off by default, because it makes `Compact` fail."""
     strict_delete_range: bool = False
     """Off by default, because a client may omit the range in order to delete every key."""
+    strict_update_mask: bool = False
+    """Off by default, because a client may omit the mask in order to replace a contact."""
     strict_import: bool = False
     """kvctl reads it from `recommendations`. Off by default, because a script may repeat an import."""
     initial_auth_file: Path | None = None

@@ -325,6 +325,7 @@ KEYS: Mapping[str, ValueKind] = {
     "silence_unused_tokens": _BOOLEAN,
     "strict_etcd_compaction": _BOOLEAN,
     "strict_delete_range": _BOOLEAN,
+    "strict_update_mask": _BOOLEAN,
     "strict_import": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }

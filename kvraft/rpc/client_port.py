@@ -79,6 +79,7 @@ class ClientPort:
         """Admission control for all calls of this port."""
         self.gate.calls.state = lambda: node.state
         self.gate.calls.strict_delete_range = strict_delete_range
+        self.gate.calls.strict_update_mask = cluster.recommended_settings.get("strict_update_mask") == "set"
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
         node.cells.on_tunnel = partial(tunneled.serve, self.gate)
         self.gate.relay = partial(relay.serve, node, reader_timeout_s)

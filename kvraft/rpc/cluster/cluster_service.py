@@ -69,7 +69,7 @@ class ClusterServicer:
         self._log = log
         self._cell = cell
         self._serve_flags = serve_flags
-        self._recommended_settings = recommended_settings or {}
+        self.recommended_settings = recommended_settings or {}
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
@@ -87,7 +87,7 @@ class ClusterServicer:
         response.version = __version__
         response.auth_enabled = rbac.is_enabled(self._node.state)
         response.transport, response.compiled = self._transport, self._is_compiled
-        response.recommended_settings.update(self._recommended_settings)
+        response.recommended_settings.update(self.recommended_settings)
         response.cluster_name = self._log.identity.cluster_name
         response.log_bytes = self._log.size_bytes
         response.uptime_ms = int(1000 * (time.monotonic() - self._started_s))

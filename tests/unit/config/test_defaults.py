@@ -35,6 +35,7 @@ LATER_KEYS = (
     "strict_backup_location",
     "strict_delete_range",
     "strict_import",
+    "strict_update_mask",
 )
 """The node's settings that `DEFAULTS` does not select."""
 PUSH_KEYS = ("per_conversation", "badge_excludes_muted", "fast_recovery")

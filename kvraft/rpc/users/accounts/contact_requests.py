@@ -5,7 +5,12 @@ from __future__ import annotations
 from kvraft.machine.users.accounts import contacts
 from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.validation.checks import check_bytes, check_new_id, check_user_id
-from kvraft.rpc.validation.edit_checks import check_different, check_etag, check_mask, check_timestamp
+from kvraft.rpc.validation.edit_checks import (
+    check_different,
+    check_etag,
+    check_replacing_mask,
+    check_timestamp,
+)
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import contact_pb2
 
@@ -46,5 +51,5 @@ def _check_update(field: str, update: contact_pb2.ContactUpdate) -> None:
     check_bytes(f"{field}.contact.display_name", contact.display_name, DISPLAY_NAME_BYTES_MAX)
     check_bytes(f"{field}.contact.data", contact.data, DATA_BYTES_MAX)
     check_timestamp(f"{field}.contact.mute_until", contact.mute_until)
-    check_mask(f"{field}.update_mask", update.update_mask, contacts.FIELDS)
+    check_replacing_mask(f"{field}.update_mask", update.update_mask, contacts.FIELDS)
     check_etag(f"{field}.etag", update.etag)

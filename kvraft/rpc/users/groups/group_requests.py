@@ -11,7 +11,12 @@ from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.users.accounts.settings_requests import check_retention
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_group_id, check_new_id, check_user_id
-from kvraft.rpc.validation.edit_checks import check_different, check_duration, check_etag, check_mask
+from kvraft.rpc.validation.edit_checks import (
+    check_different,
+    check_duration,
+    check_etag,
+    check_replacing_mask,
+)
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import group_pb2
 
@@ -34,7 +39,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     check_group(request.group)
-    check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    check_replacing_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
     if any(path in group_rows.CONTROLS for path in request.update_mask.paths):
         feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
     if any(path in group_rows.OPTIONS for path in request.update_mask.paths):

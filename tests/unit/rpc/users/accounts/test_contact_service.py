@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -13,7 +14,10 @@ from kvraft.machine.users.accounts import contacts
 from kvraft.machine.users.core import keys
 from kvraft.rpc.core import pages
 from kvraft.v1 import common_pb2, contact_pb2, session_pb2
+from tests.fakes.client_port import client_port
+from tests.fakes.servers import new_server
 from tests.unit.rpc.conftest import Failed, Service
+from tests.unit.rpc.fake_node import FakeNode
 
 Contact = contact_pb2.Contact
 ContactUpdate = contact_pb2.ContactUpdate
@@ -81,6 +85,28 @@ def test_contact_is_created_updated_and_deleted(alice: Service) -> None:
     assert (failed.value.code, failed.value.reason) == (grpc.StatusCode.NOT_FOUND, "CONTACT_NOT_FOUND")
     # Deletions go on when the disk is full.
     assert [grows for _, grows in alice.node.log] == [True, True, True, False, False]
+
+
+def test_a_strict_node_refuses_an_update_without_a_mask(alice: Service) -> None:
+    update(alice, "bob", display_name="Bob")
+    alice.gate.calls.strict_update_mask = True
+    for call in (lambda: update(alice, "bob", favorite=True), lambda: update_many(alice, "bob")):
+        with pytest.raises(Failed, match=r"update_mask.* is empty") as failed:
+            call()
+        assert failed.value.code == INVALID
+    change = {"contact": {"contact_id": "bob", "favorite": True}, "update_mask": {"paths": ["favorite"]}}
+    request = contact_pb2.UpdateContactRequest(user_id="alice", update=change)
+    contact = alice.call(alice.contact.UpdateContact, request).contact
+    assert (contact.display_name, contact.favorite) == ("Bob", True)
+
+
+@pytest.mark.parametrize("state", ["set", "missing", "disabled"])
+def test_the_port_takes_strict_update_mask_from_the_nodes_settings(state: str) -> None:
+    async def is_strict() -> bool:
+        port = client_port(new_server(), FakeNode(), recommended_settings={"strict_update_mask": state})
+        return port.gate.calls.strict_update_mask
+
+    assert asyncio.run(is_strict()) == (state == "set")
 
 
 def test_blocks_are_listed_in_pages(alice: Service) -> None:
