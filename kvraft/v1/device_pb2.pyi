@@ -15,7 +15,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class ConnectDeviceRequest(_message.Message):
     __slots__ = ("hello", "refresh_token", "acknowledge_through_seq", "calls", "watch_presence", "ping", "background")
     class Hello(_message.Message):
-        __slots__ = ("token", "user_id", "device_id", "label", "info", "processed_through_seq", "device_revision", "window_messages", "ephemeral_read_receipts", "previous_epoch", "replace_idle_device", "push_when_unreachable", "background", "split_frames", "silent_messages", "registration_id", "receipt_markers", "receipt_times", "advance_cursor", "stay_removed")
+        __slots__ = ("token", "user_id", "device_id", "label", "info", "processed_through_seq", "device_revision", "window_messages", "ephemeral_read_receipts", "previous_epoch", "replace_idle_device", "push_when_unreachable", "background", "split_frames", "silent_messages", "registration_id", "receipt_markers", "receipt_times", "advance_cursor", "stay_removed", "earlier_seqs")
         TOKEN_FIELD_NUMBER: _ClassVar[int]
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -36,6 +36,7 @@ class ConnectDeviceRequest(_message.Message):
         RECEIPT_TIMES_FIELD_NUMBER: _ClassVar[int]
         ADVANCE_CURSOR_FIELD_NUMBER: _ClassVar[int]
         STAY_REMOVED_FIELD_NUMBER: _ClassVar[int]
+        EARLIER_SEQS_FIELD_NUMBER: _ClassVar[int]
         token: str
         user_id: str
         device_id: str
@@ -56,7 +57,8 @@ class ConnectDeviceRequest(_message.Message):
         receipt_times: bool
         advance_cursor: bool
         stay_removed: bool
-        def __init__(self, token: _Optional[str] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., label: _Optional[str] = ..., info: _Optional[bytes] = ..., processed_through_seq: _Optional[int] = ..., device_revision: _Optional[int] = ..., window_messages: _Optional[int] = ..., ephemeral_read_receipts: _Optional[bool] = ..., previous_epoch: _Optional[int] = ..., replace_idle_device: _Optional[bool] = ..., push_when_unreachable: _Optional[bool] = ..., background: _Optional[bool] = ..., split_frames: _Optional[bool] = ..., silent_messages: _Optional[bool] = ..., registration_id: _Optional[int] = ..., receipt_markers: _Optional[bool] = ..., receipt_times: _Optional[bool] = ..., advance_cursor: _Optional[bool] = ..., stay_removed: _Optional[bool] = ...) -> None: ...
+        earlier_seqs: _containers.RepeatedScalarFieldContainer[int]
+        def __init__(self, token: _Optional[str] = ..., user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., label: _Optional[str] = ..., info: _Optional[bytes] = ..., processed_through_seq: _Optional[int] = ..., device_revision: _Optional[int] = ..., window_messages: _Optional[int] = ..., ephemeral_read_receipts: _Optional[bool] = ..., previous_epoch: _Optional[int] = ..., replace_idle_device: _Optional[bool] = ..., push_when_unreachable: _Optional[bool] = ..., background: _Optional[bool] = ..., split_frames: _Optional[bool] = ..., silent_messages: _Optional[bool] = ..., registration_id: _Optional[int] = ..., receipt_markers: _Optional[bool] = ..., receipt_times: _Optional[bool] = ..., advance_cursor: _Optional[bool] = ..., stay_removed: _Optional[bool] = ..., earlier_seqs: _Optional[_Iterable[int]] = ...) -> None: ...
     class Call(_message.Message):
         __slots__ = ("id", "method", "request")
         ID_FIELD_NUMBER: _ClassVar[int]

@@ -171,7 +171,13 @@ export class Connection {
     this.helloSeq = seq;
     const store = this.#store;
     const registrationId = BigInt(store.get(REGISTRATION) ?? 0);
-    const cursor = { deviceRevision: BigInt(deviceRevision), processedThroughSeq: BigInt(seq), registrationId };
+    const earlierSeqs = store.get(QUEUE_CURSOR)?.earlier?.map(BigInt) ?? [];
+    const cursor = {
+      deviceRevision: BigInt(deviceRevision),
+      processedThroughSeq: BigInt(seq),
+      registrationId,
+      earlierSeqs,
+    };
     const previousEpoch = BigInt(store.get(EPOCH) ?? 0);
     const hello = { token, userId, deviceId, label, previousEpoch, replaceIdleDevice, pushWhenUnreachable, ...cursor };
     const receipts = { receiptMarkers: encryption?.receipts !== "all", receiptTimes: encryption?.receipts === "times" };

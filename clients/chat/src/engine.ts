@@ -3,6 +3,7 @@ import { base64Decode } from "@bufbuild/protobuf/wire";
 import { Alarm } from "./async.js";
 import type { EncryptionModule } from "./cipher.js";
 import { Connection, type ConnectionOptions } from "./connection.js";
+import { moveCursor } from "./cursor.js";
 import { ChatError } from "./errors.js";
 import { type Expiry, expireMessages } from "./expiry.js";
 import { errorRow } from "./failures.js";
@@ -162,7 +163,7 @@ export class Engine {
     const connection = this.#connection;
     // The server's cursor never covers a message that this device has not stored.
     connection.cursor = { deviceRevision, seq: Number(ready.processedThroughSeq) };
-    model.store.set(QUEUE_CURSOR, "", connection.cursor);
+    moveCursor(model.store, deviceRevision, connection.cursor.seq);
     // A recreated cluster can repeat the revision, but it then falls short of the hello's number.
     const isRenumbered = connection.cursor.seq < connection.helloSeq;
     if (this.#notified?.deviceRevision !== deviceRevision || isRenumbered) this.#notified = { ...connection.cursor };

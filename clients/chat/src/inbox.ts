@@ -1,9 +1,10 @@
 // Applies a connection's deliveries, and acknowledges them after the attempt to store them.
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { randomId, startTimer, type Timer } from "./async.js";
+import { moveCursor } from "./cursor.js";
 import { asChatError } from "./failures.js";
 import type { Delivery } from "./gen/kvraft/v1/message_pb.js";
-import { ENCRYPTED, type MessageRow, QUEUE_CURSOR, TYPING, UNREPORTED } from "./records.js";
+import { ENCRYPTED, type MessageRow, TYPING, UNREPORTED } from "./records.js";
 import { type Cipher, committed, type Session } from "./session.js";
 import type { Synchronizer } from "./synchronizer.js";
 import type { SilentMessage } from "./types.js";
@@ -111,7 +112,7 @@ export class Inbox {
     }
     if (seq) {
       batch.seq = seq;
-      model.store.set(QUEUE_CURSOR, "", { deviceRevision, seq });
+      moveCursor(model.store, deviceRevision, seq);
     }
     if (message.silent) {
       const { messageId: id, senderId, senderDeviceId, payload, event } = message;

@@ -221,7 +221,8 @@ export const EPOCH: Table<string> = "epoch";
 export const CLOCK_OFFSET: Table<number> = "clockOffset";
 /** The registration to which `QUEUE_CURSOR` belongs, or "0". */
 export const REGISTRATION: Table<string> = "registration";
-export const QUEUE_CURSOR: Table<{ deviceRevision: number; seq: number }> = "queueCursor";
+/** `earlier` has the values of `seq` before its jumps, and is absent until a restore causes one. */
+export const QUEUE_CURSOR: Table<{ deviceRevision: number; seq: number; earlier?: number[] }> = "queueCursor";
 /** The SDK of 0.4.0 writes it without `hasPreviews`, and does not maintain them. */
 export const SYNC_CURSOR: Table<{ deviceRevision: number; cursor: string; hasPreviews?: true }> = "syncCursor";
 /** Written by the first reload only. Without it, the database has been emptied under a running tab. */

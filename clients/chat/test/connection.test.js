@@ -229,6 +229,28 @@ test("the push token is sent once, and again after a restore", async (t) => {
   assert.equal(gateway.requests("SetPushToken").length, 2);
 });
 
+test("a hello names where the cursor was before each restore, also after a restart", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open();
+  const [first, second] = [1_800_000_000_000_000n, 1_800_000_060_000_000n];
+  await gateway.deliver(entry(1, "a"), entry(2, "b"));
+  await gateway.reconnect(chat);
+  assert.deepEqual(gateway.hellos.at(-1).earlierSeqs, []);
+  Object.assign(gateway, { deviceRevision: first, processedThroughSeq: first });
+  await gateway.reconnect(chat);
+  await gateway.deliver({ ...entry(3, "c"), seq: first + 1n });
+  Object.assign(gateway, { deviceRevision: second, processedThroughSeq: 2n });
+  await gateway.reconnect(chat);
+  const announced = [];
+  chat.onMessage(({ text }) => announced.push(text));
+  await gateway.deliver({ ...entry(4, "brought back"), seq: 3n }, { ...entry(5, "new"), seq: second + 1n });
+  assert.deepEqual(announced, ["brought back", "new"]);
+  await chat.close();
+  await gateway.open();
+  const { earlierSeqs, processedThroughSeq } = gateway.hellos.at(-1);
+  assert.deepEqual([earlierSeqs, processedThroughSeq], [[2n, first + 1n, 3n], second + 1n]);
+});
+
 test("presence is watched while it has a subscriber, and is unknown while offline", async (t) => {
   const gateway = new Gateway(t);
   const chat = await gateway.open();

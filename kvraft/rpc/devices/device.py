@@ -7,7 +7,7 @@ connection ends, its writes finish first: a call that has no result by then was 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
 from contextvars import Context
 from functools import partial
 from typing import Any, Protocol
@@ -19,7 +19,7 @@ from kvraft.api.limits import WINDOW_MESSAGES_MAX
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import sessions as session_rows
-from kvraft.machine.users.core import calendar_time
+from kvraft.machine.users.core import calendar_time, keys
 from kvraft.machine.users.core.rows import find_device, find_user, has_device
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.deliveries.attachment import AttachOrder
@@ -30,7 +30,7 @@ from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.core.failures import request_error_of
-from kvraft.rpc.core.rules import check_most, invalid
+from kvraft.rpc.core.rules import check_count, check_most, invalid
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.credentials import DeviceCall, DeviceContext
 from kvraft.rpc.devices.host import DeviceHost
@@ -39,6 +39,7 @@ from kvraft.rpc.devices.reachability import Reachability
 from kvraft.rpc.users.messages.receive_requests import WINDOW_MESSAGES_DEFAULT
 from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_device_id, check_user_id
+from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2, session_pb2
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest
@@ -48,6 +49,9 @@ WINDOW_BYTES = 256 << 10
 """Unacknowledged bytes, which the gateway may have to buffer."""
 
 _ATTACHMENT = 1
+_EARLIER_SEQS_MAX = 16
+_JUMP = 1_000_000
+"""Restores take their sequence numbers from the clock, in microseconds, so any two are further apart."""
 _ACKNOWLEDGE = operations()[message_pb2.ReceiveCommand.Acknowledge]
 _ANY_ACKNOWLEDGEMENT = message_pb2.ReceiveCommand.Acknowledge()
 _QUEUE_EMPTY = ConnectDeviceResponse(queue_empty=True).SerializeToString()
@@ -191,6 +195,7 @@ class Device:
             check_device_id("hello.device_id", self.device_id)
             feature_level.require_for_device(self.device_id)
             check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
+            check_count("hello.earlier_seqs", hello.earlier_seqs, _EARLIER_SEQS_MAX, least=0)
             _check_options(hello)
             await self._start(request)
         except Exception as error:  # noqa: BLE001 - closes this connection only
@@ -297,7 +302,9 @@ class Device:
         ):
             raise RequestError.of(Reason.SESSION_CLOSED, "the device's queue was replaced; reconnect")
         self._acknowledged_seq = self._reported_seq = first.ack_floor
-        self.acknowledge(_processed_seq(hello, first) if is_same_registration else 0)
+        if is_same_registration:
+            queue_key = keys.queue_key(self.user_id, self.device_id)
+            self.acknowledge(_processed_seq(node.state, queue_key, hello, first))
         self._delivered_seq = max(self._acknowledged_seq, request.delivered_through_seq)
         if hello.push_when_unreachable:
             self._reachability = Reachability(
@@ -516,9 +523,31 @@ def _fenced(session: session_pb2.Session | None) -> RequestError:
 def _ignore(_: RequestError) -> None: ...
 
 
-def _processed_seq(hello: ConnectDeviceRequest.Hello, attached: Attached) -> int:
-    """Returns the device's cursor, or 0 if it belongs to a queue that was replaced."""
+def _processed_seq(
+    state: StateReader, queue_key: bytes, hello: ConnectDeviceRequest.Hello, attached: Attached
+) -> int:
+    """Returns the number through which the device has processed this queue, or 0 if its cursor belongs to a
+    queue that was replaced."""
     seq = hello.processed_through_seq
+    if seq >= attached.next_seq:
+        return 0
+    if hello.device_revision == attached.device_revision:
+        return seq
     # A restore changes the device's revision, but the numbers that it skips may have been delivered before.
-    is_current = hello.device_revision == attached.device_revision or seq <= attached.skipped_through_seq
-    return seq if is_current and seq < attached.next_seq else 0
+    if seq > attached.skipped_through_seq:
+        return 0
+    return _before_missed(state, queue_key, seq, hello.earlier_seqs) if hello.earlier_seqs else seq
+
+
+def _before_missed(state: StateReader, queue_key: bytes, seq: int, earlier_seqs: Sequence[int]) -> int:
+    """Returns the number before the first queued message that the cursor has jumped over, or else `seq`.
+    A device that has followed a restore has jumped over what that lost, and a later one can bring it back."""
+    cursors, covered = [*earlier_seqs, seq], 0
+    while covered < seq and (
+        row := next(state.scan(*keys.entry_range(queue_key, covered + 1, seq + 1)), None)
+    ):
+        first = keys.seq_of_row(row[0])
+        covered = max((each for each in cursors if first <= each < first + _JUMP), default=0)
+        if not covered:
+            return first - 1
+    return seq

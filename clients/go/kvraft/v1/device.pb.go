@@ -450,7 +450,12 @@ type ConnectDeviceRequest_Hello struct {
 	// the removal counts as one. If the gateway has `keep_removed_out`, such a token counts only in a
 	// hello without `registration_id`, also after an erasure. The option affects no replaced device,
 	// and only JWTs without a `dev` claim, because the removal revokes those with one.
-	StayRemoved   bool `protobuf:"varint,20,opt,name=stay_removed,json=stayRemoved,proto3" json:"stay_removed,omitempty"`
+	StayRemoved bool `protobuf:"varint,20,opt,name=stay_removed,json=stayRemoved,proto3" json:"stay_removed,omitempty"`
+	// The cursor's value before each of its last 16 jumps, which are moves by more than 1,000,000 in
+	// either direction. A restore causes one. If there are any and `device_revision` is outdated, a cursor
+	// covers only the 1,000,000 numbers up to it. The device then also receives the messages that an earlier
+	// restore had lost and a later one has brought back.
+	EarlierSeqs   []uint64 `protobuf:"varint,21,rep,packed,name=earlier_seqs,json=earlierSeqs,proto3" json:"earlier_seqs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -623,6 +628,13 @@ func (x *ConnectDeviceRequest_Hello) GetStayRemoved() bool {
 		return x.StayRemoved
 	}
 	return false
+}
+
+func (x *ConnectDeviceRequest_Hello) GetEarlierSeqs() []uint64 {
+	if x != nil {
+		return x.EarlierSeqs
+	}
+	return nil
 }
 
 // A call of any unary RPC, with the connection's credentials. A long poll (`wait`) is not
@@ -985,7 +997,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb6\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xd9\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
@@ -996,7 +1008,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xb5\x06\n" +
+	"background\x88\x01\x01\x1a\xd8\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1020,7 +1032,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x0freceipt_markers\x18\x11 \x01(\bB\x04ػ\x18\aR\x0ereceiptMarkers\x12)\n" +
 	"\rreceipt_times\x18\x12 \x01(\bB\x04ػ\x18\aR\freceiptTimes\x12+\n" +
 	"\x0eadvance_cursor\x18\x13 \x01(\bB\x04ػ\x18\aR\radvanceCursor\x12'\n" +
-	"\fstay_removed\x18\x14 \x01(\bB\x04ػ\x18\aR\vstayRemovedB\x11\n" +
+	"\fstay_removed\x18\x14 \x01(\bB\x04ػ\x18\aR\vstayRemoved\x12!\n" +
+	"\fearlier_seqs\x18\x15 \x03(\x04R\vearlierSeqsB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
