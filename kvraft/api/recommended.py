@@ -207,7 +207,8 @@ SETTINGS = (
         key="strict_import",
         value=True,
         release="0.9",
-        reason="Without it, a repeated import of history succeeds although messages differ from their lines.",
+        reason="Without it, a repeated import of history succeeds although messages differ from their lines, "
+        "and returns reactions that users have removed.",
         remedy="Set `strict_import = true` on all nodes.",
     ),
     Setting(

@@ -65,7 +65,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "strict_update_mask": "Refuse an update of a contact or a group without an `update_mask`, instead of "
         "clearing the fields that it omits. Set it on all nodes.",
         "strict_import": "Make `kvctl msg import --history` exit with code 10 if an imported message differs "
-        "from its line, instead of only warning. Set it on all nodes.",
+        "from its line, instead of only warning, and leave the reactions that users have changed. Set it on "
+        "all nodes.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {

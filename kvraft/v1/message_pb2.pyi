@@ -987,7 +987,7 @@ class MarkReadResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
 
 class ImportHistoryRequest(_message.Message):
-    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id", "update", "prevent_eviction", "validate_only", "deleted_message_ids", "list_after_revision", "update_views", "follows_conflict")
+    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id", "update", "prevent_eviction", "validate_only", "deleted_message_ids", "list_after_revision", "update_views", "follows_conflict", "keep_user_reactions")
     class Item(_message.Message):
         __slots__ = ("message", "reply_to_message_id", "reactions")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -1024,6 +1024,7 @@ class ImportHistoryRequest(_message.Message):
     LIST_AFTER_REVISION_FIELD_NUMBER: _ClassVar[int]
     UPDATE_VIEWS_FIELD_NUMBER: _ClassVar[int]
     FOLLOWS_CONFLICT_FIELD_NUMBER: _ClassVar[int]
+    KEEP_USER_REACTIONS_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     peer_id: str
     group_id: str
@@ -1037,7 +1038,8 @@ class ImportHistoryRequest(_message.Message):
     list_after_revision: int
     update_views: bool
     follows_conflict: bool
-    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., validate_only: _Optional[bool] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., list_after_revision: _Optional[int] = ..., update_views: _Optional[bool] = ..., follows_conflict: _Optional[bool] = ...) -> None: ...
+    keep_user_reactions: bool
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., validate_only: _Optional[bool] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., list_after_revision: _Optional[int] = ..., update_views: _Optional[bool] = ..., follows_conflict: _Optional[bool] = ..., keep_user_reactions: _Optional[bool] = ...) -> None: ...
 
 class ImportHistoryResponse(_message.Message):
     __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted", "outcomes", "is_sharded", "limits", "listed_message_ids", "next_revision")

@@ -58,6 +58,32 @@ def test_an_edit_fails_a_plain_run_only_with_strict_import(node: Served, state: 
     assert "line 1 differs from the imported message" in plain.stderr
 
 
+@pytest.mark.parametrize("group_id", [None, "g"])
+@pytest.mark.parametrize(
+    ("state", "values"), [("missing", {b"+": 2, b"new": 1}), ("set", {b"own": 1, b"new": 1})]
+)
+def test_a_plain_run_leaves_the_reactions_of_users_only_with_strict_import(
+    node: Served, group_id: str | None, state: str, values: dict[bytes, int]
+) -> None:
+    node.report_settings({"strict_import": state})
+    to = {"to": None, "group": group_id} if group_id else {}
+    group = [{"kind": "group", "group": group_id, "members": ["ann", "bob"]}] if group_id else []
+    first = line(1, reactions={"ann": "+", "bob": "+"}, **to)
+    load(node, *group, first, line(2, **to))
+    with node.client() as client:
+        ann, bob = ({"group": group_id} if group_id else {"peer": peer} for peer in ("bob", "ann"))
+        revision = list(client.history.all_messages("bob", **bob))[-1].revision
+        client.history.remove_reaction("ann", revision, **ann)
+        client.history.react("bob", revision, b"own", **bob)
+        assert counts(node, *group, first, line(2, reactions={"bob": "new"}, **to)) == {
+            "present": 2,
+            "exit": 0,
+        }
+        for user_id, conversation in (("ann", ann), ("bob", bob)):
+            entries = client.history.all_messages(user_id, **conversation)
+            assert {each.value: each.count for entry in entries for each in entry.reactions.counts} == values
+
+
 @pytest.mark.parametrize("options", [(), UPDATE, (*UPDATE, "--dry-run")])
 @pytest.mark.parametrize("imported", [3, 101])
 def test_ids_after_an_inserted_line_duplicate_nothing(

@@ -43,7 +43,7 @@ _CHAT_SDK = """
 ## History import
 
 Pass `--update --no-evict` to [`kvctl msg import --history`](../guides/importing.md#later-runs) (since 0.9).
-Without them, an import that exceeds a limit evicts messages, and a later run returns removed reactions.
+Without them, an import that exceeds a limit evicts messages, and a later run carries over no edits.
 
 ## Chat SDK
 

@@ -91,7 +91,8 @@ class HistoryImporter:
         """The numbers of the lines that are known to be skipped or to differ, without being a problem."""
         self._is_sharded = self._has_compared_only_ids = False
         self.is_strict = True
-        """Whether a message that differs from its line is a problem. 0.8.0 documented that it is skipped."""
+        """Whether a message that differs from its line is a problem, and users' reactions stay. 0.8.0
+        documented that such a message is skipped, and that the file's reactions are set again."""
         self.done = 0
         """The messages that have an outcome."""
 
@@ -193,6 +194,7 @@ class HistoryImporter:
         request.update, request.validate_only = options.update, options.dry_run
         request.prevent_eviction = options.no_evict and not options.dry_run
         request.update_views, request.follows_conflict = True, follows_conflict
+        request.keep_user_reactions = self.is_strict
         try:
             return request, await self._write("import_history", request)
         except errors.NotFound as error:

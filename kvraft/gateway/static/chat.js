@@ -428,7 +428,7 @@ request_id\x07 (\v2.kvraft.v1.RequestIdB
 MarkReadResponse)
 header (\v2.kvraft.v1.ResponseHeader
 \rread_revision (
-\funread_count ("\xAD
+\funread_count ("\xCA
 ImportHistoryRequest
 \x07user_id (	
 \x07peer_id (	
@@ -445,7 +445,8 @@ request_id (\v2.kvraft.v1.RequestId
  (	 
 list_after_revision\v (H\0\x88
 \fupdate_views\f (\b
-follows_conflict\r (\b\x85
+follows_conflict\r (\b\x1B
+keep_user_reactions (\b\x85
 Item#
 \x07message (\v2.kvraft.v1.Message\x1B
 reply_to_message_id (	;

@@ -442,7 +442,7 @@ class Effect(_message.Message):
         is_needed: bool
         def __init__(self, message: _Optional[_Union[_message_pb2.Message, _Mapping]] = ..., is_needed: _Optional[bool] = ...) -> None: ...
     class DirectImport(_message.Message):
-        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us", "through_revision", "edits", "deleted_message_ids", "update", "prevent_eviction")
+        __slots__ = ("user_id", "entries", "reacted", "read_times", "last_time_us", "through_revision", "edits", "deleted_message_ids", "update", "prevent_eviction", "keep_user_reactions")
         USER_ID_FIELD_NUMBER: _ClassVar[int]
         ENTRIES_FIELD_NUMBER: _ClassVar[int]
         REACTED_FIELD_NUMBER: _ClassVar[int]
@@ -453,6 +453,7 @@ class Effect(_message.Message):
         DELETED_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
         UPDATE_FIELD_NUMBER: _ClassVar[int]
         PREVENT_EVICTION_FIELD_NUMBER: _ClassVar[int]
+        KEEP_USER_REACTIONS_FIELD_NUMBER: _ClassVar[int]
         user_id: str
         entries: _containers.RepeatedCompositeFieldContainer[Effect.ImportedEntry]
         reacted: _containers.RepeatedCompositeFieldContainer[_message_pb2.ImportHistoryRequest.Item]
@@ -463,7 +464,8 @@ class Effect(_message.Message):
         deleted_message_ids: _containers.RepeatedScalarFieldContainer[str]
         update: bool
         prevent_eviction: bool
-        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ..., through_revision: _Optional[int] = ..., edits: _Optional[_Iterable[_Union[Effect.ImportedEdit, _Mapping]]] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ...) -> None: ...
+        keep_user_reactions: bool
+        def __init__(self, user_id: _Optional[str] = ..., entries: _Optional[_Iterable[_Union[Effect.ImportedEntry, _Mapping]]] = ..., reacted: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[_message_pb2.ImportHistoryRequest.ReadTime, _Mapping]]] = ..., last_time_us: _Optional[int] = ..., through_revision: _Optional[int] = ..., edits: _Optional[_Iterable[_Union[Effect.ImportedEdit, _Mapping]]] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., keep_user_reactions: _Optional[bool] = ...) -> None: ...
     class GroupImport(_message.Message):
         __slots__ = ("group_id", "entries", "read", "changed_revision", "fills_view")
         GROUP_ID_FIELD_NUMBER: _ClassVar[int]

@@ -75,6 +75,10 @@ MUTANTS = (
         _edit(import_updates, "reaction_changes", "and baseline.has(user_id, old)", ""),
     ),
     _mutant(
+        "a plain run undoes a reaction",
+        _edit(import_updates, "reactions_to_set", "(options.keep_user_reactions and", "(False and"),
+    ),
+    _mutant(
         "an update reverts a title",
         _edit(group_merge, "with_fields", "if baseline is not None:", "if False:"),
     ),

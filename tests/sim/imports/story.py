@@ -2,8 +2,7 @@
 
 I1  After a run without problems, every user has each line as given, unless a user has removed or changed it.
     That includes those who have joined in the app. With --prune, they have nothing else.
-I2  No run undoes what a user has done, or gives them text of someone whom they block. Only one without
-    --update may set a reaction again.
+I2  No run undoes what a user has done, or gives them text of someone whom they block.
 I3  With --no-evict, no message disappears, and a limit that the dry run has accepted refuses nothing.
 I4  A dry run changes nothing.
 I5  Nobody has a message twice, and the rows are consistent.
@@ -171,8 +170,6 @@ class Run:
             "import killed" if counts is None else "exit code 10" if counts.problems() else "exit code 0"
         )
         await self._rest(_LATE_S)
-        if not options.update:
-            self._done["reactions"].clear()
         self._check_users_changes()
         self._check_blocks(before)
         if options.no_evict and (

@@ -5355,8 +5355,10 @@ type ImportHistoryRequest struct {
 	// added since. The request is refused if its first new message has the time of the last imported one and
 	// follows such a message, here or in the request itself, because it is probably that one under another ID.
 	FollowsConflict bool `protobuf:"varint,13,opt,name=follows_conflict,json=followsConflict,proto3" json:"follows_conflict,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Leaves the reactions that users have changed or removed since an earlier import. `update` includes this.
+	KeepUserReactions bool `protobuf:"varint,14,opt,name=keep_user_reactions,json=keepUserReactions,proto3" json:"keep_user_reactions,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ImportHistoryRequest) Reset() {
@@ -5476,6 +5478,13 @@ func (x *ImportHistoryRequest) GetUpdateViews() bool {
 func (x *ImportHistoryRequest) GetFollowsConflict() bool {
 	if x != nil {
 		return x.FollowsConflict
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetKeepUserReactions() bool {
+	if x != nil {
+		return x.KeepUserReactions
 	}
 	return false
 }
@@ -9551,8 +9560,8 @@ type ImportHistoryRequest_Item struct {
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// ID of the earlier imported message that it replies to, if any.
 	ReplyToMessageId string `protobuf:"bytes,2,opt,name=reply_to_message_id,json=replyToMessageId,proto3" json:"reply_to_message_id,omitempty"`
-	// The reactions to it. They are also set if the message has been imported before. With `update`, only
-	// their differences from the previous import are applied.
+	// The reactions to it. They are also set if the message has been imported before. With `update` or
+	// `keep_user_reactions`, only their differences from the previous import are applied.
 	Reactions     []*ImportHistoryRequest_Reaction `protobuf:"bytes,3,rep,name=reactions,proto3" json:"reactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10329,7 +10338,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xbe\a\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xf4\a\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
@@ -10346,7 +10355,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	" \x03(\tB\x04л\x18\bR\x11deletedMessageIds\x129\n" +
 	"\x13list_after_revision\x18\v \x01(\x04B\x04л\x18\bH\x00R\x11listAfterRevision\x88\x01\x01\x12'\n" +
 	"\fupdate_views\x18\f \x01(\bB\x04ػ\x18\bR\vupdateViews\x12/\n" +
-	"\x10follows_conflict\x18\r \x01(\bB\x04ػ\x18\bR\x0ffollowsConflict\x1a\xab\x01\n" +
+	"\x10follows_conflict\x18\r \x01(\bB\x04ػ\x18\bR\x0ffollowsConflict\x124\n" +
+	"\x13keep_user_reactions\x18\x0e \x01(\bB\x04ػ\x18\bR\x11keepUserReactions\x1a\xab\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
 	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +

@@ -152,7 +152,7 @@ class _Known:
             return _Response.OUTCOME_UPDATED if request.update else _Response.OUTCOME_OUTDATED
         if is_kept or Status.HIDDEN_BY_USER in self._statuses or self._has_blocked_edit():
             return _Response.OUTCOME_CHANGED_BY_USER
-        if (request.update or is_live) and self._has_unexplained_reactions():
+        if (request.update or request.keep_user_reactions or is_live) and self._has_unexplained_reactions():
             return _Response.OUTCOME_CHANGED_BY_USER
         return _Response.OUTCOME_PRESENT
 

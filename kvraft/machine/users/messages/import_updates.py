@@ -24,6 +24,7 @@ from kvraft.v1.message_pb2 import ImportHistoryRequest, Message
 
 Edit = cell_pb2.Effect.ImportedEdit
 Item = ImportHistoryRequest.Item
+Options = ImportHistoryRequest | cell_pb2.Effect.DirectImport
 
 
 def _find(space: UserSpace, log: Place, mark: Mark | None) -> tuple[Entry, Copy] | None:
@@ -125,7 +126,7 @@ def reaction_changes(state: StateReader, log: Place, mark: Mark, item: Item) -> 
 
 
 def reactions_to_set(
-    space: UserSpace, log: Place, record: Record, items: Sequence[Item], *, is_update: bool
+    space: UserSpace, log: Place, record: Record, items: Sequence[Item], options: Options
 ) -> Iterator[tuple[int, str, bytes]]:
     """Yields the revision, user and value of each reaction to set in a log."""
     for item in items:
@@ -134,8 +135,9 @@ def reactions_to_set(
             continue
         if space.level >= features.COMPARED_IMPORTS and not mark.has_baseline:
             record.put_mark(space, item.message.message_id, mark := with_baseline(space.state, log, mark))
-        if is_update:
-            values = list(reaction_changes(space.state, log, mark, item).items())
+        if options.update or (options.keep_user_reactions and space.level >= features.COMPARED_IMPORTS):
+            changes = reaction_changes(space.state, log, mark, item)
+            values = [(user_id, value) for user_id, value in changes.items() if value or options.update]
         else:
             values = [(each.user_id, each.value) for each in item.reactions]
         for user_id, value in values:

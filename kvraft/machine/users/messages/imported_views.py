@@ -161,6 +161,7 @@ def send_direct(  # noqa: PLR0917 - the state of one command
     user_id, peer_id, body = request.user_id, request.peer_id, DirectImport()
     body.user_id, body.last_time_us, body.through_revision = user_id, last_us, through
     body.update, body.prevent_eviction = request.update, request.prevent_eviction
+    body.keep_user_reactions = request.keep_user_reactions and space.level >= features.COMPARED_IMPORTS
     body.read_times.extend(request.read_times)
     body.edits.extend(plan.edits)
     body.deleted_message_ids.extend(request.deleted_message_ids)
@@ -256,7 +257,7 @@ def _react(space: UserSpace, side: Side, effect: Effect, is_blocking: bool) -> N
     """Sets the reactions on one side."""
     log, body = side.log, effect.body
     user_id, peer_id = keys.owner_of_row(log.owner), log.name[1:].decode()
-    wanted = import_updates.reactions_to_set(space, log, side.record, body.reacted, is_update=body.update)
+    wanted = import_updates.reactions_to_set(space, log, side.record, body.reacted, body)
     is_changed = False
     for revision, reactor_id, value in wanted:
         if reactor_id == user_id or not is_blocking or not value:

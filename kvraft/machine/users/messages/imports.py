@@ -383,7 +383,7 @@ def _react_in_group(
 ) -> Generator[int, None, set[str]]:
     """Sets the reactions in a group. Returns the users who have a new one."""
     log, reacting, refused = side.log, set(), defaultdict[int, dict[str, bytes]](dict)
-    wanted = import_updates.reactions_to_set(space, log, side.record, items, is_update=request.update)
+    wanted = import_updates.reactions_to_set(space, log, side.record, items, request)
     for revision, user_id, value in wanted:
         if not reaction_writes.fits(space.state, log, revision, user_id, value):
             response.evicted += 1

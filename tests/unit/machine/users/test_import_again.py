@@ -154,6 +154,18 @@ def test_an_update_applies_only_the_reactions_that_the_source_has_changed(store:
     ]
 
 
+@in_both_kinds
+@pytest.mark.parametrize(("level", "totals"), [(RELEASED_LEVEL, [1, 1]), (features.LATEST, [0, 1])])
+def test_a_plain_import_can_leave_a_removed_reaction_once_finalized(
+    store: Source, to: str, level: int, totals: list[int]
+) -> None:
+    store.level = level
+    store.run(to, first := item(1, "ada", to, reactions={"ada": b"+"}), item(2, "ada", to))
+    store.react("ada", to, store.entries("ada", to)[0].revision, "")
+    store.run(to, first, item(2, "ada", to, reactions={"bob": b"!"}), keep_user_reactions=True)
+    assert store.totals("ada", to) == totals
+
+
 def test_an_evicted_reaction_is_not_taken_for_a_removal_by_its_user(
     store: Source, monkeypatch: pytest.MonkeyPatch
 ) -> None:
