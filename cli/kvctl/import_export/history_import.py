@@ -16,6 +16,7 @@ from google.protobuf.message import Message
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.import_export.history_batches import Batch, batches, empty_request
+from kvctl.import_export.history_former_ids import FormerIds
 from kvctl.import_export.history_order import Turn, Turns
 from kvctl.import_export.history_report import PROBLEMS, Counts, Demand, Note, Scope
 from kvctl.import_export.history_spool import Spool
@@ -98,7 +99,7 @@ class HistoryImporter:
 
     async def run(self) -> Counts:
         """Raises KvraftError if the cluster refuses all imports, or stays unavailable."""
-        await self._check_cluster()
+        await self._adopt_former_ids(await self._check_cluster())
         await self._for_each(self._spool.conversations(), self._import)
         if self._is_sharded and self._written:
             # An unchanged conversation can have lost messages to those of another.
@@ -113,8 +114,8 @@ class HistoryImporter:
             )
         return self._counts
 
-    async def _check_cluster(self) -> None:
-        """An older node would call each request invalid, or ignore its options."""
+    async def _check_cluster(self) -> int:
+        """Returns the feature level. An older node would call each request invalid, or ignore its options."""
         has_new_options = self._options.update or self._options.no_evict
         level = _COMPARING_LEVEL if has_new_options else _LEVEL
         status = await self._call(self._client.cluster.status)
@@ -122,6 +123,18 @@ class HistoryImporter:
             message = f"the import needs feature level {level}; upgrade the nodes, and finalize"
             raise Failure(message, exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
         self.is_strict = has_new_options or status.recommended_settings.get("strict_import") == "set"
+        return status.feature_level
+
+    async def _adopt_former_ids(self, level: int) -> None:
+        former = FormerIds(
+            self._spool, self._write, lambda group_id: self._call(partial(self._client.groups.get, group_id))
+        )
+        await former.adopt_groups(is_update=self._options.update)
+        if await former.adopt_messages(can_compare=not 0 < level < _COMPARING_LEVEL):
+            self._note(
+                f"kvctl: below feature level {_COMPARING_LEVEL}, a message ID with a recent Unicode "
+                "character is recognized only by the Python version that has imported it"
+            )
 
     async def _for_each(
         self, conversations: Iterable[tuple[str, int]], step: Callable[[str, Turn], Awaitable[None]]

@@ -7,6 +7,7 @@ import mimetypes
 import os
 import time
 import unicodedata
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta, tzinfo
 from enum import IntEnum
 from functools import lru_cache
@@ -31,6 +32,8 @@ _FILE_TYPES = {"image": ContentType.IMAGE, "audio": ContentType.VOICE, "video": 
 _EPOCH, _MICROSECOND = datetime.fromtimestamp(0, UTC), timedelta(microseconds=1)
 _TIME_US_MIN = 315_532_800_000_000
 """1980. Numbers such as 20210304 or a spreadsheet's day count would be earlier as Unix times."""
+_NEWER_FORMAT_CHARACTERS = range(0x13439, 0x13440)
+"""The invisible characters that Unicode has added since version 14, which is that of Python 3.11."""
 
 
 class Kind(IntEnum):
@@ -127,7 +130,7 @@ def _add_media(fields: Fields, message: Message, conversation: str, directory: P
             raise BadLineError(f"`media`: cannot read the file {path!r}")
         if not Path(path).resolve().is_relative_to(directory.resolve()):
             raise BadLineError(f"`media`: {path!r} is outside the input's directory")
-        uri = media_uris.uri_of(message.sender_id, _digest(f"{conversation}\n{message.message_id}"))
+        uri = _upload_uri(conversation, message)
         mime_type = media.text("mime_type", "") or mimetypes.guess_type(path)[0] or "application/octet-stream"
         with Path(path).open("rb") as file:  # by the checksum, a later run notices a replaced file
             sha256 = hashlib.file_digest(file, "sha256").digest()
@@ -201,14 +204,43 @@ def _own_id(name: str, foreign_id: str, bytes_max: int) -> str:
     """Returns the ID of a message or group, or its digest if kvraft does not allow it."""
     if not foreign_id:
         raise BadLineError(f"`{name}` is empty")
-    return (
-        foreign_id
-        if foreign_id.isprintable() and len(foreign_id.encode()) <= bytes_max
-        else _digest(foreign_id)
-    )
+    is_allowed = foreign_id.isprintable() or all(map(_is_visible, foreign_id))
+    return foreign_id if is_allowed and len(foreign_id.encode()) <= bytes_max else digest(foreign_id)
 
 
-def _digest(text: str) -> str:
+def _is_visible(character: str) -> bool:
+    """Like `isprintable`, with the same result in every version of Python: a character that this one does not
+    know counts as visible."""
+    is_unknown = unicodedata.category(character) == "Cn" and ord(character) not in _NEWER_FORMAT_CHARACTERS
+    return is_unknown or character.isprintable()
+
+
+def with_ids(line: Line, conversation: str, message_ids: Mapping[str, str]) -> Line:
+    """Returns a line with another ID for its group, or for the messages that `message_ids` maps."""
+    line = line._replace(conversation=conversation)
+    if line.kind == Kind.GROUP:
+        group = group_pb2.ImportGroupRequest.FromString(line.encoded)
+        group.group.group_id = conversation
+        return line._replace(encoded=group.SerializeToString())
+    if line.kind == Kind.READ:
+        return line
+    request = ImportHistoryRequest.FromString(line.encoded)
+    message = (item := request.messages[0]).message
+    message.message_id = key = message_ids.get(line.key, line.key)
+    item.reply_to_message_id = reply_to = message_ids.get(line.reply_to, line.reply_to)
+    if message.group_id:
+        message.group_id = conversation
+    if line.path:
+        message.media.uri = _upload_uri(conversation, message)
+    return line._replace(key=key, reply_to=reply_to, encoded=request.SerializeToString())
+
+
+def _upload_uri(conversation: str, message: Message) -> str:
+    return media_uris.uri_of(message.sender_id, digest(f"{conversation}\n{message.message_id}"))
+
+
+def digest(text: str) -> str:
+    """Returns the ID that stands for a text."""
     return hashlib.sha256(text.encode()).hexdigest()[:32]
 
 

@@ -7,7 +7,7 @@ cache bounds the memory, and its file has no name, so that not even a kill leave
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kvctl.import_export.history_lines import Kind, Line
 from kvctl.import_export.json_lines import BadLineError
@@ -77,6 +77,24 @@ class Spool:
         """Returns whether a conversation has a line with this ID."""
         query = "SELECT 1 FROM lines WHERE (conversation, kind, key) = (?, ?, ?)"
         return self._database.execute(query, (conversation, Kind.MESSAGE, message_id)).fetchone() is not None
+
+    def group_ids(self, is_wanted: Callable[[str], bool]) -> list[str]:
+        """Returns the wanted IDs of groups."""
+        rows = self._database.execute("SELECT DISTINCT conversation FROM lines")
+        return [each for (each,) in rows if "\t" not in each and is_wanted(each)]
+
+    def message_ids(self, is_wanted: Callable[[str], bool]) -> list[tuple[str, str]]:
+        """Returns the wanted IDs that messages have or reply to, each after its conversation."""
+        query = "SELECT conversation, key, reply_to FROM lines WHERE kind = ?"
+        rows = self._database.execute(query, (Kind.MESSAGE,))
+        return sorted({(row[0], each) for row in rows for each in row[1:] if is_wanted(each)})
+
+    def rewrite(self, conversation: str, change: Callable[[Line], Line]) -> None:
+        """Replaces each line of a conversation."""
+        run = self._database.execute
+        for (number,) in run("SELECT number FROM lines WHERE conversation = ?", (conversation,)).fetchall():
+            line = Line._make(run("SELECT * FROM lines WHERE number = ?", (number,)).fetchone()[1:])
+            run("REPLACE INTO lines VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", (number, *change(line)))
 
     def close(self) -> None:
         self._database.close()
