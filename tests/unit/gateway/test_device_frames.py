@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from websockets.frames import BINARY
@@ -13,16 +15,20 @@ from websockets.protocol import CLIENT, Protocol
 
 from kvraft.api.limits import DEVICE_CALLS_MAX, MULTIPLEX_COMMANDS_MAX
 from kvraft.gateway.app import Gateway
-from kvraft.gateway.devices.connection import Connection
 from kvraft.gateway.devices.endpoints import PROTOBUF, SOCKET_PATH
-from kvraft.gateway.multiplexing.cell_stream import CellStream
 from kvraft.gateway.multiplexing.requests import Requests
+from kvraft.proxy import admission
 from kvraft.proxy.h2corn_workarounds.websocket import WebSocket
 from kvraft.proxy.policy import Policy
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
 from kvraft.v1.kv_pb2 import PutRequest, PutResponse
-from kvraft.v1.message_pb2 import CONTENT_TYPE_TEXT, PullMessagesRequest, SendMessageRequest
+from kvraft.v1.message_pb2 import (
+    CONTENT_TYPE_TEXT,
+    PullMessagesRequest,
+    PullMessagesResponse,
+    SendMessageRequest,
+)
 from tests.unit.gateway.test_device_connections import phones
 from tests.unit.proxy.test_batch_calls import until
 from tests.unit.proxy.test_web_server import Link, frame
@@ -104,17 +110,27 @@ def revisions(results: list[ConnectDeviceResponse.Result]) -> list[int]:
     return [PutResponse.FromString(each.response).header.revision for each in results]
 
 
-def test_a_call_and_an_acknowledgement_do_not_wake_the_task(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_call_and_an_acknowledgement_do_not_wake_the_task() -> None:
     async def story(phone: Phone) -> None:
-        monkeypatch.delattr(Connection, "_on_frame")
+        take, taken = phone.socket.take_binary, list[bool]()
+
+        def take_and_record(encoded: bytes) -> bool:
+            taken.append(take(encoded))
+            return taken[-1]
+
+        phone.socket.take_binary = take_and_record
         message = {"message_id": "1", "sender_id": "bob", "user_id": "ann", "content_type": CONTENT_TYPE_TEXT}
         phone.send(call(1, SendMessageRequest(message=message)))
         await until(lambda: phone.received.deliveries)
-        acknowledged: list[int] = []
-        monkeypatch.setattr(CellStream, "acknowledge", lambda _self, _handle, seq: acknowledged.append(seq))
         phone.send(put(2) | {"acknowledge_through_seq": 1})
-        assert acknowledged == [1]
+        assert taken == [True, True]
         assert [each.WhichOneof("outcome") for each in await phone.results(2)] == ["response"] * 2
+        for call_id in itertools.count(3):  # until the acknowledgement is applied
+            phone.send(call(call_id, PullMessagesRequest(user_id="ann", device_id="phone")))
+            pulled = (await phone.results(call_id))[-1]
+            assert pulled.WhichOneof("outcome") == "response"
+            if not PullMessagesResponse.FromString(pulled.response).deliveries:
+                break
 
     run(story)
 
@@ -133,13 +149,15 @@ def test_calls_keep_their_order_beyond_the_limit_and_behind_a_large_frame(large_
 
 def test_calls_beyond_the_limit_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(phone: Phone) -> None:
-        stalled: list[object] = []
-        monkeypatch.setattr(CellStream, "submit", lambda _self, each: stalled.append(each))
+        (stream,) = phone.gateway._shared.cells._cells.values()
+        monkeypatch.setattr(admission, "GATEWAY_QUEUE_S_MAX", 3_600)
+        while stream.admission.try_acquire():
+            pass
         for call_id in range(1, DEVICE_CALLS_MAX + 3):
             phone.send(put(call_id))
         phone.send({"ping": 1})
         await until(lambda: phone.received.pong)
-        assert len(stalled) == DEVICE_CALLS_MAX
+        assert stream.admission.queued == DEVICE_CALLS_MAX
 
     run(story)
 
@@ -192,7 +210,8 @@ def test_events_are_relayed_in_order_whatever_their_encoding() -> None:
             return MultiplexResponse(events=[event]).SerializeToString()
 
         unknown_field = b"\x78\x01"
-        stream._on_events(delivery(1) + delivery(2, time_ms=1) + delivery(3) + unknown_field + delivery(4))
+        response = delivery(1) + delivery(2, time_ms=1) + delivery(3) + unknown_field + delivery(4)
+        await stream._read(Mock(read=AsyncMock(side_effect=[response, None])))
         await until(lambda: phone.received.deliveries)
         assert [each.seq for each in phone.received.deliveries] == [1, 2, 3, 4]
 

@@ -7,6 +7,8 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 
@@ -16,7 +18,7 @@ from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.results import Answer
 from kvraft.node import node as node_module
-from kvraft.node.node import BUSY_SHARE, BUSY_WINDOW_S, Node
+from kvraft.node.node import BUSY_WINDOW_S, Node
 from kvraft.node.replica.replica import Replica
 from kvraft.node.settings import NodeSettings
 from kvraft.peers.cell_service import CellPeerServicer
@@ -191,21 +193,29 @@ def test_commands_stop_waiting_for_an_entry_that_is_not_committed(monkeypatch: p
     on_leader(story)
 
 
-def test_a_node_is_busy_while_turns_take_much_of_its_time() -> None:
+def test_a_node_is_busy_while_turns_take_much_of_its_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    now_s = time.perf_counter()
+
+    def spend(duration_s: float) -> None:
+        nonlocal now_s
+        now_s += duration_s
+
     async def story(leader: Leader) -> None:
-        node = leader.node
-
-        def is_busy_after(turns: int, share: float, period_s: float) -> bool:
+        async def is_busy_after(turns: int, share: float, period_s: float) -> bool:
             for _ in range(turns):
-                ended_s = node._turn_ended_s + period_s
-                node._note_turn(ended_s - share * period_s, ended_s)
-            return node._turn_share > BUSY_SHARE
+                spend((1 - share) * period_s)
+                has_run = asyncio.Event()
+                for in_turn in (partial(spend, share * period_s), has_run.set):
+                    leader.node.collect(in_turn, arrived=0, callers=0)
+                await has_run.wait()
+            return leader.node.is_busy
 
-        assert not is_busy_after(1_000, 0.2, 0.01)
-        assert is_busy_after(1_000, 0.4, 0.01)
-        assert is_busy_after(10, 1, 10)
-        assert not is_busy_after(1, 0, 2 * BUSY_WINDOW_S)
+        assert not await is_busy_after(1_000, 0.2, 0.01)
+        assert await is_busy_after(1_000, 0.4, 0.01)
+        assert await is_busy_after(10, 1, 10)
+        assert not await is_busy_after(1, 0, 2 * BUSY_WINDOW_S)
 
+    monkeypatch.setattr(node_module, "time", SimpleNamespace(**vars(time) | {"perf_counter": lambda: now_s}))
     on_leader(story)
 
 
@@ -227,11 +237,11 @@ def test_write_from_another_cell_is_counted_while_in_flight(method: str) -> None
 
 def test_lease_read_needs_no_turn_unless_the_node_refuses_clients(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(leader: Leader) -> None:
-        with monkeypatch.context() as patch:
-            patch.delattr(Replica, "read")
-            asyncio.get_running_loop().call_soon(leader.told.append, "yielded")
-            await leader.node.fresh()
-        assert leader.told == ["yielded"]
+        read = leader.node.fresh()
+        assert read.send(None) is None, "it only yields, instead of waiting for a future"
+        assert not leader.replica.has_work
+        with pytest.raises(StopIteration):
+            read.send(None)
         leader.replica.stopping = True
         assert not leader.node.is_fresh()
         leader.replica.stopping = False

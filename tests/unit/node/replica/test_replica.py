@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -30,7 +31,7 @@ from kvraft.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from kvraft.raft.ready import Ready, SendSnapshot
+from kvraft.raft.ready import SendSnapshot
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, SnapshotMetadata, Standing, Term
 from kvraft.server.tracing.entries import EntrySpans
@@ -58,7 +59,7 @@ PUT = command_pb2.Command(put={"key": b"key", "value": b"value"}).SerializeToStr
 class Surroundings:
     """Both ports, and the replica between them. The disk is as slow as the test wants."""
 
-    def __init__(self) -> None:
+    def __init__(self, entry_traces: EntrySpans | None = None) -> None:
         self.log = MemoryLog(IDENTITY)
         self.sent: list[Message] = []
         self.forwarded: list[ForwardRequest] = []
@@ -79,6 +80,7 @@ class Surroundings:
             on_role_change=lambda _: None,
             rng=random.Random(1),
             now_ms=self.now_ms,
+            entry_traces=entry_traces,
         )
 
     def turn(self, *messages: Message, after_ms: int = 0) -> None:
@@ -497,10 +499,10 @@ def test_pending_snapshot_send_is_dropped_after_a_snapshot_install(node: Surroun
     node.turn()
     node.replica.applying.add([entry(1, 1)], node.now_ms)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(node.replica.applying, "apply_some", lambda _: None)
+        patch.setattr(node.replica, "settings", replace(node.replica.settings, turn_work_max=0))
         order = SendSnapshot(target=OTHER, term=Term(1), snapshot=own)
-        (ready := Ready()).send_snapshots.append(order)
-        node.replica._handle_ready(ready, node.now_ms)
+        node.replica.raft._state.outbox.send_snapshots.append(order)
+        node.replica.turn(node.now_ms, 0)
     node.finish_write()  # and `Surroundings.send_snapshot` is not called
     assert node.replica.store.applied.index == SNAPSHOT.index
 
@@ -519,9 +521,9 @@ def test_a_follower_without_waiters_applies_after_the_write_that_it_has_just_sta
     assert node.replica.state.applied.index == 1
 
 
-def test_a_new_leader_adds_no_span_for_an_entry_that_it_traced_as_a_follower(node: Surroundings) -> None:
+def test_a_new_leader_adds_no_span_for_an_entry_that_it_traced_as_a_follower() -> None:
     spans = []
-    traces = node.replica.entry_traces = EntrySpans(lambda name, *_: spans.append(name))
+    node = Surroundings(traces := EntrySpans(lambda name, *_: spans.append(name)))
     traces.follow(Index(1), ["00-trace-span-01"])
     node.turn(append(1, entry(1, 1), after=0, after_term=0, commit=1))
     node.finish_write()
