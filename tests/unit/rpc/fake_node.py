@@ -112,6 +112,7 @@ class Roster:
     node_id = NodeId(1)
     leads = True
     now_ms = 0
+    settings = NodeSettings()
 
     def __init__(self) -> None:
         self.raft: Any = self
@@ -125,6 +126,9 @@ class Roster:
     @property
     def applied(self) -> Roster:
         return self
+
+    def can_transfer_to(self, target: NodeId | None) -> bool:
+        return target is None or target in self.configuration.voters
 
     def enqueue(self, event: Event) -> None:
         assert isinstance(event, TransferLeadership)
