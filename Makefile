@@ -179,13 +179,13 @@ lint: install ## Check style, formatting, import layers, size limits and package
 	$(BIN)/ruff format --check .
 	$(BIN)/ruff check .
 	$(BIN)/lint-imports --no-cache
-	$(BIN)/python -m pytest -q tests/test_tidy.py
+	$(BIN)/python -m pytest -q tests/repository/test_tidy.py
 
 .PHONY: types
 types: install tools ## Check types with mypy in strict mode
 	$(BIN)/mypy
 
-# tests/suites.py assigns each test to a suite. Tests on real processes often wait, so there are more workers than cores.
+# tests/support/suites.py assigns each test to a suite. Tests on real processes often wait, so there are more workers than cores.
 CORES = $$($(BIN)/python tools/packaging/cores.py)
 IN_PROCESS := -m pytest --numprocesses=$$((3 * $(CORES) / 2)) --dist=loadscope --no-loadscope-reorder
 UNMARKED := $(IN_PROCESS) -m 'not (nightly or release or acceptance or needs)'
@@ -200,7 +200,7 @@ test-acceptance: install tools ## Run the other short tests, on compiled nodes; 
 	$(BIN)/python $(REAL_PROCESSES) --suite=acceptance
 
 # Their results do not depend on real time, so they can run beside any load.
-SIMULATED := tests/sim tests/golden/test_replay.py tests/docs/test_capacity.py
+SIMULATED := tests/sim tests/compat/golden/test_replay.py tests/docs/test_capacity.py
 
 .PHONY: test-release
 test-release: install tools ## Run the long real-process tests, upgrades from older releases, and third-party programs
@@ -212,7 +212,7 @@ test-simulated: install tools ## Run the long simulations, and replay the logs o
 
 .PHONY: clients
 clients: install tools ## Run both gates' tests of the client libraries and the chat SDK
-	$(BIN)/python $(REAL_PROCESSES) -m 'not nightly' tests/clients tests/compat/libraries
+	$(BIN)/python $(REAL_PROCESSES) -m 'not nightly' tests/clients tests/compat/libraries --ignore=tests/clients/interop
 
 FALLBACK_TESTS := $(foreach name,auth contract descriptors forged_peers limits media tls,tests/cluster/*/test_$(name).py)
 
@@ -235,6 +235,7 @@ FIND_PYTHON = python=python$(1); \
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
 COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/admission rpc/users rpc/validation rpc/devices)
+NOT_ON_NEWEST := $(addprefix tests/unit/,cli native property typing)
 # GCC 14 rejects these, whereas earlier versions only warn.
 C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declaration implicit-int
 
@@ -251,18 +252,19 @@ install-newest: $(VENV)/.installed-newest
 .PHONY: test-newest
 test-newest: install-newest ## Run the unit and gateway tests on the newest dependencies and Python (from conda-forge if not installed)
 	KVRAFT_TEST_COMPILED=1 $(VENV)/newest/bin/python $(UNMARKED) $(COMPILED)
-	$(VENV)/newest/bin/python $(UNMARKED) tests/unit tests/test_launcher.py tests/cli/test_std_streams.py \
-		tests/cluster/gateway/test_gateway.py tests/cluster/gateway/test_devices.py $(COMPILED:%=--ignore=%)
+	$(VENV)/newest/bin/python $(UNMARKED) tests/unit tests/repository/test_launcher.py \
+		tests/cluster/gateway/test_gateway.py tests/cluster/gateway/test_devices.py $(COMPILED:%=--ignore=%) $(NOT_ON_NEWEST:%=--ignore=%)
+	$(VENV)/newest/bin/python $(UNMARKED) tests/unit/cli/test_std_streams.py
 
 .PHONY: coverage
 coverage: install-newest ## Measure the branch coverage of both gates' tests, and list the missed branches in dist/missed-branches.txt
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/newest/bin/python --editable '.[tools]'
 	@mkdir -p dist && export KVRAFT_PURE_PYTHON=1 python=$(VENV)/newest/bin/python && \
-	$$python -m tests.branches dist/missed-branches.txt $$python -m pytest -m 'not nightly' --numprocesses=$$((2 * $(CORES))) --dist=loadscope
+	$$python -m tests.support.branches dist/missed-branches.txt $$python -m pytest -m 'not nightly' --numprocesses=$$((2 * $(CORES))) --dist=loadscope
 
 .PHONY: select-tests
 select-tests: install-newest ## Choose the files of `make test` by their line coverage and CPU time
-	$(VENV)/newest/bin/python -m tests.selection --numprocesses=$(CORES) --dist=loadfile
+	$(VENV)/newest/bin/python -m tests.support.selection --numprocesses=$(CORES) --dist=loadfile
 
 # Not in the pass above: the oldest dependencies cannot be built for the newest Python.
 .PHONY: test-oldest
@@ -270,10 +272,10 @@ test-oldest: install ## Run the kvctl and storage tests on the oldest supported 
 	@test -x $(VENV)/oldest/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/oldest
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,push,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
-	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal tests/cli tests/unit/storage
+	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal tests/unit/cli tests/unit/storage
 
 CLIENT := $(VENV)/client
-CLIENT_TESTS := tests/unit/client tests/cli
+CLIENT_TESTS := tests/unit/client tests/unit/cli
 
 .PHONY: test-client
 test-client: install ## Run the client's and kvctl's tests on the oldest dependencies of kvraft-client
@@ -281,7 +283,7 @@ test-client: install ## Run the client's and kvctl's tests on the oldest depende
 	@$(BIN)/uv pip compile --quiet --python $(CLIENT) --resolution lowest-direct --output-file $(CLIENT)/oldest.txt clients/python/pyproject.toml
 	@$(BIN)/uv pip install --quiet --python $(CLIENT) --requirements $(CLIENT)/oldest.txt --group clients/python/pyproject.toml:test
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(CLIENT) --no-deps --editable .
-	$(CLIENT)/bin/python -m pytest -p tests.old_protobuf -m 'not (nightly or release or acceptance or needs)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal $(CLIENT_TESTS)
+	$(CLIENT)/bin/python -m pytest -p tests.support.old_protobuf -m 'not (nightly or release or acceptance or needs)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal $(CLIENT_TESTS)
 
 SEEDS ?= 1..300
 
@@ -291,7 +293,7 @@ mail-import: install ## Import FILE=messages.jsonl.gz while recipients receive a
 
 .PHONY: golden
 golden: install ## Record this version's data for compatibility tests; run before a release (needs Node)
-	@$(BIN)/python -m tests.golden
+	@$(BIN)/python -m tests.compat.golden
 	@$(BIN)/python -m tests.clients.chat.golden
 
 .PHONY: sim
@@ -314,11 +316,11 @@ mutants: install ## Inject known bugs and check that the simulator detects each
 
 .PHONY: crashpoints
 crashpoints: install ## Inject SIGKILL, EIO and ENOSPC at each disk system call (needs strace)
-	@$(BIN)/python -m tests.crashpoints
+	@$(BIN)/python -m tests.faults.crashpoints
 
 .PHONY: powerloss
 powerloss: install ## Test recovery from simulated power loss (needs strace)
-	@$(BIN)/python -m tests.powerloss
+	@$(BIN)/python -m tests.faults.powerloss
 
 .PHONY: etcd-clients
 etcd-clients: install ## Test etcd's clients during leader failover (needs Go)
@@ -338,11 +340,11 @@ fault-drill: install ## Measure failover from partitions, stalled disks and hang
 
 .PHONY: kube-drill
 kube-drill: install ## Run the image and the chart on a real Kubernetes under a checked load (needs root)
-	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/kube
+	@env -u KVRAFT_KUBE_QUICK $(BIN)/python -m pytest -s tests/deploy/kube
 
 .PHONY: systemd-drill
 systemd-drill: install ## Follow the manual's deployment, upgrade and recovery on real systemd under a checked load (needs root; OPTIONS="-k reboot")
-	@$(BIN)/python -m pytest -s --durations=0 tests/machines $(OPTIONS)
+	@$(BIN)/python -m pytest -s --durations=0 tests/deploy/machines $(OPTIONS)
 
 .PHONY: expo-drill
 expo-drill: install ## Bundle the manual's Expo app, and test and measure it on imitated phones (needs Node; STEPS="build test bench")
@@ -364,7 +366,7 @@ $(VENV)/.installed-fuzz: $(VENV)/.installed
 
 .PHONY: fuzz
 fuzz: install $(VENV)/.installed-fuzz ## Fuzz the nghttp2 transport with AddressSanitizer and UBSan (needs GCC; FUZZ_SECONDS=300)
-	@$(BIN)/python -m tests.hostile.fuzz $(FUZZ_SECONDS)
+	@$(BIN)/python -m tests.faults.hostile.fuzz $(FUZZ_SECONDS)
 
 .PHONY: soak
 soak: install ## Check that a node's memory stays flat under load, cancellations and kills (SOAK_MINUTES=30)
@@ -375,7 +377,7 @@ MINUTES ?= 60
 .PHONY: nightly
 nightly: install tools ## Run the long tests, and randomized tests with fresh seeds (MINUTES=60; PART=simulated or real)
 	@$(MAKE) --no-print-directory $(VENV)/.installed-fuzz || [ "$$(uname -sm)" != "Linux x86_64" ] # optional without a wheel
-	@$(BIN)/python -m tests.nightly $(MINUTES) $(PART)
+	@$(BIN)/python -m tests.support.nightly $(MINUTES) $(PART)
 
 .PHONY: chart
 chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)

@@ -22,9 +22,9 @@ from contextlib import suppress
 import pytest
 from hypothesis import HealthCheck, settings
 
-import tests.tar_filter  # noqa: F401
+import tests.support.tar_filter  # noqa: F401
 from kvraft import compiled
-from tests import environment, launcher, requirements, runtimes, saved_reports, slowest, suites
+from tests.support import environment, launcher, requirements, runtimes, saved_reports, slowest, suites
 
 if os.environ.get("KVRAFT_TEST_COMPILED") != "1":
     compiled.disable()

@@ -1,6 +1,6 @@
 """Builds and reads keys and fixed-layout rows.
 
-`binary.pyx` is the native form of this module, and `tests/native` compares the two.
+`binary.pyx` is the native form of this module, and `tests/unit/native` compares the two.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ class Language:
     build: Sequence[str] = ()
     """Makes the driver, if it has to be made."""
     needs: str = ""
-    """Its toolchain in `tests.requirements`."""
+    """Its toolchain in `tests.support.requirements`."""
     run: Sequence[str]
     check: Sequence[str] = ()
     """Proves its format, lint and own tests. Python's are in `make check` and `make test`."""

@@ -6,7 +6,7 @@ import asyncio
 from types import TracebackType
 from typing import Self
 
-from tests.listener import Listener, abort
+from tests.support.listener import Listener, abort
 
 ANSWER_BYTES_MIN = 50
 """In a TLS record, more than a PING or WINDOW_UPDATE frame and less than the smallest response. A higher

@@ -24,7 +24,7 @@ from kvraft.testing import LocalCluster
 from tests.clients.driver import Driver, Refused
 from tests.clients.lossy_link import LossyLink
 from tests.clients.secured import admin, connect
-from tests.fakes.kv_server import dead_endpoint
+from tests.support.fakes.kv_server import dead_endpoint
 
 TTL_S = 8.0
 """Of leases: longer than a change of the leader takes on a busy machine, and shorter than the script."""

@@ -24,7 +24,7 @@ from tests.cluster.security.test_initial_auth import Deployment
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.cluster.support.wan import Wan
 from tests.docs.blocks import ROOT, blocks_of
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="only Linux has all of 127.0.0.0/8"),

@@ -14,11 +14,11 @@ from kvraft.testing import LocalCluster
 from kvraft.version import __version__
 from tests.cluster.development.test_installation import run
 from tests.compat.releases import unpack
-from tests.test_client_distribution import ROOT, SOURCE, built
+from tests.repository.test_client_distribution import ROOT, SOURCE, built
 
 pytestmark = [
     pytest.mark.release(
-        covered_by="test_client_distribution.py::test_the_client_imports_only_its_own_modules_and_dependencies"
+        covered_by="repository/test_client_distribution.py::test_the_client_imports_only_its_own_modules_and_dependencies"
     ),
     pytest.mark.needs("git", "releases"),
 ]

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 import kvraft
-from tests.launcher import RELEASES
+from tests.support.launcher import RELEASES
 
 ROOT = Path(__file__).parents[2]
 BUF = Path(sys.executable).with_name("buf")

@@ -22,12 +22,12 @@ from kvraft.etcd.v3 import rpc_pb2, rpc_pb2_grpc
 from kvraft.local.ports import free_ports
 from kvraft.proxy.backend import Backend
 from kvraft.v1 import cluster_pb2
-from tests.cli.served import run_at
 from tests.cluster.support.fronts import bearer, secured_front
 from tests.cluster.support.harness import PATIENCE_S, Cluster
 from tests.compat.releases import Tree
-from tests.fakes.hook_back_end import ALLOW, running_back_end
-from tests.fakes.kv_server import FakeNode, FakeServer
+from tests.support.fakes.hook_back_end import ALLOW, running_back_end
+from tests.support.fakes.kv_server import FakeNode, FakeServer
+from tests.unit.cli.served import run_at
 
 HERE = Path(__file__).parent
 DEFAULTS = {"0.7.0": None, "0.8.0": "0.8"}

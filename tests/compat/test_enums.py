@@ -16,11 +16,11 @@ from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto
 from kvraft.api.operations import contract
 from kvraft.client import Client, Grant, KvraftError
 from kvraft.v1 import auth_pb2, auth_pb2_grpc, operation_pb2
-from tests.cli.served import Served, serving
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
 from tests.compat.releases import COMMITS, Tree
 from tests.compat.test_proto_builds import released_files
+from tests.unit.cli.served import Served, serving
 
 HANDLED = {
     "RESOURCE_PUSH_FEED": "replaced by `kvraft.rpc.admission.old_clients`",

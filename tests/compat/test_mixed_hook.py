@@ -12,7 +12,7 @@ from tests.cluster.support.refused_content import ACCEPTED, refuse_every_kind, s
 from tests.cluster.support.routes import Connection
 from tests.compat.releases import Tree
 from tests.compat.test_upgrade_to_cells import upgrade
-from tests.fakes.hook_back_end import running_back_end
+from tests.support.fakes.hook_back_end import running_back_end
 
 
 def test_refused_content_is_not_stored_by_any_version(tmp_path: Path, releases: dict[str, Tree]) -> None:

@@ -13,14 +13,14 @@ from pathlib import Path
 import pytest
 
 import kvraft
-from tests.cli.served import serving
-from tests.cli.test_scripts import _commands
 from tests.cluster.support.cell_chat import ChatCells, positions, running
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import secured_front
 from tests.cluster.support.harness import PATIENCE_S, Cluster
 from tests.compat.releases import CURRENT, EARLIER, ROOT, Tree, since
+from tests.unit.cli.served import serving
+from tests.unit.cli.test_scripts import _commands
 
 HERE = Path(__file__).parent
 USAGE = 2
@@ -156,7 +156,7 @@ def test_a_released_chat_sdk_works_across_cells(
 @pytest.mark.parametrize("script", ["cluster", "contacts_and_groups", "keys", "leases", "messages", "users"])
 @pytest.mark.parametrize("version", since("0.1.0"))
 def test_kvctl_keeps_exit_codes_and_json_fields(releases: dict[str, Tree], version: str, script: str) -> None:
-    transcript = (ROOT / "tests" / "cli" / "scripts" / f"{script}.txt").read_text()
+    transcript = (ROOT / "tests" / "unit" / "cli" / "scripts" / f"{script}.txt").read_text()
     commands = [
         ([*shlex.split(command)[1:], "-o", "json"], "\n".join(stdin))
         for command, stdin in _commands(transcript)

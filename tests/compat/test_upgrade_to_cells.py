@@ -24,8 +24,8 @@ from tests.cluster.cells.test_cell_reads import Caller
 from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
+from tests.compat.golden import story as golden
 from tests.compat.releases import Tree
-from tests.golden import story as golden
 
 OLD = "0.2.0"
 TALKERS = ("speaker", "listener1", "listener2", "listener3")

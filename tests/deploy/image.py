@@ -17,7 +17,7 @@ from pathlib import Path
 
 from kvraft.local.ports import free_ports
 from kvraft.version import __version__
-from tests.nightly import SKIPPED
+from tests.support.nightly import SKIPPED
 
 ROOT = Path(__file__).parents[2]
 DOCKERFILE = ROOT / "deploy" / "container" / "Dockerfile"

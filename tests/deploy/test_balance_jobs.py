@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.served import run_at
 from tests.deploy.rendering import rendered_with
-from tests.fakes.cell_service import fake_cells
-from tests.requirements import program
+from tests.support.fakes.cell_service import fake_cells
+from tests.support.requirements import program
+from tests.unit.cli.served import run_at
 
 SERVICE = Path(__file__).parents[2] / "deploy" / "systemd" / "kvraft-balance.service"
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab import cgroups
+from tests.deploy.lab import cgroups
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The chart as a dependency of an application's chart. tests/kube/test_parent.py installs one."""
+"""The chart as a dependency of an application's chart. tests/deploy/kube/test_parent.py installs one."""
 
 from __future__ import annotations
 

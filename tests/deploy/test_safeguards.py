@@ -14,11 +14,11 @@ import pytest
 
 from kvraft.config.settings import load_config
 from kvraft.server.tls import NodeTls
-from tests.certificates import issue
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import Release, script
 from tests.deploy.rendering import objects_of, rendered, template, validated
 from tests.deploy.upgrades import READY, checked, running
+from tests.support.certificates import issue
 
 pytestmark = pytest.mark.needs("helm")
 

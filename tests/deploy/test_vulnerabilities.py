@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests import nightly
 from tests.deploy.vulnerabilities import judge
+from tests.support import nightly
 
 OURS = {"name": "kvraft", "skip_reason": "distribution marked as editable"}
 UNKNOWN = {"name": "lmdb", "skip_reason": "Dependency not found on PyPI and could not be audited"}

@@ -9,7 +9,7 @@ import json
 import subprocess
 import sys
 
-from tests.nightly import SKIPPED
+from tests.support.nightly import SKIPPED
 
 
 def judge(report: str) -> int:

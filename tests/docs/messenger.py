@@ -18,7 +18,7 @@ from tests.cluster.support.harness import PATIENCE_S, Cluster, tls_flags
 from tests.compat.releases import unpack
 from tests.docs.blocks import ROOT
 from tests.docs.network import Network
-from tests.requirements import browser
+from tests.support.requirements import browser
 
 playwright = pytest.importorskip("playwright.async_api", reason="Playwright is not installed: make tools")
 NEEDS_CHROMIUM = [pytest.mark.needs("chromium")]

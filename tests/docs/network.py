@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 
-from tests.listener import Listener, abort
+from tests.support.listener import Listener, abort
 
 UPLOAD_BYTES = 256 * 1024
 """A connection that has sent more than this is an upload."""

@@ -22,7 +22,7 @@ import kvraft.client
 from kvraft.config.settings import load_config
 from kvraft.testing import LocalCluster
 from tests.docs.blocks import Block
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 PATIENCE_S = 60.0
 WORKS_S = 1.0

@@ -16,7 +16,7 @@ import sys
 import tarfile
 from pathlib import Path
 
-from tests.requirements import program
+from tests.support.requirements import program
 
 _SYSTEM_PATH = re.compile(r"(?<![\w/])/(?=(etc|run|var/lib|opt|mnt)/(kvraft|systemd|credentials|backups))")
 _PROGRAMS = {

@@ -16,7 +16,7 @@ from tests.clients.chat import build
 from tests.cluster.support.harness import Cluster, until
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import NEEDS_CHROMIUM, Browser, Device, WebApp, expect
-from tests.fakes.hook_back_end import ALLOW, REASON, REFUSE, running_back_end
+from tests.support.fakes.hook_back_end import ALLOW, REASON, REFUSE, running_back_end
 
 pytestmark = [*NEEDS_CHROMIUM, pytest.mark.needs("node")]
 

@@ -19,7 +19,7 @@ from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import NEEDS_CHROMIUM, Browser, expect
 from tests.docs.systemd_hosts import Hosts
 from tests.docs.test_tutorial import Reader, have_status, say
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 PAGE = ROOT / "docs" / "operating" / "deploying.md"
 COMMANDS_MAX = 7
@@ -34,7 +34,7 @@ chat/gateway/install.sh root@localhost
 . chat/admin/env
 kvctl health --wait --timeout 60
 """
-"""They take the place of `kvraft apply`, which tests/machines runs."""
+"""They take the place of `kvraft apply`, which tests/deploy/machines runs."""
 pytestmark = [*NEEDS_CHROMIUM]
 
 

@@ -34,7 +34,7 @@ from kvraft.client import Client
 from kvraft.gateway.calls import Shared
 from kvraft.gateway.rest import Rest
 from kvraft.proxy.backend import Backend
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.gateway.test_rest import asked
 
 

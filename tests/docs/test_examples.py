@@ -22,10 +22,10 @@ from kvctl.root import TOPICS, kvctl
 from kvraft.client import AlreadyExists, ContactUpdate, LeaseExists, Put, SyncClient
 from kvraft.commands.main import main as kvraft
 from kvraft.testing import LocalCluster
-from tests.launcher import relay
+from tests.support.launcher import relay
 from tools.codegen.command_tree import commands, groups, named
 
-JWKS = Path(__file__).parents[1] / "cli" / "scripts" / "jwks.json"
+JWKS = Path(__file__).parents[1] / "unit" / "cli" / "scripts" / "jwks.json"
 PATIENCE_S = 60
 USERS = ("ada", "alice", "bob", "carol", "cyd", "eve")
 GOES_ON = re.compile(
@@ -33,7 +33,7 @@ GOES_ON = re.compile(
 )
 ELSEWHERE = "tests/cluster/operations/test_members.py changes clusters"
 RIGHTS = "tests/cluster/security/test_auth.py does: nobody else would come in any more"
-CELLS = "needs several cells: tests/cluster/cells/test_cell_operations.py and tests/cli/scripts"
+CELLS = "needs several cells: tests/cluster/cells/test_cell_operations.py and tests/unit/cli/scripts"
 NOT_RUN = {
     **dict.fromkeys(
         (
@@ -71,7 +71,7 @@ NOT_RUN = {
     "kvctl auth enable": RIGHTS,
     "kvctl token rm 1dc193b631636608": RIGHTS,
     "kvctl --token-file chat-service.token auth whoami": RIGHTS,
-    "kvctl import etcd://10.0.0.9:2379": "needs etcd: tests/cli/test_sources.py",
+    "kvctl import etcd://10.0.0.9:2379": "needs etcd: tests/unit/cli/test_sources.py",
     "kvctl member add 10.0.0.4:7001 10.0.0.4:7002": ELSEWHERE,
     "kvctl member add 10.0.0.4:7001 10.0.0.4:7002 --label zone=b": ELSEWHERE,
     "kvctl member add 10.0.0.4:7001 10.0.0.4:7002 -o json | jq -r .invitation": ELSEWHERE,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import NEEDS_CHROMIUM, PHOTO, WebApp, expect, secured_cluster
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 pytestmark = [*NEEDS_CHROMIUM]
 

@@ -18,7 +18,7 @@ from bench.processes import running
 from kvraft.local.ports import free_ports
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.docs.blocks import ROOT
-from tests.requirements import program
+from tests.support.requirements import program
 
 pytestmark = [
     pytest.mark.needs("webkit"),

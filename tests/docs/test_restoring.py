@@ -29,7 +29,7 @@ from tests.cluster.support.harness import PATIENCE_S, until
 from tests.cluster.support.machines import documented
 from tests.docs.running import commands_of, looks_like
 from tests.docs.systemd_hosts import Hosts
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 pytestmark = [
     pytest.mark.needs("tar"),

@@ -20,7 +20,7 @@ from tests.cluster.support.harness import PATIENCE_S, eventually
 from tests.docs.blocks import ROOT, blocks_of
 from tests.docs.messenger import Browser, expect
 from tests.docs.web_push import PushService
-from tests.launcher import relay
+from tests.support.launcher import relay
 from tests.unit.push.mocks import Mocks
 
 PAGE = ROOT / "docs" / "tutorial.md"

@@ -10,10 +10,10 @@ from contextlib import suppress
 from kvraft.api.errors import RequestError
 from kvraft.machine.machine import Machine
 from kvraft.storage.errors import DamagedStateError
-from tests.fakes.memory_engine import MemoryReader
 from tests.sim.history import Violation
 from tests.sim.host import Host, World
 from tests.sim.timeline import MS_US, SECOND_US
+from tests.support.fakes.memory_engine import MemoryReader
 
 
 def has_damage(seed: int) -> bool:

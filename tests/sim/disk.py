@@ -27,10 +27,10 @@ from kvraft.storage.interfaces import (
 )
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, RewriteTarget
 from kvraft.storage.state.engine import HistoryWrite, Row
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
 from tests.sim.report import Report
 from tests.sim.timeline import MS_US, Timeline
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 WAIT_FOR_ROOM = frozenset({"log write", "rebase"})
 """On a full disk. A flush ends there without effect, and everything else makes room."""

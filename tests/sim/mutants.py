@@ -21,7 +21,7 @@ from typing import Any
 import pytest
 
 if __name__ in ("__main__", "__mp_main__"):
-    import tests.interpreted  # noqa: F401
+    import tests.support.interpreted  # noqa: F401
 
 from kvraft.api import errors
 from kvraft.internal.v1 import command_pb2
@@ -61,8 +61,6 @@ from kvraft.storage.state import tables
 from kvraft.storage.state.history import HistoryFlush, Revision
 from kvraft.storage.state.store import LayeredState
 from kvraft.storage.state.views import LayeredView, _Snapshot
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
 from tests.sim import slow_disk_mutants
 from tests.sim.catching_seeds import search
 from tests.sim.cells.mutants import _edit
@@ -76,6 +74,8 @@ from tests.sim.membership_mutants import MEMBERSHIP_MUTANTS
 from tests.sim.network import Network
 from tests.sim.overload_mutants import SIMULATED as OVERLOAD_MUTANTS
 from tests.sim.simulation import Kind, Result, kind_of, run
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 Patch = pytest.MonkeyPatch
 SEEDS_MAX = 200

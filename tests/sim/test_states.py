@@ -19,9 +19,9 @@ from kvraft.raft.raft import Raft
 from kvraft.raft.settings import Settings
 from kvraft.raft.types import Entry, EntryKind, HardState, Index, NodeId, Term
 from kvraft.storage.interfaces import Applied, Identity, LogWrite
-from tests.fakes.memory_log import MemoryLog
 from tests.sim.checkers.durability import check_persisted, check_promise, check_state_behind_log
 from tests.sim.checkers.states import StateAgreement
+from tests.support.fakes.memory_log import MemoryLog
 
 ONE, TWO = NodeId(1), NodeId(2)
 

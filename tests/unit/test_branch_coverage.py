@@ -28,7 +28,7 @@ def test_a_killed_child_with_another_environment_is_measured(tmp_path: Path) -> 
     python, program = tmp_path / "venv/bin/python", tmp_path / "kvraft/program.py"
     program.parent.mkdir()
     program.write_text(PROGRAM)
-    command = [python, "-m", "tests.branches", "missed", python, "-c", COMMAND, program]
+    command = [python, "-m", "tests.support.branches", "missed", python, "-c", COMMAND, program]
     ran = subprocess.run(
         command, cwd=tmp_path, env={"PYTHONPATH": str(ROOT)}, capture_output=True, text=True, check=False
     )

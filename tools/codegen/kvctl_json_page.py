@@ -68,7 +68,7 @@ def page() -> str:
 
 
 def _examples() -> Iterator[str]:
-    scripts = sorted((ROOT / "tests" / "cli" / "scripts").glob("*.txt"))
+    scripts = sorted((ROOT / "tests" / "unit" / "cli" / "scripts").glob("*.txt"))
     recorded = _EXAMPLE.findall("".join(each.read_text() for each in scripts))
     yield "## Examples"
     yield f"`header` is always `{_fields(client.Header)}`."

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from typing import Self
 
-from tests.listener import Listener, abort
+from tests.support.listener import Listener, abort
 
 SLOW_BYTES_PER_S = 256_000 / 8
 SLOW_ROUND_TRIP_S = 2.0

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from tests.saved_reports import STALLED
+from tests.support.saved_reports import STALLED
 
 STALL_S = 20.0
 

@@ -3,7 +3,7 @@
 Two steps run in Wine, and their arguments go to pytest:
 
     cases   the `*_cases.py` of this directory, against secured clusters of real nodes on Linux
-    cli     `tests/cli`, except for the tests that `plugin` skips
+    cli     `tests/unit/cli`, except for the tests that `plugin` skips
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from pathlib import Path
 
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster
-from tests.requirements import LOCK, ROOT
+from tests.support.requirements import LOCK, ROOT
 
 HERE = Path(__file__).parent
 PYTHON_VERSION = "3.12"
@@ -109,7 +109,9 @@ async def run_cases(directory: Path, arguments: list[str]) -> int:
 
 
 def run_cli(arguments: list[str]) -> int:
-    return pytest("-p", "tests.clients.windows.plugin", "--confcutdir=tests/cli", "tests/cli", *arguments)
+    return pytest(
+        "-p", "tests.clients.windows.plugin", "--confcutdir=tests/unit/cli", "tests/unit/cli", *arguments
+    )
 
 
 def main(steps: list[str], arguments: list[str]) -> int:

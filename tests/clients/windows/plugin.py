@@ -1,4 +1,4 @@
-"""The pytest plugin that runs `tests/cli` on Windows, in the place of `tests/conftest.py`."""
+"""The pytest plugin that runs `tests/unit/cli` on Windows, in the place of `tests/conftest.py`."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure() -> None:
-    from tests.cli import served
+    from tests.unit.cli import served
 
     served.PATIENCE_S = PATIENCE_S  # under Wine, a busy machine takes half a minute to start kvctl
 

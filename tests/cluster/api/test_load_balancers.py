@@ -22,9 +22,9 @@ from kvraft.local.ports import free_ports
 from kvraft.process.descriptors import raise_limit
 from kvraft.testing import LocalCluster
 from kvraft.v1 import device_pb2, device_pb2_grpc, kv_pb2, kv_pb2_grpc
-from tests.certificates import issue
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import PATIENCE_S, Cluster, until
+from tests.support.certificates import issue
 
 CONFIGURATIONS = Path(__file__).parents[3] / "deploy" / "load-balancers"
 COMMANDS = {

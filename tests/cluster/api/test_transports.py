@@ -9,7 +9,7 @@ import pytest
 from kvraft.process import exit_codes
 from tests.cluster.faults.test_recovery import SMALL_LOG, _await_log_gone
 from tests.cluster.support.harness import Cluster, Load, eventually, run
-from tests.fakes.servers import needs_nghttp2
+from tests.support.fakes.servers import needs_nghttp2
 
 
 @pytest.mark.sampled

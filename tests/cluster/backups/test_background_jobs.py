@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from kvraft.backup import parts
-from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
+from tests.unit.cli.served import run_at
 
 
 async def pause_restore_test(cluster: Cluster) -> int:

@@ -38,12 +38,12 @@ from kvraft.restore.repairs import Repairs
 from kvraft.restore.replay import replay
 from kvraft.restore.source import Source
 from kvraft.storage.state import open_received
-from tests.cli.served import run_at
 from tests.cluster.support import seaweed
 from tests.cluster.support.archives import newest_history
 from tests.cluster.support.cell_admin import kvctl, restore_cell
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually
+from tests.unit.cli.served import run_at
 from tests.unit.media.test_store import NODE
 
 KEY = bytes(range(32))

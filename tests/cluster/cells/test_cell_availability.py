@@ -14,11 +14,11 @@ from typing import Any, TypeVar
 import pytest
 
 from kvraft.client import SyncClient
-from tests.cli.served import run_at
 from tests.cluster.gateway.test_gateway_end_users import inbox, next_event
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.fronts import Answer, Front, bearer, front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, tls_flags, until
+from tests.unit.cli.served import run_at
 
 T = TypeVar("T")
 

@@ -73,7 +73,9 @@ class Chat:
         return [each * CELLS / sum(applied) for each in applied]
 
 
-@pytest.mark.nightly(covered_by="cli/test_weighted_plan.py::test_one_plan_spreads_a_hot_cell_with_few_moves")
+@pytest.mark.nightly(
+    covered_by="unit/cli/test_weighted_plan.py::test_one_plan_spreads_a_hot_cell_with_few_moves"
+)
 def test_one_plan_brings_every_cell_within_a_quarter_of_the_mean(tmp_path: Path) -> None:
     async def story(cells: Cells, admin: Client, chat: Chat) -> None:
         async def is_measured() -> bool:

@@ -18,8 +18,8 @@ from kvraft.peers.cell_links import CALL_S
 from kvraft.v1.message_pb2_grpc import MessageServiceStub
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
-from tests.fakes.servers import TRANSPORTS
 from tests.sim.cells.site import send
+from tests.support.fakes.servers import TRANSPORTS
 
 
 async def has_streams(port: int, count: int) -> None:

@@ -7,11 +7,11 @@ import tarfile
 from pathlib import Path
 
 from kvraft.client import Grant
-from tests.cli.served import run_at
 from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import eventually, tls_flags
+from tests.unit.cli.served import run_at
 
 
 async def run_as(cells: Cells, grant: str, *words: str, cell_id: int = 0):

@@ -12,7 +12,7 @@ from kvraft.client import Client, KvraftError
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import eventually
 from tests.cluster.support.wan import Wan
-from tests.fakes.servers import TRANSPORTS
+from tests.support.fakes.servers import TRANSPORTS
 
 
 @pytest.mark.release(covered_by="sim/test_cell_network.py::test_cells_make_progress_under_network_faults")

@@ -55,7 +55,9 @@ def node_of(programs: Path) -> tuple[str, set[Path]]:
             node.terminate()
 
 
-@pytest.mark.nightly(covered_by="test_extensions.py::test_a_wheel_works_with_and_without_a_compiler")
+@pytest.mark.nightly(
+    covered_by="repository/test_extensions.py::test_a_wheel_works_with_and_without_a_compiler"
+)
 def test_the_wheel_needs_no_compiler_and_no_libnghttp2(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -85,7 +87,9 @@ def test_no_wheel_is_released_without_its_extensions(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.needs("git")
-@pytest.mark.release(covered_by="test_extensions.py::test_a_wheel_works_with_and_without_a_compiler")
+@pytest.mark.release(
+    covered_by="repository/test_extensions.py::test_a_wheel_works_with_and_without_a_compiler"
+)
 def test_installation_from_a_git_url_compiles_and_shows_progress(tmp_path: Path) -> None:
     programs = new_venv(tmp_path / "venv")
     output = run(programs / "pip", "install", "--verbose", f"git+{ROOT.as_uri()}")

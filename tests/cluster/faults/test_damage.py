@@ -15,11 +15,11 @@ from kvraft.api.shards import shard_of
 from kvraft.client import STALE, AlarmKind, Client, KeyRange, Unavailable
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
-from tests.cli.served import run_at
 from tests.cluster.operations.test_ops import get
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually
 from tests.cluster.support.offline import put_offline
+from tests.unit.cli.served import run_at
 from tests.unit.storage.damage import flip, hide_last_row, key_offset, live_bytes
 
 FLAGS = ["--flush-interval-ms=100", "--fence-damaged-state"]

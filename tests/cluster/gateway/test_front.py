@@ -34,7 +34,7 @@ from kvraft.v1 import (
 )
 from tests.cluster.support.fronts import Front, front, secured_front
 from tests.cluster.support.harness import PATIENCE_S
-from tests.fakes import fronted
+from tests.support.fakes import fronted
 
 
 class Stubs:

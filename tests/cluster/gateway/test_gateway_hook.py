@@ -28,7 +28,7 @@ from tests.cluster.support.fronts import Front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.cluster.support.refused_content import ACCEPTED, refuse_every_kind, stored_words
 from tests.cluster.support.routes import OK, REQUEST_ROUTES, Connection, Outcome, carries, of_device
-from tests.fakes.hook_back_end import ALLOW, REASON, REFUSE, BackEnd, running_back_end
+from tests.support.fakes.hook_back_end import ALLOW, REASON, REFUSE, BackEnd, running_back_end
 
 ROUTES = [route for route in REQUEST_ROUTES if route != "BatchCall"]
 REFUSED = Outcome("HOOK_REFUSED", "no", REASON)

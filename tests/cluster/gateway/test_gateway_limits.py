@@ -21,7 +21,7 @@ import pytest
 from kvraft.testing import LocalCluster
 from tests.cluster.support.fronts import Front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
-from tests.hostile import http2
+from tests.faults.hostile import http2
 
 MEMORY_MIB_MAX = 512
 UPLOADS, UPLOAD_BYTES = 140, 4_000_000

@@ -6,8 +6,8 @@ import json
 from pathlib import Path
 
 from kvraft.testing import LocalCluster
-from tests.cli.served import run_at
-from tests.cli.test_history_import import line, text_of
+from tests.unit.cli.served import run_at
+from tests.unit.cli.test_history_import import line, text_of
 
 
 def test_an_oversized_file_costs_only_its_line_and_a_replaced_one_is_named(tmp_path: Path) -> None:

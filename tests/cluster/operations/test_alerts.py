@@ -18,9 +18,9 @@ from kvraft.client import ResourceExhausted
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 from kvraft.tls.authority import Authorities
-from tests.certificates import Issued, issue
 from tests.cluster.support.harness import Cluster, Load, eventually
 from tests.cluster.support.offline import put_offline
+from tests.support.certificates import Issued, issue
 
 pytestmark = pytest.mark.needs("prometheus")
 RULES = Path(__file__).parents[3] / "deploy" / "prometheus" / "kvraft.rules.yml"

@@ -1,4 +1,4 @@
-"""The chart's containers as processes on this machine. `tests/kube` runs them on Kubernetes."""
+"""The chart's containers as processes on this machine. `tests/deploy/kube` runs them on Kubernetes."""
 
 from __future__ import annotations
 

@@ -16,10 +16,10 @@ import pytest
 from kvraft.backup.parts import verify
 from kvraft.client import Access, Grant, KeyRange, NotFound, PushOutcome, Put, SyncClient, Users
 from kvraft.testing import LocalCluster
-from tests.cli.served import serving
-from tests.cli.test_repeated_options import JWKS
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import until
+from tests.unit.cli.served import serving
+from tests.unit.cli.test_repeated_options import JWKS
 
 SECRET = "what ann writes to bob"
 

@@ -13,9 +13,9 @@ import pytest
 
 from kvraft.client import SyncClient
 from kvraft.testing import LocalCluster
-from tests import requirements
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import PATIENCE_S
+from tests.support import requirements
 
 playwright = pytest.importorskip("playwright.sync_api", reason="Playwright is not installed: make tools")
 pytestmark = pytest.mark.needs("chromium")

@@ -13,10 +13,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, eventually, run
-from tests.fakes.kv_server import dead_endpoint
+from tests.support.fakes.kv_server import dead_endpoint
+from tests.unit.cli.served import run_at
 
 
 @pytest.fixture

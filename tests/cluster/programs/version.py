@@ -10,7 +10,7 @@ import sys
 from typing import NoReturn
 from unittest import mock
 
-import tests.interpreted  # noqa: F401
+import tests.support.interpreted  # noqa: F401
 
 # isort: split
 from kvraft.api import operations

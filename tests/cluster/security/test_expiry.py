@@ -15,11 +15,11 @@ from kvraft.client import Alarm, SyncClient
 from kvraft.commands.main import main
 from kvraft.local.ports import free_ports
 from kvraft.tls.authority import Authorities
-from tests.certificates import Issued, issue
-from tests.cli.served import run_at
 from tests.cluster.operations.test_init import has_auth, init, source
 from tests.cluster.security.test_initial_auth import Deployment
 from tests.cluster.support.harness import PATIENCE_S, until
+from tests.support.certificates import Issued, issue
+from tests.unit.cli.served import run_at
 
 
 def get(address: str, path: str) -> str:

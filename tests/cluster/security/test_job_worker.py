@@ -16,7 +16,7 @@ from tests.cluster.support.harness import PATIENCE_S, Cluster, tls_flags
 JOB = """sh -c 'job=$(cat); echo $job; [ $job = quick ] || exec sleep 600'"""
 
 
-@pytest.mark.release(covered_by="cli/test_msg_worker.py::test_another_consumer_ends_the_running_command")
+@pytest.mark.release(covered_by="unit/cli/test_msg_worker.py::test_another_consumer_ends_the_running_command")
 def test_a_worker_needs_only_its_queue_and_is_denied_when_it_loses_that(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, nodes=1, auth=True) as cluster, cluster.admin() as admin:

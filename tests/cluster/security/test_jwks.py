@@ -16,11 +16,11 @@ import pytest
 from kvraft.client import Grant, user_id_of
 from kvraft.testing import LocalCluster
 from kvraft.v1 import session_pb2
-from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.devices import Device
 from tests.cluster.support.fronts import bearer, secured_front
 from tests.cluster.support.harness import Cluster, run, tls_flags, until
+from tests.unit.cli.served import run_at
 from tests.unit.rpc.auth.test_end_users import ISSUER, OTHER, SECRET, signed
 from tests.unit.rpc.auth.test_jwks_refresh import NEW, key_set, providing, rsa_keys
 

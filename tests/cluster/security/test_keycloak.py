@@ -24,7 +24,7 @@ from kvraft.v1 import message_pb2
 from tests.cluster.support.devices import Device
 from tests.cluster.support.fronts import Front, bearer, secured_front
 from tests.cluster.support.harness import Cluster, eventually, run, tls_flags
-from tests.requirements import program
+from tests.support.requirements import program
 
 pytestmark = pytest.mark.needs("keycloak")
 

@@ -13,8 +13,8 @@ from kvraft.client import Client, SyncClient, TlsFiles, Unavailable
 from kvraft.local.certs import HOSTS
 from kvraft.testing import LocalCluster, local_cluster
 from kvraft.tls.authority import Authorities
-from tests.certificates import SERVER, Issued, issue
 from tests.cluster.support.harness import PATIENCE_S, eventually
+from tests.support.certificates import SERVER, Issued, issue
 
 WRITERS = 64
 

@@ -10,9 +10,9 @@ from pathlib import Path
 from click.testing import CliRunner, Result
 
 from kvraft.restore.commands import restore
-from tests.cli.served import run_at
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.harness import Cluster, tls_flags
+from tests.unit.cli.served import run_at
 
 
 async def kvctl(cells: Cells, *words: str | Path, exit_code: int = 0, at: int = 0) -> str:

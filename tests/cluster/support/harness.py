@@ -21,8 +21,8 @@ from kvraft.local.auth import LocalAuth
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM, loopback_members, serve_command
 from kvraft.tls.credentials import CallerCredentials
-from tests import launcher
 from tests.cluster.support.connections import Connections
+from tests.support import launcher
 
 launcher.install()  # also for the drills, which run without pytest
 

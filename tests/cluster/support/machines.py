@@ -20,7 +20,7 @@ from kvraft.restore.terminal import WORDS
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.docs.blocks import blocks_in_manual
 from tests.docs.running import commands_of, looks_like, without_ssh
-from tests.launcher import relay
+from tests.support.launcher import relay
 
 
 def _environment() -> dict[str, str]:

@@ -9,7 +9,7 @@ from uuid import uuid4
 from kvraft.v1 import group_pb2, message_pb2
 from tests.cluster.support.devices import text
 from tests.cluster.support.routes import OK, Connection, carries
-from tests.fakes.hook_back_end import ALLOW, REFUSE, BackEnd
+from tests.support.fakes.hook_back_end import ALLOW, REFUSE, BackEnd
 
 ACCEPTED, REFUSED = "accepted-words", "refused-words"
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
-from tests.listener import Listener, abort
+from tests.support.listener import Listener, abort
 
 SLOW_BYTES_PER_S = 256_000 / 8
 

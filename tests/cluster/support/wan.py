@@ -16,7 +16,7 @@ from pathlib import Path
 
 from kvraft.local.ports import free_ports
 from tests.cluster.support.harness import Cluster
-from tests.listener import Listener, abort
+from tests.support.listener import Listener, abort
 
 
 class Wan:

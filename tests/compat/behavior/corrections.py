@@ -26,9 +26,10 @@ _WRITABLE = Correction("It reads a line of the unit. The node can still write th
 
 CORRECTIONS: dict[str, dict[str, Correction]] = {
     "kvctl": {
-        "cli.test_single_endpoint.test_an_alarm_of_another_member_is_reported": _ALL_MEMBERS,
-        "cli.test_single_endpoint.test_the_json_of_status_lists_other_members_only_on_request": _ALL_MEMBERS,
-        "cli.test_failures.test_the_manual_names_every_exit_code": Correction(
+        "unit.cli.test_single_endpoint.test_an_alarm_of_another_member_is_reported": _ALL_MEMBERS,
+        "unit.cli.test_single_endpoint."
+        "test_the_json_of_status_lists_other_members_only_on_request": _ALL_MEMBERS,
+        "unit.cli.test_failures.test_the_manual_names_every_exit_code": Correction(
             "The released manual lacks a code that only a new option returns.", "`kvctl lock --wait SECONDS`"
         ),
     },
@@ -116,8 +117,8 @@ OF_INTERNALS: dict[str, str] = {
     },
     "FeedTest.java": "`Feed.give`",
 }
-"""Tests that cannot run, as "cli/test_file.py::test_x" or a library's file, each with the private name that
-is gone."""
+"""Tests that cannot run, as "unit/cli/test_file.py::test_x" or a library's file, each with the private name
+that is gone."""
 
 _NEVER_FULL = '    raise AssertionError("the disk never becomes full")'
 REPLACED: dict[str, str] = {

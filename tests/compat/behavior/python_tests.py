@@ -14,11 +14,12 @@ from xml.etree import ElementTree
 import pytest
 
 from tests.compat.behavior.corrections import OF_INTERNALS, REPLACED
+from tests.compat.behavior.layout import unpack_tests
 from tests.compat.behavior.selection import Module
 from tests.compat.releases import ROOT, unpack
 
 SUITES = {
-    "kvctl": ["cli/test_*.py"],
+    "kvctl": ["unit/cli/test_*.py"],
     "client": ["unit/client/**/test_*.py"],
     "nodes": [
         f"cluster/**/test_{each}.py"
@@ -41,7 +42,7 @@ PACKAGE = "released"
 """Takes the place of `tests`, which stays importable."""
 OPTIONS = (
     *(f"--config-file={ROOT / 'pyproject.toml'}", "--quiet", "--continue-on-collection-errors"),
-    *("-p", "no:cacheprovider", "-p", "no:tests.suites", "-p", "tests.conftest"),
+    *("-p", "no:cacheprovider", "-p", "no:tests.support.suites", "-p", "tests.conftest"),
     # Without --strict-markers, because a mark of the release may be gone.
     *("-o", "addopts=--import-mode=importlib", "-W", "ignore::pytest.PytestUnknownMarkWarning"),
 )
@@ -51,15 +52,16 @@ import importlib
 globals().update({{n: v for n, v in vars(importlib.import_module("{}")).items() if not n.startswith("__")}})
 """
 ROOT_CONFTEST = """
-import pathlib, tests.docs.blocks, tests.suites
+import pathlib, tests.docs.blocks, tests.support.suites
 tests.docs.blocks.MANUAL = pathlib.Path(__file__).parents[1] / "docs"
-tests.suites.TESTS = pathlib.Path(__file__).parent  # a test's environment depends on its suite
+tests.support.suites.TESTS = pathlib.Path(__file__).parent  # a test's environment depends on its suite
 """
 
 
 def extract(version: str, directory: Path) -> Path:
     """Writes what the tests of a release read, and the source of its kvctl."""
-    unpack(version, directory, "tests/cli", "tests/unit", "tests/cluster", "docs", "kvraft", "cli")
+    unpack_tests(version, directory)
+    unpack(version, directory, "docs", "kvraft", "cli")
     return directory
 
 

@@ -8,17 +8,17 @@ import pytest
 
 import kvraft
 from kvraft.machine import features
-from tests.cli.test_scripts import utc  # noqa: F401 - a fixture
 from tests.clients.languages import LANGUAGES
 from tests.compat.behavior import changelog, library_tests, python_tests, transcripts
 from tests.compat.behavior.corrections import Correction, problems
 from tests.compat.behavior.selection import Module
 from tests.compat.releases import ROOT, unpack
+from tests.unit.cli.test_scripts import utc  # noqa: F401 - a fixture
 
 RELEASED = """
 import pytest
 from kvctl.moved import ExitCode
-from tests.cli.former_helpers import Run
+from tests.unit.cli.former_helpers import Run
 
 WARNING = ""
 
@@ -54,19 +54,19 @@ def test_a_planted_change_is_found_although_its_test_was_adjusted(
 ) -> None:
     adjusted = RELEASED.replace('WARNING = ""', 'WARNING = "planted"').replace("former_helpers", "conftest")
     adjusted = adjusted.replace("kvctl.moved", "kvctl.exit_codes")
-    write(tmp_path / "release/tests/cli/test_put.py", RELEASED)
-    write(tmp_path / "today/tests/cli/test_put.py", adjusted)
+    write(tmp_path / "release/tests/unit/cli/test_put.py", RELEASED)
+    write(tmp_path / "today/tests/unit/cli/test_put.py", adjusted)
     write(tmp_path / "plugins/planted.py", PLANTED)
     monkeypatch.setenv("PYTHONPATH", str(tmp_path / "plugins"), prepend=":")
     found = python_tests.differences(tmp_path / "release", "kvctl", "-p", "planted", today=tmp_path / "today")
-    assert list(found) == ["cli.test_put.test_put_is_quiet", "cli.test_put.test_private"]
-    assert "'planted' == ''" in found["cli.test_put.test_put_is_quiet"]
+    assert list(found) == ["unit.cli.test_put.test_put_is_quiet", "unit.cli.test_put.test_private"]
+    assert "'planted' == ''" in found["unit.cli.test_put.test_put_is_quiet"]
 
 
 def test_a_corrected_test_does_not_run_and_counts_only_if_it_has_changed(tmp_path: Path) -> None:
-    write(tmp_path / "release/tests/cli/test_put.py", "def test_a(): assert 1\ndef test_b(): assert 3")
-    write(tmp_path / "today/tests/cli/test_put.py", "def test_a(): assert 2\ndef test_b(): assert 3")
-    listed = ["cli.test_put.test_a", "cli.test_put.test_b"]
+    write(tmp_path / "release/tests/unit/cli/test_put.py", "def test_a(): assert 1\ndef test_b(): assert 3")
+    write(tmp_path / "today/tests/unit/cli/test_put.py", "def test_a(): assert 2\ndef test_b(): assert 3")
+    listed = ["unit.cli.test_put.test_a", "unit.cli.test_put.test_b"]
     found = python_tests.differences(
         tmp_path / "release", "kvctl", today=tmp_path / "today", corrected=listed
     )

@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 
 import kvraft
-from tests.cli.test_scripts import utc  # noqa: F401 - a fixture
 from tests.clients.languages import LANGUAGES
 from tests.compat.behavior import changelog, kept_policies, library_tests, python_tests, transcripts
 from tests.compat.behavior.corrections import CONTRADICTED, CORRECTIONS, EARLIER_CORRECTIONS, problems
 from tests.compat.libraries.sources import extract
 from tests.compat.releases import ROOT, Tree
+from tests.unit.cli.test_scripts import utc  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.needs("releases")
 

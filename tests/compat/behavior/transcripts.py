@@ -12,11 +12,11 @@ from pathlib import Path
 import kvraft
 from kvctl.import_export.message_lines import FIELDS
 from kvraft.machine import features
-from tests.cli.served import serving
-from tests.cli.test_scripts import _cluster, _commands, _run
 from tests.compat.releases import ROOT, Tree
+from tests.unit.cli.served import serving
+from tests.unit.cli.test_scripts import _cluster, _commands, _run
 
-SCRIPTS = Path("tests", "cli", "scripts")
+SCRIPTS = Path("tests", "unit", "cli", "scripts")
 _PRINT_FIELDS = """
 import importlib, json, pkgutil, kvctl
 (name,) = (m.name for m in pkgutil.walk_packages(kvctl.__path__, "kvctl.") if "message_lines" in m.name)

@@ -15,7 +15,7 @@ import pytest
 from tests.clients.languages import LANGUAGES
 from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
 from tests.compat.releases import ROOT, first_and_last
-from tests.runtimes import SHORT_LIVED_JVM
+from tests.support.runtimes import SHORT_LIVED_JVM
 
 pytestmark = pytest.mark.needs("java", "releases")
 

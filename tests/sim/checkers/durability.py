@@ -6,7 +6,7 @@ from kvraft.raft.messages import AppendEntriesAccepted, Message, RequestVote, Re
 from kvraft.raft.raft import Raft
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Applied
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_log import MemoryLog
 
 
 def check_promise(message: Message, raft: Raft, log: MemoryLog) -> None:

@@ -16,7 +16,7 @@ import kvctl
 import kvraft
 from kvraft.client.errors import FieldViolation
 from kvraft.push.provider import Outcome, Result
-from tests.fakes.servers import needs_nghttp2
+from tests.support.fakes.servers import needs_nghttp2
 
 OF_NAMES = {"metadata", "headers", "fields"}
 """Arguments that hold something by name."""

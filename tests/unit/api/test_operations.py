@@ -11,7 +11,7 @@ from google.protobuf.message import Message
 
 from kvraft.api.operations import MissingRowError, Operation, contract, of_rpc, operations, read
 from kvraft.v1 import operation_pb2
-from tests.contract import parts
+from tests.support.contract import parts
 
 ROWS = operations()
 OWNERS = {

@@ -26,8 +26,8 @@ from kvraft.machine.users.core.rows import users_after
 from kvraft.media import store as media_store
 from kvraft.media.settings import MediaSettings
 from kvraft.restore import source
-from tests.cli.served import run_at
 from tests.unit.backup_writer.bucket import Bucket, serving
+from tests.unit.cli.served import run_at
 from tests.unit.restore.sites import KEEP_MS, Site, World, erase, register
 
 

@@ -9,7 +9,7 @@ from click.testing import Result
 
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.names import Kind
-from tests.cli.served import run_at
+from tests.unit.cli.served import run_at
 from tests.unit.restore.sites import Site, World, erase, register
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from kvraft.client.wire import links
-from tests.fakes.kv_server import FakeNode, FakeServer
+from tests.support.fakes.kv_server import FakeNode, FakeServer
 
 
 @pytest.fixture(autouse=True)

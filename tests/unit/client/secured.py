@@ -8,7 +8,7 @@ import time
 import jwt
 
 from kvraft.client import Client, Grant
-from tests.fakes.one_node import OneNode
+from tests.support.fakes.one_node import OneNode
 from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, SECRET
 
 

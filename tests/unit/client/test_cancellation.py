@@ -13,7 +13,7 @@ import pytest
 
 from kvraft.client import Client, KeyRange
 from kvraft.client.wire.endpoint import answer, failed
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 from tests.unit.client.test_every_method import ASYNC, Found, required, use
 
 PATIENCE_S = 30.0

@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from kvraft.client import Client, ClientClosed, KvraftError, OutcomeUnknown, SyncClient
-from tests.fakes.kv_server import FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import FakeServer, dead_endpoint
 
 
 def test_client_closes_cleanly_while_its_stream_breaks() -> None:

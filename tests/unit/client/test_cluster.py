@@ -9,7 +9,7 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.client import Alarm, AlarmKind, Client, Member, Role, Status, Unavailable
 from kvraft.v1 import cluster_pb2
-from tests.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
 
 Pair = tuple[FakeServer, FakeServer]
 

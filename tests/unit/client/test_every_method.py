@@ -22,7 +22,7 @@ from kvraft.client import Client, ClientClosed, ContactUpdate, OutgoingMessage, 
 from kvraft.client.arguments import hints_of
 from kvraft.client.coercions import MAY_BE_UNSET
 from kvraft.client.lazily import lazily
-from tests.fakes.kv_server import FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import FakeServer, dead_endpoint
 
 DEADLINE_S = 10.0
 NOT_CALLS = {"close", "with_timeout"}

@@ -13,7 +13,7 @@ import pytest
 
 from kvraft.client import Client, DeadlineExceeded, ResourceExhausted, SyncClient, Unavailable
 from kvraft.client.wire.links import CHANNEL_OPTIONS
-from tests.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import pytest
 
 from kvraft.client import Client, KeyRange, Leader, LeaseLost
 from tests.cluster.support.harness import eventually
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 PATIENCE_S = 20.0
 

@@ -22,8 +22,8 @@ from kvraft.client import (
     SendResult,
     SyncClient,
 )
-from tests.fakes.kv_server import Failure, FakeNode, FakeServer
-from tests.fakes.one_node import one_node
+from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer
+from tests.support.fakes.one_node import one_node
 
 
 def test_sync_calls_return_the_same_results_as_async_calls(server: FakeServer, node: FakeNode) -> None:

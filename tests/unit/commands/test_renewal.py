@@ -15,8 +15,8 @@ from click.testing import CliRunner, Result
 from kvraft.commands.init.additions import Existing
 from kvraft.commands.main import main
 from kvraft.tls import authority, validation
-from tests.certificates import issue
 from tests.docs.systemd_hosts import Hosts
+from tests.support.certificates import issue
 from tests.unit.commands.test_init import contents, init
 
 

@@ -14,8 +14,8 @@ from kvraft.etcd.server import EtcdServer
 from kvraft.etcd.v3 import election_pb2_grpc, lock_pb2_grpc, rpc_pb2_grpc
 from kvraft.local.ports import free_ports
 from kvraft.proxy.backend import Backend
-from tests.fakes.client_port import MEMBERS
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.client_port import MEMBERS
+from tests.support.fakes.one_node import OneNode, one_node
 
 T = TypeVar("T")
 PATIENCE_S = 60.0

@@ -27,7 +27,7 @@ COMPACTED = "OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compac
 def strict(monkeypatch: pytest.MonkeyPatch) -> None:
     """The node has `strict_etcd_compaction`."""
     servicer = partial(ClusterServicer, recommended_settings={"strict_etcd_compaction": "set"})
-    monkeypatch.setattr("tests.fakes.client_port.ClusterServicer", servicer)
+    monkeypatch.setattr("tests.support.fakes.client_port.ClusterServicer", servicer)
 
 
 async def change_password(etcd: Etcd, level: int = features.LATEST) -> tuple[int, int]:

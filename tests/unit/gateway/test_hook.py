@@ -32,8 +32,8 @@ from kvraft.proxy.budget import Budget, Upload
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.v1 import auth_pb2, message_pb2, pipeline_pb2, user_data_pb2
 from kvraft.wire.rate_limit import Pace
-from tests.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.hook_back_end import ALLOW, REFUSE, BackEnd, new_secret, running_back_end
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 PATIENCE_S = 60.0
 

@@ -22,7 +22,7 @@ from kvraft.machine import features
 from kvraft.process import heap
 from kvraft.proxy import admission
 from kvraft.proxy.admission import Kind
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.proxy.test_batch_calls import until
 
 ORIGIN = "https://app.example.org"

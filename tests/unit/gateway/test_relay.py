@@ -25,7 +25,7 @@ from kvraft.proxy.policy import Policy
 from kvraft.v1.kv_pb2 import PutRequest
 from kvraft.v1.pipeline_pb2 import BatchCallRequest, PipelineRequest, PipelineResponse
 from kvraft.wire.status import to_status
-from tests.fakes.client_port import client_port
+from tests.support.fakes.client_port import client_port
 from tests.unit.rpc.fake_node import FakeNode
 
 PUT, DELETE = {"put": {"key": b"a"}}, {"delete": {"key": b"a"}}

@@ -17,7 +17,7 @@ from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.streaming.sse import Events, changes, messages
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, message_pb2
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 
 def test_disconnect_before_the_first_event_leaks_nothing() -> None:

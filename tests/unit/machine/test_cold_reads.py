@@ -13,7 +13,7 @@ from kvraft.node.replica.turn_timer import TurnTimer
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.state import LayeredState
-from tests.fakes.memory_engine import MemoryEngine, MemoryReader
+from tests.support.fakes.memory_engine import MemoryEngine, MemoryReader
 
 READ_S = 0.0013
 ROWS_PER_PAGE = 20

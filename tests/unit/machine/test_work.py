@@ -20,7 +20,7 @@ from kvraft.machine.work import ENDLESS
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.state import LayeredState
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2, user_data_pb2
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.message_store import MessageStore
 

@@ -20,7 +20,7 @@ from kvraft.machine.machine import BATCH_VERSION, TIME_MS_MAX, Machine
 from kvraft.machine.results import Failed, ListResult
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.state.store import LayeredState
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 USERS = ("ada", "bob", "çé😀", "x" * 64)
 DEVICES = ("phone", "tablet")

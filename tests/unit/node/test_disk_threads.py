@@ -13,8 +13,8 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, SnapshotMetadata, Term
 from kvraft.storage.interfaces import Identity
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_state, receive_state
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 METADATA = SnapshotMetadata(index=Index(7), term=Term(3), configuration=Configuration.of((NodeId(1),)))
 IDENTITY = Identity(

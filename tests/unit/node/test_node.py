@@ -28,8 +28,8 @@ from kvraft.raft.types import EntryKind
 from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.interfaces import Identity, LogWrite
 from kvraft.storage.state import LayeredState
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 from tests.unit.node.replica.test_replica import BATCH_VERSION, PUT, SELF, Surroundings, append, entry
 
 ALONE = Configuration.of((SELF,))

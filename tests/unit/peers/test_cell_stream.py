@@ -31,7 +31,7 @@ from kvraft.peers import cell_stream, channels
 from kvraft.peers.cell_links import CellLinks
 from kvraft.v1.cell_pb2 import ShardMap
 from kvraft.wire import servers
-from tests.fakes.servers import TRANSPORTS
+from tests.support.fakes.servers import TRANSPORTS
 
 PATIENCE_S = 30
 

@@ -15,7 +15,7 @@ from kvraft.peers import snapshots
 from kvraft.raft.ready import SendSnapshot
 from kvraft.raft.types import NodeId, SnapshotMetadata, Term
 from kvraft.storage.chunks import CHUNK_BYTES
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 from tests.unit.rpc.fake_node import Rows
 
 

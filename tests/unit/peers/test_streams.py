@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from kvraft.internal.v1 import raft_pb2
 from kvraft.peers.streams import ACCEPTED, BACKOFF_S_MAX, STEADY_S, SUMMARY_INTERVAL_S, OutboundStream
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 MINUTES = 10
 Logged = list[MutableMapping[str, Any]]

@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.process import exit_codes
 from kvraft.process.supervisor import Supervisor
-from tests.requirements import program
+from tests.support.requirements import program
 
 ROOT = Path(__file__).parents[3]
 UNIT = ROOT / "kvraft" / "commands" / "init" / "kvraft.service"

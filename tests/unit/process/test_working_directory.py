@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from kvraft.commands.main import main
 from kvraft.version import __version__
-from tests.cli.served import run_at
+from tests.unit.cli.served import run_at
 
 CHECK = "config check --node-id=1 --cluster-name=chat --initial-member=1=127.0.0.1:7001,127.0.0.1:7002"
 DELETED = "the working directory has been deleted"

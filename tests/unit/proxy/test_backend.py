@@ -12,7 +12,7 @@ from kvraft.client.errors import Unauthenticated
 from kvraft.proxy import backend, cells, pool
 from kvraft.proxy.backend import Backend
 from kvraft.v1 import kv_pb2, message_pb2, session_pb2
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.proxy.test_batch_calls import serving, until
 
 

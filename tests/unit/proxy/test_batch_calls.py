@@ -24,8 +24,8 @@ from kvraft.machine.users.core import keys
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.rpc.admission import calls
 from kvraft.v1 import auth_pb2, common_pb2, kv_pb2, message_pb2, pipeline_pb2, pipeline_pb2_grpc, session_pb2
-from tests.fakes.client_port import client_port
-from tests.hostile import http2
+from tests.faults.hostile import http2
+from tests.support.fakes.client_port import client_port
 from tests.unit.rpc.fake_node import FakeNode
 
 METHODS = {unary.request: unary.method for unary in unary_methods().values()}

@@ -29,7 +29,7 @@ from kvraft.proxy.pool import NodeChannel, headers_for
 from kvraft.proxy.problems import Problem
 from kvraft.proxy.routing import NodeRoute
 from kvraft.v1 import auth_pb2, cell_pb2, cluster_pb2, kv_pb2, media_pb2, message_pb2
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 HOME, OTHER = CELLS = [[f"127.0.0.1:{cell}{node}" for node in range(3)] for cell in (1, 2)]
 WHO_AM_I = auth_pb2.DESCRIPTOR.services_by_name["AuthService"].methods_by_name["WhoAmI"]

@@ -9,7 +9,7 @@ import hpack
 
 from kvraft.proxy.h2corn_workarounds.connect_headers import ConnectHeaders
 from kvraft.proxy.h2corn_workarounds.http2_fragments import Http2Fragments
-from tests.hostile import http2
+from tests.faults.hostile import http2
 from tests.unit.proxy.test_web_server import BINARY, CONNECT, PING, TEXT, fragments, frame
 
 CONTINUATION, PADDED, PRIORITY = 9, 8, 32

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from kvraft.proxy.pool import WIDE_CALLS_MAX, Pool
-from tests.hostile.http2 import PREFACE
+from tests.faults.hostile.http2 import PREFACE
 
 INITIAL_WINDOW = 4
 

@@ -16,7 +16,7 @@ from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.routing import Nodes, Target
 from kvraft.v1 import message_pb2
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 HUNG, HEALTHY = "127.0.0.1:1", "127.0.0.1:2"
 PULL = message_pb2.DESCRIPTOR.services_by_name["MessageService"].methods_by_name["PullMessages"]

@@ -29,7 +29,7 @@ from kvraft.proxy.h2corn_workarounds import relay, websocket
 from kvraft.proxy.web import WebSettings
 from kvraft.tls.authority import Authorities
 from kvraft.tls.files import WatchedFiles
-from tests.hostile import http2
+from tests.faults.hostile import http2
 
 CONT, TEXT, BINARY, CLOSE, PING, PONG = 0, 1, 2, 8, 9, 10
 HANDSHAKE = (

@@ -26,7 +26,7 @@ from kvraft.restore import rehearsal, terminal
 from kvraft.restore.inspection import Found, inspect
 from kvraft.restore.options import Options
 from kvraft.storage import data_directory
-from tests.cli.served import run_at
+from tests.unit.cli.served import run_at
 from tests.unit.restore.nodes import make_node
 from tests.unit.restore.sites import KEY, World, erase, register
 from tests.unit.restore.test_inspection import contents

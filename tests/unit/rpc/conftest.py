@@ -27,9 +27,9 @@ from kvraft.v1 import (
     pipeline_pb2_grpc,
     session_pb2_grpc,
 )
-from tests.fakes.client_port import IDENTITY, client_port
-from tests.fakes.fronted import node_address, reached_at
-from tests.fakes.servers import TRANSPORTS, new_server
+from tests.support.fakes.client_port import IDENTITY, client_port
+from tests.support.fakes.fronted import node_address, reached_at
+from tests.support.fakes.servers import TRANSPORTS, new_server
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.whole_port import port, runner
 

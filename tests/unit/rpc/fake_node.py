@@ -46,7 +46,7 @@ from kvraft.storage.errors import StorageError
 from kvraft.storage.interfaces import Applied, Change, StateUsage, StateView
 from kvraft.storage.state.history import History
 from kvraft.v1 import cluster_pb2
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 CLUSTER_ID = 0xFEDCBA9876543210
 

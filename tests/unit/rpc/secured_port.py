@@ -21,8 +21,8 @@ from kvraft.machine.machine import BATCH_VERSION
 from kvraft.machine.results import Answer, Failed
 from kvraft.node.connection_limits import CALLER
 from kvraft.rpc.registry import client_services
-from tests.fakes.client_port import client_port
-from tests.fakes.servers import new_server
+from tests.support.fakes.client_port import client_port
+from tests.support.fakes.servers import new_server
 from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, NOW_S, PUBLIC
 from tests.unit.rpc.fake_node import FakeNode
 

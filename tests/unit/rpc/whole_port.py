@@ -12,8 +12,8 @@ from grpc_reflection.v1alpha import reflection_pb2, reflection_pb2_grpc
 
 from kvraft.api.operations import contract
 from kvraft.rpc.client_port import ClientPort
-from tests.fakes.client_port import client_port
-from tests.fakes.servers import TRANSPORTS, new_server
+from tests.support.fakes.client_port import client_port
+from tests.support.fakes.servers import TRANSPORTS, new_server
 from tests.unit.rpc.fake_node import FakeNode
 
 PATIENCE_S = 20

@@ -10,7 +10,7 @@ import pytest
 from kvraft.server import client_certificates
 from kvraft.server.client_certificates import KEEP_S, ClientCertificates
 from kvraft.tls import validation
-from tests.certificates import issue
+from tests.support.certificates import issue
 
 OWN, OTHER = issue(None, ca_name="kvraft chat callers"), issue(None, ca_name="automatic")
 DAY_S = 86_400

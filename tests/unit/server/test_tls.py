@@ -21,7 +21,7 @@ from kvraft.tls.authority import NODE_FILES, Authorities
 from kvraft.tls.description import describe
 from kvraft.tls.files import TlsError
 from kvraft.v1.cluster_pb2 import ALARM_KIND_CERTIFICATE_EXPIRING, ALARM_KIND_TLS_MISCONFIGURED
-from tests.certificates import CLIENT, SERVER, Issued, issue
+from tests.support.certificates import CLIENT, SERVER, Issued, issue
 
 ENCIPHERMENT_ONLY = x509.KeyUsage(*(position == 2 for position in range(9)))
 DEFECTS: dict[str, Callable[[Issued], Issued]] = {

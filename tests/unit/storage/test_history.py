@@ -25,7 +25,7 @@ from kvraft.storage.state import (
 )
 from kvraft.storage.state import block_files as block_files_module
 from kvraft.storage.state.block_files import disk_bytes
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 LIMITS = HistoryLimits(revisions_max=1_000_000, bytes_max=1 << 30, age_ms_max=1 << 40)
 Make = Callable[[], LayeredState]

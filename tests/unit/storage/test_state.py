@@ -15,7 +15,7 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Applied, StateView
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_state
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 Make = Callable[[], LayeredState]
 

@@ -20,7 +20,7 @@ from kvraft.storage.state import (
     open_state,
     rewrite,
 )
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 from tests.unit.storage.test_history import LIMITS
 
 SECRET = b"the-secret-of-erin"

@@ -13,7 +13,7 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.state import LayeredState
 from kvraft.storage.state.tables import ROW_OVERHEAD_BYTES, Table
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 KEYS = st.lists(st.sampled_from(b"\0ab\xff"), min_size=1, max_size=2).map(bytes)
 STEPS = st.lists(st.tuples(KEYS, st.none() | st.binary(max_size=3), st.booleans()), max_size=40)

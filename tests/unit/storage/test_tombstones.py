@@ -12,7 +12,7 @@ import pytest
 from kvraft.raft.configuration import Configuration
 from kvraft.storage.interfaces import StateReader
 from kvraft.storage.state import LayeredState, tables
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 from tests.unit.storage.test_damage import Rows, opened
 
 KEYS = sorted(

@@ -12,7 +12,7 @@ import inspect
 import pytest
 import uvloop
 
-from tests.fakes.servers import needs_nghttp2
+from tests.support.fakes.servers import needs_nghttp2
 
 PATIENCE_S = 60
 

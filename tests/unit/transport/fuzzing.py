@@ -15,8 +15,8 @@ from kvraft.transport import fields
 from kvraft.transport.channel import Channel
 from kvraft.transport.limits import Limits
 from kvraft.transport.nghttp2 import Fields, ProtocolError, Session
-from tests.hostile import http2
-from tests.hostile.http2 import frame, message
+from tests.faults.hostile import http2
+from tests.faults.hostile.http2 import frame, message
 from tests.unit.transport import simulated
 from tests.unit.transport.simulated import OK_HEADERS, Peer, fields_frame, settings, settle
 

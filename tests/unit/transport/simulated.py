@@ -19,9 +19,19 @@ from kvraft.transport.limits import Limits
 from kvraft.transport.messages import Messages
 from kvraft.transport.nghttp2 import Session, Stream
 from kvraft.transport.server import Server
-from tests.fakes.skipping_loop import SkippingLoop
-from tests.hostile import http2
-from tests.hostile.http2 import ACK, DATA, END_STREAM, GOAWAY, HEADERS, PING, RST_STREAM, SETTINGS, frame
+from tests.faults.hostile import http2
+from tests.faults.hostile.http2 import (
+    ACK,
+    DATA,
+    END_STREAM,
+    GOAWAY,
+    HEADERS,
+    PING,
+    RST_STREAM,
+    SETTINGS,
+    frame,
+)
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 PER_CALL_TYPES = (Stream, Session, Messages, connection.Connection)
 LIMITS = Limits(message_bytes_max=1 << 20, connections_max=100)

@@ -9,7 +9,7 @@ from grpc import StatusCode
 
 from kvraft.transport.connection import WRITE_BYTES
 from kvraft.transport.limits import SMALL_MESSAGE_BYTES
-from tests.hostile.http2 import message
+from tests.faults.hostile.http2 import message
 from tests.unit.transport.simulated import (
     LIMITS,
     SOCKET_BUFFER_BYTES,

@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from kvraft.transport import compression, fields, request_head
 from kvraft.transport.limits import METADATA_BYTES_MAX, SMALL_MESSAGE_BYTES
 from kvraft.v1 import kv_pb2
-from tests.hostile.http2 import DATA, END_STREAM, frame, message
+from tests.faults.hostile.http2 import DATA, END_STREAM, frame, message
 from tests.unit.transport.simulated import (
     LIMITS,
     PADDED,

@@ -14,7 +14,7 @@ from grpc import StatusCode
 from kvraft.transport import client_call, fields
 from kvraft.transport.channel import Channel
 from kvraft.v1 import kv_pb2
-from tests.hostile.http2 import GOAWAY, PING, frame, message
+from tests.faults.hostile.http2 import GOAWAY, PING, frame, message
 from tests.unit.transport.simulated import (
     LIMITS,
     MAX_STREAMS,

@@ -11,7 +11,7 @@ from grpc import StatusCode
 from kvraft.transport import fields
 from kvraft.transport.connection import LINGER_ROUNDS, LINGER_S
 from kvraft.transport.server_connection import GOAWAY_WAIT_S
-from tests.hostile.http2 import ACK, PING, PREFACE, frame, message
+from tests.faults.hostile.http2 import ACK, PING, PREFACE, frame, message
 from tests.unit.transport.simulated import LIMITS, Peer, connect, data, now, serving, settings, settle
 
 HELLO = message(b"hello")

@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 
 from kvraft.transport import fields, floods
 from kvraft.transport.limits import CONTINUATIONS_MAX, STREAMS_MAX
-from tests.hostile.http2 import DATA, PING, frame, headers, message
+from tests.faults.hostile.http2 import DATA, PING, frame, headers, message
 from tests.unit.transport.simulated import (
     CONTINUATION,
     LIMITS,

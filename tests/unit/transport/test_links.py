@@ -12,7 +12,7 @@ from kvraft.config.settings import load_config
 from kvraft.server.preflight import client_limits
 from kvraft.transport.channel import Channel
 from kvraft.transport.limits import SMALL_MESSAGE_BYTES
-from tests.hostile.http2 import message
+from tests.faults.hostile.http2 import message
 from tests.unit.transport.simulated import LIMITS, connect, now, serving, settle
 from tests.unit.transport.test_backpressure import WINDOW, Source
 

@@ -19,8 +19,8 @@ from kvraft.tls.peer_names import ALTERNATIVE_NAMES
 from kvraft.transport import connection, server_connection
 from kvraft.transport.channel import Channel
 from kvraft.transport.listeners import peer_name, split_address
-from tests.certificates import CLIENT, SERVER, issue
-from tests.hostile.http2 import PREFACE, message
+from tests.faults.hostile.http2 import PREFACE, message
+from tests.support.certificates import CLIENT, SERVER, issue
 from tests.unit.transport.simulated import (
     INITIAL_WINDOW,
     LIMITS,

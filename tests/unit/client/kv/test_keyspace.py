@@ -16,7 +16,7 @@ from kvraft.client import (
     ResourceExhausted,
 )
 from kvraft.v1 import common_pb2, kv_pb2, pipeline_pb2
-from tests.fakes.kv_server import CLUSTER_ID, FakeNode, FakeServer
+from tests.support.fakes.kv_server import CLUSTER_ID, FakeNode, FakeServer
 
 
 def header(revision: int) -> Header:

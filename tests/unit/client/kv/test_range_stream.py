@@ -8,7 +8,7 @@ import pytest
 from kvraft.client import STALE, Client, DeadlineExceeded, InternalError, KeyRange, Unavailable
 from kvraft.client.kv.keyspace import EVERY_KEY
 from kvraft.v1 import common_pb2
-from tests.fakes.kv_server import Failure, FakeNode, FakeServer
+from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer
 
 Code = grpc.StatusCode
 Pair = tuple[FakeServer, FakeServer]

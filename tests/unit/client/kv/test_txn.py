@@ -29,7 +29,7 @@ from kvraft.client import (
     TxnResult,
 )
 from kvraft.v1 import kv_pb2
-from tests.fakes.machine_server import MachineServer
+from tests.support.fakes.machine_server import MachineServer
 
 
 @pytest.fixture

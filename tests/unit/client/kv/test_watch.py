@@ -21,7 +21,7 @@ from kvraft.client import (
     Unavailable,
 )
 from kvraft.v1 import common_pb2, kv_pb2
-from tests.fakes.kv_server import Failure, FakeNode, FakeServer
+from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer
 
 Pair = tuple[FakeServer, FakeServer]
 Response = kv_pb2.WatchResponse

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kvraft.client import Client, SyncClient
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 ENTERED: dict[str, Callable[[Any], Any]] = {
     "lease": lambda client: client.lease.hold(),

@@ -24,7 +24,7 @@ from kvraft.client import (
     Unavailable,
 )
 from tests.cluster.support.harness import eventually
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 TTL_S = 1.0
 """The shortest there is."""

@@ -30,8 +30,8 @@ from kvraft.client.wire.endpoint import Endpoint, answer
 from kvraft.client.wire.failover import Failover
 from kvraft.v1 import lease_pb2
 from tests.cluster.support.harness import eventually
-from tests.fakes.one_node import OneNode, one_node
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.one_node import OneNode, one_node
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 TTL_S = 60.0
 PATIENCE_S = 60.0

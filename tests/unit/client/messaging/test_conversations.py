@@ -40,7 +40,7 @@ from kvraft.client import (
 from kvraft.client.wire.status import error_from_status, error_of_batch, in_doubt
 from kvraft.machine import features
 from kvraft.v1 import message_pb2, message_pb2_grpc, pipeline_pb2
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 PATIENCE_S = 20.0
 STALE = {("bob", "phone"): b"1", ("bob", 'old "watch"'): b"2"}

@@ -23,7 +23,7 @@ from kvraft.client import (
 from kvraft.client.leases import leases
 from kvraft.client.messaging.results import Queue
 from kvraft.node.deliveries.delivery import DeliveryHub
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 
 @asynccontextmanager

@@ -33,7 +33,7 @@ from kvraft.client import (
 )
 from kvraft.client.leases import leases
 from tests.cluster.support.harness import eventually
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 NOW_MS = 1_700_000_000_123
 PATIENCE_S = 10.0

@@ -21,7 +21,7 @@ from kvraft.client import (
 )
 from kvraft.client.messaging import receiver
 from kvraft.machine import features
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.client.messaging.test_conversations import with_client
 
 USERS = ("ann", "bob", "cy", "dan")

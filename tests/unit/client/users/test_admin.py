@@ -26,7 +26,7 @@ from kvraft.machine.users.core import keys
 from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.rpc.users.admin import export
 from tests.docs.blocks import ROOT
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 PATIENCE_S = 60.0
 Scenario = Callable[[OneNode, Client], Awaitable[None]]

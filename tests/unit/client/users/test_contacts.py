@@ -26,7 +26,7 @@ from kvraft.client.listing import PAGE_SIZE
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.users.accounts import contacts as machine
 from kvraft.v1 import session_pb2
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 PATIENCE_S = 60.0
 Scenario = Callable[[OneNode, Client], Awaitable[None]]

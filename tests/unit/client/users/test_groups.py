@@ -24,7 +24,7 @@ from kvraft.client import (
     SyncClient,
     UserGroup,
 )
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 from tests.unit.client.users.test_contacts import PATIENCE_S, register
 
 USERS = ("ada", "bob", "cyd", "dan")

@@ -37,7 +37,7 @@ from kvraft.storage.state.history import History
 from kvraft.v1 import common_pb2, session_pb2, session_pb2_grpc
 from kvraft.wire.status import to_status
 from tests.cluster.support.harness import eventually
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.one_node import OneNode, one_node
 
 NOW_MS = 1_700_000_000_123
 NOW = datetime.fromtimestamp(NOW_MS / 1000, UTC)

@@ -20,7 +20,7 @@ from kvraft.client.wire.attempts import Attempts
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.pacing import Pacing
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 GONE = Unavailable("gone", reason="CONNECT_FAILED")
 LATE = DeadlineExceeded("late", reason="REVISION_NOT_REACHED")

@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.client import Client, ResourceExhausted
 from kvraft.client.wire.batch_limits import BatchLimits
-from tests.fakes.kv_server import Failure, FakeServer
+from tests.support.fakes.kv_server import Failure, FakeServer
 
 
 def test_a_timeout_between_two_slow_responses_does_not_hide_the_first() -> None:

@@ -26,7 +26,7 @@ from kvraft.v1 import (
     pipeline_pb2,
     pipeline_pb2_grpc,
 )
-from tests.fakes.kv_server import dead_endpoint
+from tests.support.fakes.kv_server import dead_endpoint
 
 PATIENCE_S = 20.0
 HEADER = common_pb2.ResponseHeader(member_id=1, leader_id=1, term=1)

@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.client import Client, KeyRange, Status, SyncClient, Unavailable
 from kvraft.local.ports import free_ports
-from tests.fakes.kv_server import FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import FakeServer, dead_endpoint
 
 HANDSHAKE_S = 1.4
 """Three round trips of 470 ms."""

@@ -12,7 +12,7 @@ from kvraft.client.wire.endpoint import Endpoint, parse_endpoints
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method
 from kvraft.v1 import cluster_pb2, kv_pb2
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
 WATCH = Method("/kvraft.v1.KvService/Watch", kv_pb2.WatchResponse.FromString)

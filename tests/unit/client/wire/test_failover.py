@@ -22,7 +22,7 @@ from kvraft.client import (
 )
 from kvraft.client.wire import batch_stream
 from kvraft.v1 import pipeline_pb2
-from tests.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
+from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer, dead_endpoint
 
 Code = grpc.StatusCode
 Pair = tuple[FakeServer, FakeServer]

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.fakes.kv_server import FakeServer
+from tests.support.fakes.kv_server import FakeServer
 
 pytestmark = pytest.mark.acceptance  # both libraries are in the `tools` extra
 

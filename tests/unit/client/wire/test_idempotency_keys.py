@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from kvraft.client import Client
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 
 def test_a_write_whose_response_is_lost_is_applied_once() -> None:

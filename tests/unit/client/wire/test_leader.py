@@ -11,7 +11,7 @@ from kvraft.client import Unauthenticated, Unavailable
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.leader import ELECTION_S, LeaderTracker
 from kvraft.v1 import cluster_pb2
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.client.secured import enable_auth, user_token
 from tests.unit.rpc.fake_node import FakeNode
 

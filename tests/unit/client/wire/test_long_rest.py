@@ -14,7 +14,7 @@ from kvraft.client import Client, KeyRange
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.v1 import cluster_pb2, common_pb2, kv_pb2, message_pb2, session_pb2
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 TIMEOUT_S = 1.0
 REST_S = 20.0

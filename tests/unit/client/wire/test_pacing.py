@@ -10,7 +10,7 @@ import pytest
 
 from kvraft.client import DeadlineExceeded, Unavailable
 from kvraft.client.wire.pacing import Pacing, pause_s
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 
 def run(work: Coroutine[object, object, None]) -> None:

@@ -15,7 +15,7 @@ from kvraft.client.wire import stalls
 from kvraft.client.wire.endpoint import failed
 from kvraft.client.wire.method import Method
 from kvraft.v1.cluster_pb2 import StatusResponse
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 
 @dataclass(eq=False)

@@ -8,7 +8,7 @@ import grpc
 import pytest
 
 from kvraft.client import Client, OutcomeUnknown
-from tests.fakes.kv_server import Failure, FakeNode, FakeServer
+from tests.support.fakes.kv_server import Failure, FakeNode, FakeServer
 
 Code = grpc.StatusCode
 

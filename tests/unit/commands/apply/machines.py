@@ -1,4 +1,4 @@
-"""Machines for `kvraft apply`, whose agent runs in this process. tests/machines has real ones.
+"""Machines for `kvraft apply`, whose agent runs in this process. tests/deploy/machines has real ones.
 
 Files are real, below a directory for each machine, and so are the checks of configurations. systemd, pip,
 owners and the nodes' health are imitated. A process uses only the files and the software that it had at its

@@ -16,7 +16,7 @@ from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.node.admission.submissions import AT_ONCE, Submission, Submissions
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.settings import NodeSettings
-from tests.fakes.skipping_loop import SkippingLoop
+from tests.support.fakes.skipping_loop import SkippingLoop
 
 EXPENSIVE_S, CHEAP_S = 0.048, 0.001
 BURST = 6

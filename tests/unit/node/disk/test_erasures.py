@@ -20,8 +20,8 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Cleaned, Identity
 from kvraft.storage.state import FIRST_GENERATION, LayeredState, open_state
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 DELAY_MS = 10_000
 MINUTE_MS, HOUR_MS, DAY_MS = 60_000, 3_600_000, 86_400_000

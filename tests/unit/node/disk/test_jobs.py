@@ -20,7 +20,7 @@ from kvraft.raft.types import Fullness, Standing
 from kvraft.storage.errors import CorruptionError
 from kvraft.storage.interfaces import DiskSpace
 from kvraft.storage.state import LayeredState, RewriteTarget, rewrite
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 from tests.unit.node.disk.test_space import MIB, room
 
 KB = 1_000

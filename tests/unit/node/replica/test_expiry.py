@@ -32,8 +32,8 @@ from kvraft.raft.types import Entry, EntryKind, Index, NodeId, Term
 from kvraft.storage.interfaces import Cleaned, Identity, LogWrite, StateStore, StateView
 from kvraft.storage.state import LayeredState
 from kvraft.v1.cluster_pb2 import ALARM_KIND_CLOCK_SKEW
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 Command = command_pb2.Command
 IDS = (NodeId(1), NodeId(2), NodeId(3))

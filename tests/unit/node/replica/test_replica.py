@@ -46,8 +46,8 @@ from kvraft.storage.interfaces import (
 )
 from kvraft.storage.state import LayeredState
 from kvraft.v1 import message_pb2, session_pb2, user_data_pb2
-from tests.fakes.memory_engine import MemoryEngine
-from tests.fakes.memory_log import MemoryLog
+from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_log import MemoryLog
 
 LEADER, SELF, OTHER = NodeId(1), NodeId(2), NodeId(3)
 MEMBERS = Configuration.of((LEADER, SELF, OTHER))

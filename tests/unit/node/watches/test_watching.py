@@ -27,7 +27,7 @@ from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Change, HistoryLimits
 from kvraft.storage.state import LayeredState, history
-from tests.fakes.memory_engine import MemoryEngine
+from tests.support.fakes.memory_engine import MemoryEngine
 
 EVERY_KEY: RowRange = (b"", b"\xff")
 LIMITS = HistoryLimits(revisions_max=1_000, bytes_max=1 << 20, age_ms_max=1 << 40)

@@ -22,7 +22,7 @@ from kvraft.rpc.registry import client_services
 from kvraft.v1 import common_pb2, pipeline_pb2
 from kvraft.v1.operation_pb2 import ACCESS_NODE
 from kvraft.v1.user_data_pb2 import UserDataCommand
-from tests.contract import parts
+from tests.support.contract import parts
 from tests.unit.rpc.conftest import Service
 
 ROWS = operations()

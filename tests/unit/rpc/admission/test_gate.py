@@ -18,9 +18,9 @@ from kvraft.api import errors
 from kvraft.api.reasons import UNREAD
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.v1 import kv_pb2, pipeline_pb2
-from tests.fakes.client_port import client_port
-from tests.fakes.servers import needs_nghttp2, new_server
-from tests.hostile.http2 import HEADERS, RST_STREAM, Connection, message
+from tests.faults.hostile.http2 import HEADERS, RST_STREAM, Connection, message
+from tests.support.fakes.client_port import client_port
+from tests.support.fakes.servers import needs_nghttp2, new_server
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode, put_rows
 from tests.unit.rpc.whole_port import SERVICES, Port

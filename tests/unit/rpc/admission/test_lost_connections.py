@@ -9,8 +9,8 @@ import grpc.aio
 import pytest
 
 from kvraft.v1 import kv_pb2, lease_pb2, message_pb2, pipeline_pb2
-from tests.fakes.client_port import client_port
-from tests.fakes.servers import needs_nghttp2, new_server
+from tests.support.fakes.client_port import client_port
+from tests.support.fakes.servers import needs_nghttp2, new_server
 from tests.unit.rpc.fake_node import FakeNode
 from tests.unit.rpc.secured_port import until
 

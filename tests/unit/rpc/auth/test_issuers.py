@@ -21,8 +21,8 @@ from kvraft.rpc.auth import token_clock
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
 from kvraft.server import initial_auth
 from kvraft.v1 import auth_pb2, cluster_pb2, session_pb2
-from tests.cli.served import serving
-from tests.cli.test_repeated_options import JWKS
+from tests.unit.cli.served import serving
+from tests.unit.cli.test_repeated_options import JWKS
 from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S, jwk, signed
 from tests.unit.rpc.secured_port import ISSUER_SETTINGS, SecuredPort, secured_port
 

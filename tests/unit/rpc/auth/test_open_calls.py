@@ -28,7 +28,7 @@ from kvraft.v1 import (
     pipeline_pb2,
     session_pb2,
 )
-from tests.hostile import http2
+from tests.faults.hostile import http2
 from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S, signed
 from tests.unit.rpc.secured_port import ISSUER_SETTINGS, SecuredPort, outcome, secured_port, until
 

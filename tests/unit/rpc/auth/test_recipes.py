@@ -14,7 +14,7 @@ from jwt.algorithms import RSAAlgorithm
 from kvraft.machine import features
 from kvraft.rpc.auth.jwt_verifier import InvalidTokenError, JwtVerifier
 from kvraft.v1 import auth_pb2
-from tests.cli.served import serving
+from tests.unit.cli.served import serving
 from tests.unit.rpc.auth.test_end_users import NOW_S, jwk, signed
 
 PAGE = (Path(__file__).parents[4] / "docs/guides/jwts.md").read_text()

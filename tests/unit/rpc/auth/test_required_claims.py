@@ -11,8 +11,8 @@ from kvraft.client import FailedPrecondition
 from kvraft.machine import features
 from kvraft.rpc.auth.required_claims import parse
 from kvraft.v1 import auth_pb2, session_pb2
-from tests.cli.served import serving
-from tests.cli.test_repeated_options import JWKS
+from tests.unit.cli.served import serving
+from tests.unit.cli.test_repeated_options import JWKS
 from tests.unit.rpc.auth.test_end_users import ISSUER, clock, signed
 from tests.unit.rpc.auth.test_issuers import refusal, register
 from tests.unit.rpc.secured_port import ISSUER_SETTINGS, secured_port

@@ -20,7 +20,7 @@ from kvraft.node.admission.submissions import LIST_WORK_MAX
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.batching.shedding import PERIOD_MS_MAX
 from kvraft.v1 import kv_pb2, kv_pb2_grpc, lease_pb2, message_pb2, message_pb2_grpc
-from tests.fakes.servers import needs_nghttp2
+from tests.support.fakes.servers import needs_nghttp2
 from tests.unit.rpc.secured_port import secured_port, until
 
 pytestmark = needs_nghttp2

@@ -13,7 +13,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features, machine
 from kvraft.machine.results import Answer
 from kvraft.v1 import client_pb2, client_pb2_grpc, pipeline_pb2, pipeline_pb2_grpc
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 
 async def send(

@@ -11,7 +11,7 @@ import pytest
 
 from kvraft.client import Client, FailedPrecondition, RefusedError
 from kvraft.machine import features
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 from tests.unit.rpc.fake_node import FakeNode
 
 Request = Callable[[Client], Awaitable[object]]
@@ -63,7 +63,7 @@ def test_level_1_is_a_permanent_refusal(name: str, monkeypatch: pytest.MonkeyPat
         asyncio.run(send_at_start(REQUESTS[name], 1, monkeypatch))
 
 
-JWKS = Path(__file__).parents[3] / "cli/scripts/jwks.json"
+JWKS = Path(__file__).parents[2] / "cli/scripts/jwks.json"
 GUARDED: dict[str, Request] = {
     "absent devices": lambda client: client.admin.update_quotas(absent_after_s=7 * 86_400),
     "eviction": lambda client: client.admin.update_quotas(evict_reactions=True),

@@ -9,7 +9,7 @@ import pytest
 from kvraft.client import Client, InvalidArgument
 from kvraft.internal.v1 import command_pb2
 from kvraft.rpc.commands.forwarded_commands import check_commands
-from tests.fakes.one_node import one_node
+from tests.support.fakes.one_node import one_node
 
 
 @pytest.mark.parametrize("mark", ["\u200b", "\u202e", "\u2028", "\x85"], ids=ascii)

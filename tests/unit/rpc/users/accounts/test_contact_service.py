@@ -14,8 +14,8 @@ from kvraft.machine.users.accounts import contacts
 from kvraft.machine.users.core import keys
 from kvraft.rpc.core import pages
 from kvraft.v1 import common_pb2, contact_pb2, session_pb2
-from tests.fakes.client_port import client_port
-from tests.fakes.servers import new_server
+from tests.support.fakes.client_port import client_port
+from tests.support.fakes.servers import new_server
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode
 

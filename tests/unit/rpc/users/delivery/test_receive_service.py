@@ -16,8 +16,8 @@ from kvraft.api import errors
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.users.delivery import pulling
 from kvraft.v1 import lease_pb2, lease_pb2_grpc, message_pb2, message_pb2_grpc, session_pb2, session_pb2_grpc
-from tests.fakes.client_port import MEMBERS
-from tests.fakes.one_node import OneNode, one_node
+from tests.support.fakes.client_port import MEMBERS
+from tests.support.fakes.one_node import OneNode, one_node
 
 PATIENCE_S = 10.0
 Command = message_pb2.ReceiveCommand

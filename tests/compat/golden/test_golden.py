@@ -1,0 +1,42 @@
+"""What earlier versions have written is understood for good."""
+
+from __future__ import annotations
+
+import asyncio
+import tarfile
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.cluster.support.harness import Cluster, run
+from tests.compat.golden import frames
+from tests.compat.golden.story import FLAGS, GOLDEN, answers
+
+VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
+
+
+@pytest.mark.parametrize("kept", VERSIONS, ids=lambda path: path.name)
+def test_node_starts_from_a_golden_data_directory(kept: Path, tmp_path: Path) -> None:
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1, flags=FLAGS)
+        with tarfile.open(kept / "node.tar.xz") as archive:
+            archive.extractall(tmp_path, filter="data")
+            age_s = time.time() - archive.getmember("node1").mtime
+        cluster.programs[1] = [
+            "wrong_clock.py",
+            str(-int(age_s)),
+        ]  # as it was then: nothing has come to its end
+        await run("kvraft", "inspect", "--check", cluster.data_directory(1))
+        async with cluster, cluster.client() as client:
+            assert await answers(client) == (kept / "answers.jsonl").read_text()
+            await client.messages.send("ann", to="bob", text="and goes on")
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("kept", VERSIONS, ids=lambda path: path.name)
+def test_golden_peer_frames_round_trip(kept: Path) -> None:
+    said = frames.read((kept / "frames.json").read_text())
+    assert {type(frame) for frame in said} == frames.AGAIN.keys()
+    assert [frames.AGAIN[type(frame)](frame) for frame in said] == said

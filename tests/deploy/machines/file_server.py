@@ -1,0 +1,56 @@
+"""Shared storage at /mnt/backups, which can be off or hang. Each machine reaches it through FUSE."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.deploy.machines.machine import SHARE, Machine
+
+BACKUPS = SHARE / "backups"
+GROUP_ID = 7001
+"""Of the group that backups.md creates."""
+_OFF, _HUNG = SHARE / "off", SHARE / "hung"
+_USUAL = "/mnt/backups"
+_MOUNT_POINT = "$(awk '$3 == \"nas\" { print $2 }' /etc/fstab)"
+_MOUNT_HELPER = """#!/bin/sh
+while [ -e /nas/hung ]; do sleep 0.2; done
+[ ! -e /nas/off ] || { echo "mount.nas: Connection refused" >&2; exit 32; }
+exec bindfs -o allow_other,attr_timeout=0,entry_timeout=0,negative_timeout=0 "$1" "$2"
+"""
+"""Without the kernel's cache, a machine sees the others' changes at once."""
+
+
+def erase() -> None:
+    shutil.rmtree(SHARE, ignore_errors=True)
+    BACKUPS.mkdir(parents=True)
+
+
+def connect(machine: Machine, mount_point: str | None = None) -> None:
+    """Mounts it now and at every boot. With another mount point, /mnt/backups is a symbolic link."""
+    if mount_point:
+        machine.console(f"ln -s {mount_point} {_USUAL}")
+    machine.console("install /dev/stdin /sbin/mount.nas", stdin=_MOUNT_HELPER)
+    machine.console("cat >> /etc/fstab", stdin=f"/nas/backups {mount_point or _USUAL} nas _netdev,nofail\n")
+    machine.console(f"systemctl daemon-reload; systemctl start {_MOUNT_POINT}")
+
+
+@contextmanager
+def refusing_mounts() -> Iterator[None]:
+    """A machine that boots meanwhile has an empty /mnt/backups on its root disk."""
+    _OFF.touch()
+    yield
+    _OFF.unlink()
+
+
+@contextmanager
+def hanging(*machines: Machine) -> Iterator[None]:
+    """Every access blocks, as on a hard NFS mount, and so does a new mount."""
+    _HUNG.touch()
+    for each in machines:
+        each.console(f"systemctl kill --signal=STOP {_MOUNT_POINT}")
+    yield
+    _HUNG.unlink()
+    for each in machines:
+        each.console(f"systemctl kill --signal=CONT {_MOUNT_POINT}")

@@ -1,0 +1,93 @@
+"""Fills the cache with Debian, the wheels and the last release. Nothing else uses the network."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.compat.releases import COMMITS, EARLIER, unpack
+from tests.deploy.lab.preparation import LOCK, create_debian, dependencies, in_root, once, run_quietly
+from tests.deploy.lab.reader import blocks_under
+from tests.deploy.machines.cache import CACHE, DEBIAN, DIST, HERE, IMAGE, MIRROR, RELEASE, ROOT, WITH_RELEASE
+
+DEBIAN_RELEASE = "bookworm"
+PYTHON = "3.11"
+EXTRAS = ("gateway", "push")
+WITHOUT_WHEELS = ("http-ece",)
+"""Dependencies in pure Python that publish only their source."""
+LAST_RELEASE = EARLIER[-1]
+RELEASED_GUIDE = RELEASE / "docs" / "operating" / "deploying.md"
+
+
+def prepare() -> None:
+    """Repeats no finished step, but always builds the checkout's wheels."""
+    os.umask(0o022)  # the machines have other users
+    system = (DEBIAN_RELEASE, (HERE / "debian.sh").read_text())
+    wheels = ((ROOT / LOCK).read_text(), *dependencies(ROOT, EXTRAS))
+    once(CACHE, "debian", system, _create_system)
+    once(CACHE, "wheels", wheels, _download_wheels)
+    once(CACHE, "release", (COMMITS[LAST_RELEASE], *system, *wheels), _install_release)
+    print("building the wheels ...", flush=True)
+    earlier = _wheels()
+    shutil.rmtree(DIST, ignore_errors=True)
+    _build(ROOT, DIST, KVRAFT_COMPILE="0")
+    _build(ROOT, DIST)  # with the binaries that `make extensions` has cached
+    if _wheels() != earlier:
+        shutil.rmtree(IMAGE, ignore_errors=True)
+
+
+def _wheels() -> dict[str, bytes]:
+    return {each.name: each.read_bytes() for each in DIST.glob("*")}
+
+
+def _replace(name: str, *directories: Path) -> None:
+    """Deletes the result of a step, which may have had other inputs."""
+    for stamp in CACHE.glob(f"done/{name}-*"):
+        stamp.unlink()
+    for each in directories:
+        shutil.rmtree(each, ignore_errors=True)
+
+
+def _create_system() -> None:
+    _replace("debian", DEBIAN, IMAGE, MIRROR / "debs")
+    create_debian(DEBIAN_RELEASE, DEBIAN)
+    in_root(DEBIAN, (HERE / "debian.sh").read_text())
+    MIRROR.mkdir(exist_ok=True)
+    (DEBIAN / "mirror" / "debs").rename(MIRROR / "debs")
+
+
+def _download_wheels() -> None:
+    wheels = MIRROR / "wheels"
+    _replace("wheels", wheels, IMAGE)
+    pip, options = (sys.executable, "-m", "pip"), ("--quiet", "--constraint", ROOT / LOCK)
+    run_quietly(*pip, "wheel", *options, "--no-deps", "--wheel-dir", wheels, *WITHOUT_WHEELS)
+    for_debian = ("--python-version", PYTHON, "--only-binary=:all:", "--find-links", wheels)
+    run_quietly(*pip, "download", *options, *for_debian, "--dest", wheels, *dependencies(ROOT, EXTRAS))
+
+
+def _build(tree: Path, dist: Path, **variables: str) -> None:
+    run_quietly(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", dist, cwd=tree, **variables)
+
+
+def _install_release() -> None:
+    """Follows the release's own manual in an overlay of a bare machine, and keeps the changes."""
+    _replace("release", RELEASE, WITH_RELEASE)
+    unpack(LAST_RELEASE, RELEASE)
+    _build(RELEASE, RELEASE / "dist", KVRAFT_COMPILE="0")
+    (installation,) = blocks_under(RELEASED_GUIDE, "Installation")
+    script = f"apt-get install -qq python3-venv\ncd /mnt\n{installation.code}"
+    enter = """
+        mkdir "$2" work root
+        mount -t overlay -o "lowerdir=$1,upperdir=$2,workdir=work" overlay root
+        mount --bind -o ro "$3" root/mirror
+        mount --bind -o ro "$4" root/mnt
+        mount -t proc proc root/proc
+        exec env -i "PATH=$PATH" chroot root sh -ec "$5"
+    """
+    namespaces = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child")
+    with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
+        arguments = (DEBIAN, WITH_RELEASE, MIRROR, RELEASE, script)
+        run_quietly(*namespaces, "sh", "-ec", enter, "-", *arguments, cwd=scratch)

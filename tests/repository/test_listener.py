@@ -1,0 +1,50 @@
+"""The tests' proxies leave no connection open, whenever they end."""
+
+import asyncio
+import socket
+from contextlib import aclosing, suppress
+
+import pytest
+import uvloop
+
+from kvraft.local.ports import free_ports
+from tests.docs.network import Network
+from tests.support.listener import Listener
+
+
+@pytest.mark.parametrize("iterations", range(10))
+def test_a_connection_that_arrives_while_the_proxy_ends_is_closed(iterations):
+    (port,) = free_ports(1)
+
+    async def story():
+        async with Network(target.getsockname()[1]).listening(port):
+            client.connect(("127.0.0.1", port))
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+
+    with socket.create_server(("127.0.0.1", 0)) as target, socket.socket() as client:
+        asyncio.run(story())
+        client.settimeout(5)
+        with suppress(ConnectionResetError):
+            assert client.recv(1) == b""
+
+
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_a_handler_may_close_its_connection(run):
+    ended = asyncio.Queue()
+
+    async def greet(_reader, writer):
+        writer.write(b"hello")
+        writer.close()
+        await writer.wait_closed()
+        await asyncio.sleep(0)
+        ended.put_nowait(asyncio.current_task())
+
+    async def story():
+        async with aclosing(Listener(greet)) as listener:
+            with socket.create_connection(("127.0.0.1", listener.port)) as client:
+                task = await ended.get()
+                await task
+                assert client.recv(5) == b"hello"
+
+    run(story())

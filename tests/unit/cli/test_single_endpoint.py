@@ -1,0 +1,123 @@
+"""With `report_all_members`, reports cover every member even with one endpoint, such as a load balancer."""
+
+from __future__ import annotations
+
+import json
+import re
+import tarfile
+from contextlib import ExitStack
+
+import pytest
+
+from kvraft.v1 import cluster_pb2
+from tests.support.fakes.kv_server import FakeNode, FakeServer, dead_endpoint
+from tests.unit.cli.served import run_at
+
+
+@pytest.fixture
+def servers():
+    """Members 1 to 3. The first leads."""
+    with ExitStack() as stack:
+        servers = [stack.enter_context(FakeServer(FakeNode(member_id=n))) for n in (1, 2, 3)]
+        for server in servers:
+            server.node.recommended_settings["report_all_members"] = "set"
+            server.node.members = [
+                cluster_pb2.Member(id=n, client_address=each.endpoint, active=server is servers[0])
+                for n, each in enumerate(servers, 1)
+            ]
+        yield servers
+
+
+def rows(result) -> list[list[str]]:
+    return [line.split()[:2] for line in result.stdout.splitlines() if re.match(r"[\d.]+:\d+ ", line)]
+
+
+@pytest.mark.parametrize("index", [0, 2], ids=["leader", "follower"])
+def test_an_alarm_of_another_member_is_reported(servers, index) -> None:
+    stalled = cluster_pb2.Alarm(
+        kind=cluster_pb2.ALARM_KIND_ARCHIVE_STALLED, member_id=index + 1, message="stuck"
+    )
+    servers[index].node.advisory_alarms.append(stalled)
+    follower = servers[1].endpoint
+    listed = run_at(follower, "alarm", "list")
+    assert (listed.exit_code, listed.stdout.split()[1:], listed.stderr) == (
+        0,
+        ["archive-stalled", "stuck"],
+        "",
+    )
+    assert "cell_id" not in json.loads(run_at(follower, "alarm", "list", "-o", "json").stdout)
+    shown, checked = run_at(follower, "status"), run_at(follower, "status", "--check")
+    assert rows(shown) == [[servers[n - 1].endpoint, str(n)] for n in (2, 1, 3)]
+    assert (shown.exit_code, "stuck" in shown.stdout) == (0, True)
+    assert (checked.exit_code, "stuck" in checked.stderr) == (3, True)
+
+
+def test_the_json_of_status_lists_other_members_only_on_request(servers) -> None:
+    def members(*flags: str) -> list[int]:
+        result = run_at(servers[1].endpoint, "status", "-o", "json", *flags)
+        assert ("members not shown" in result.stderr) == (not flags)
+        return [each["header"]["member_id"] for each in json.loads(result.stdout)]
+
+    assert (members(), members("--check"), members("--all-cells")) == ([2], [2, 1, 3], [2, 1, 3])
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_no_all_clear_is_printed_if_a_member_cannot_be_queried(servers, is_listed) -> None:
+    dead = dead_endpoint()
+    for server in servers:
+        server.node.members[2].client_address = dead
+    endpoints = servers[1].endpoint + (f",{dead}" if is_listed else "")
+    listed = run_at(endpoints, "alarm", "list")
+    assert (listed.exit_code, listed.stdout) == (0, "")
+    assert (
+        listed.stderr
+        == f"kvctl: warning: the status and alarms of {dead} are unknown: unreachable (CONNECT_FAILED)\n"
+    )
+    checked = run_at(endpoints, "status", "--check")
+    assert dead in checked.stderr
+    assert checked.exit_code == (3 if is_listed else 0), (
+        "a firewall may hide it; the leader reports an outage"
+    )
+
+
+def test_all_cells_requires_every_member_of_an_unsharded_cluster(servers) -> None:
+    servers[1].node.members[2].client_address = dead = dead_endpoint()
+    servers[0].node.members[2].client_address = dead
+    result = run_at(servers[1].endpoint, "status", "--check", "--all-cells")
+    assert (result.exit_code, f"{dead}: unreachable" in result.stderr) == (3, True)
+
+
+def test_a_member_that_has_not_started_is_not_queried(servers) -> None:
+    for server in servers:
+        server.node.members.append(cluster_pb2.Member(id=4, client_address=dead_endpoint(), learner=True))
+    assert run_at(servers[1].endpoint, "alarm", "list").stderr == "no active alarms\n"
+
+
+def test_a_token_is_not_sent_to_another_host_in_plaintext(servers, tmp_path) -> None:
+    (token := tmp_path / "token").write_text("kvr1_secret")
+    servers[1].node.members[2].client_address = "node3.invalid:7001"
+    result = run_at(servers[1].endpoint, "status", f"--token-file={token}")
+    assert (result.exit_code, len(rows(result))) == (0, 2)
+    assert "node3.invalid:7001 are unknown" in result.stderr
+
+
+def test_member_list_shows_the_view_of_the_leader(servers) -> None:
+    lines = run_at(servers[1].endpoint, "member", "list", "-o", "json").stdout.splitlines()
+    assert [json.loads(each)["active"] for each in lines] == [True] * 3
+
+
+def test_diagnose_covers_all_members(servers, tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("kvctl.commands.diagnose.APART_S", 0)
+    assert run_at(servers[1].endpoint, "diagnose", str(tmp_path / "bundle.tar.gz")).exit_code == 0
+    with tarfile.open(tmp_path / "bundle.tar.gz") as bundle:
+        statuses = json.load(bundle.extractfile("kvraft/status-second.json"))
+    assert [each["header"]["member_id"] for each in statuses] == [2, 1, 3]
+
+
+def test_log_verify_does_not_take_a_node_that_cannot_relay_for_a_mismatch(servers, monkeypatch) -> None:
+    """The fakes report no feature level, like a release that relays only status queries."""
+    monkeypatch.setattr("kvctl.cluster.connection._may_relay", lambda _, endpoints: endpoints is not None)
+    monkeypatch.setattr("kvctl.cluster.connection._relaying", lambda _: "unix:/admin.sock")
+    monkeypatch.setattr("kvctl.cluster.connection._via", lambda *_: "")
+    result = run_at(servers[1].endpoint, "log", "verify")
+    assert (result.exit_code, "before it is upgraded" in result.stderr) == (3, True)
