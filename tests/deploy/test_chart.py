@@ -507,6 +507,15 @@ def test_a_gateway_refuses_streams_below_its_memory_limit(setting: str, flags: l
 
 
 @pytest.mark.needs("helm")
+@pytest.mark.parametrize("request_of_memory", ["1Gi", "null"])
+def test_a_memory_target_that_the_gateways_cannot_exceed_is_refused(request_of_memory: str) -> None:
+    values = f"{SCALED},defaults=0.9,gateway.resources.requests.memory={request_of_memory}"
+    refused = template(f"--set={values},gateway.autoscaling.memoryPercent=80")
+    assert (refused.returncode, "memoryPercent to at most 63," in refused.stderr) == (1, True)
+    assert template(f"--set={values},gateway.autoscaling.memoryPercent=63").returncode == 0
+
+
+@pytest.mark.needs("helm")
 def test_a_full_or_busy_gateway_passes_its_probes() -> None:
     container = gateway_container("gateway.replicas=2")
     for probe in (container["livenessProbe"], container["readinessProbe"]):

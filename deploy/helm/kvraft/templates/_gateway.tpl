@@ -5,6 +5,18 @@
 {{- divf (mulf (trimSuffix $unit (toString .)) (get $bytes $unit)) 1048576 | int }}
 {{- end }}
 
+{{/* The memory to which the autoscaler's target refers, in MiB. */}}
+{{- define "kvraft.gatewayMemoryRequest" -}}
+{{- $given := .Values.gateway.resources | default dict }}
+{{- dig "requests" "memory" "" $given | default (dig "limits" "memory" 0 $given) | include "kvraft.mebibytes" }}
+{{- end }}
+
+{{/* The size in MiB beyond which a gateway refuses new streams, or empty if it never does. */}}
+{{- define "kvraft.gatewayMemoryMax" -}}
+{{- $limit := dig "limits" "memory" 0 (.Values.gateway.resources | default dict) | include "kvraft.mebibytes" }}
+{{- div (mul $limit (.Values.gateway.memoryMaxPercent | default 0)) 100 | default "" }}
+{{- end }}
+
 {{/*
 A gateway's connection limit, or empty for its default. An autoscaler cannot see refused connections, so
 the limit is a quarter above its targets, even for the cheapest connections: idle devices, taken as 14 KiB.
@@ -14,8 +26,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- if .Values.gateway.connectionsMax }}
 {{- int .Values.gateway.connectionsMax }}
 {{- else if $scaling.maxReplicas }}
-{{- $given := .Values.gateway.resources | default dict }}
-{{- $request := dig "requests" "memory" "" $given | default (dig "limits" "memory" 0 $given) | include "kvraft.mebibytes" }}
+{{- $request := include "kvraft.gatewayMemoryRequest" . }}
 {{- $mebibytes := sub (div (mul $request (dig "memoryPercent" 100 $scaling) 125) 10000) (mul 80 (.Values.gateway.workers | default 1)) }}
 {{- max 12000 (div (mul $mebibytes 1024) 14) (div (mul ($scaling.streamsPerPod | default 0) 125) 100) }}
 {{- end }}
@@ -33,8 +44,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- if not ($gateway.config).log_format }}{{ $flags = append $flags "--log-format=json" }}{{ end }}
 {{- if gt (int $gateway.workers) 1 }}{{ $flags = append $flags (printf "--workers=%d" (int $gateway.workers)) }}{{ end }}
 {{- with include "kvraft.connectionsMax" . }}{{ $flags = append $flags (print "--connections-max=" .) }}{{ end }}
-{{- $memory := dig "limits" "memory" 0 ($gateway.resources | default dict) | include "kvraft.mebibytes" }}
-{{- with div (mul $memory ($gateway.memoryMaxPercent | default 0)) 100 }}{{ $flags = append $flags (printf "--memory-max=%dMiB" .) }}{{ end }}
+{{- with include "kvraft.gatewayMemoryMax" . }}{{ $flags = append $flags (printf "--memory-max=%sMiB" .) }}{{ end }}
 {{- if .Values.tls.enabled }}{{ $flags = append $flags "--ca-file=/etc/kvraft/clients/ca.crt" }}{{ end }}
 {{- if include "kvraft.isMutual" . }}
 {{- $flags = concat $flags (list "--cert-file=/etc/kvraft/clients/tls.crt" "--key-file=/etc/kvraft/clients/tls.key") }}

@@ -16,6 +16,13 @@
 {{- fail (printf "gateway.autoscaling.%sPercent needs gateway.resources.requests.%s" $resource $resource) }}
 {{- end }}
 {{- end }}
+{{- with include "kvraft.gatewayMemoryMax" . }}
+{{- /* An autoscaler cannot see refused streams, and ignores a small excess. As for connections, the limit must be a quarter above the target. */}}
+{{- $highest := div (mul . 80) (max 1 (include "kvraft.gatewayMemoryRequest" $)) }}
+{{- if gt (int $targets.memory) $highest }}
+{{- fail (printf "the gateways would refuse streams at %s MiB (gateway.memoryMaxPercent), before the autoscaler adds pods: set gateway.autoscaling.memoryPercent to at most %d, or raise gateway.resources.limits.memory" . $highest) }}
+{{- end }}
+{{- end }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata:
