@@ -164,12 +164,14 @@ def set_(
 
     if required_claims and no_required_claims:
         raise click.UsageError("specify either --require-claim or --no-required-claims")
-    if file is None and not replaced["jwks_url"]:
-        raise click.UsageError("specify JWKS_FILE or --jwks-url")
+    if not keep_others:
+        _require_keys(file, replaced["jwks_url"])
     audiences = tuple(dict.fromkeys(audiences))
     jwks = "" if file is None else _read_keys(file)
     with connect(settings) as client:
         previous = next((each for each in client.auth.get().issuers if each.name == name), None)
+        others = _settings(replaced, previous if keep_others else None)
+        _require_keys(file, others["jwks_url"])
         header = client.auth.update_issuer(
             name,
             jwks,
@@ -178,13 +180,18 @@ def set_(
             shared_users=shared_users,
             login_time_claim=login_time_claim,
             required_claims=required_claims if required_claims or no_required_claims else KEEP,
-            **_settings(replaced, previous if keep_others else None),
+            **others,
         )
         if previous is not None and not keep_others:
             _warn_of_resets(previous)
         if file is None:
             _wait_for_keys(client, name)
     show(settings, header, f"{name} is trusted for audience {', '.join(audiences)}")
+
+
+def _require_keys(file: Path | None, jwks_url: str) -> None:
+    if file is None and not jwks_url:
+        raise click.UsageError("specify JWKS_FILE or --jwks-url")
 
 
 def _is_omitted(parameter: str) -> bool:

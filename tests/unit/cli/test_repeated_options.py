@@ -55,6 +55,19 @@ def test_an_update_can_keep_the_other_settings_of_an_issuer() -> None:
     assert (after, after["operations_per_second"]) == (before | {"audience_claim": "client_id"}, 100)
 
 
+def test_an_update_that_keeps_the_url_of_the_keys_need_not_repeat_it() -> None:
+    with serving() as served:
+        served.node.node.told.feature_level = features.LATEST
+        set_ = partial(served.run, "issuer", "set", "login", "--audience=web", "--keep-others")
+        assert set_().exit_code == 2
+        assert set_(str(JWKS), "--jwks-url=https://login.example/keys").exit_code == 0
+        assert set_("--jwks-url=").exit_code == 2
+        updated = set_("--operations-per-second=100")
+        assert (updated.exit_code, updated.stderr) == (0, "")
+        after = json.loads(served.run("issuer", "list", "-o", "json").stdout)
+    assert (after["jwks_url"], after["operations_per_second"]) == ("https://login.example/keys", 100)
+
+
 def test_several_audiences_are_not_sent_to_a_release_that_keeps_one(run: Run) -> None:
     result = run("issuer", "set", "login", str(JWKS), "--audience=web", "--audience=ios")
     assert result.exit_code == 1
