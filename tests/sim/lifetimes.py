@@ -31,7 +31,7 @@ from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.node.cells import leading
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.cluster import cell_service
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.users.admin.export import export_across_cells
@@ -536,7 +536,7 @@ def run(seed: int, cells: int, count: int = 120) -> Counter[str]:
         patch.setattr(media_service, "_SHARE_DELAYS_S", (0,))
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
-        CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+        CALL.set(Call(Calls(level=lambda: features.LATEST), "simulation"))
         story = Story(world, Faults(world, patch), seed)
         task = asyncio.create_task(asyncio.wait_for(story.run(count), 10 * count))
         await asyncio.wait((task, world.failure), return_when=asyncio.FIRST_COMPLETED)

@@ -12,7 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.users.core import outbox
 from kvraft.machine.users.core.keys import RowKind
 from kvraft.node.cells import reaction_events
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.users.history import sync_reactions
 from kvraft.v1 import history_pb2, message_pb2
 from tests.sim.cells import rollbacks
@@ -142,7 +142,7 @@ async def test_an_eviction_reaches_every_cell(chat: Chat) -> None:
     old, new = await post(chat, ANN, "team"), await post(chat, BOB, "team")
     await asyncio.sleep(1)
     await react(chat, CY, "team", old, "old")
-    CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+    CALL.set(Call(Calls(level=lambda: features.LATEST), "simulation"))
     offline = Device(chat.client, CY, reactions=True)
     await offline.catch_up()
     devices = Connected(chat)
@@ -300,7 +300,7 @@ async def test_an_erasure_during_a_backup_follows_the_reactions_that_wait(chat: 
 @chatting
 async def test_synchronize_returns_the_reactions_of_a_group_that_was_unavailable(chat: Chat) -> None:
     await chat.create_team()
-    CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+    CALL.set(Call(Calls(level=lambda: features.LATEST), "simulation"))
     message, device = await post(chat, ANN, "team"), Device(chat.client, BOB, reactions=True)
     await device.catch_up()
     await react(chat, CY, "team", message, "c")

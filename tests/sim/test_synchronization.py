@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from itertools import count
-from types import SimpleNamespace
 
 import pytest
 
@@ -13,7 +12,7 @@ from kvraft.machine import features
 from kvraft.machine.users.history import sizes
 from kvraft.node.cells import frames
 from kvraft.node.cells.cells import Cells
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.v1 import contact_pb2, group_pb2, history_pb2, message_pb2
 from tests.sim.catching_seeds import raising, search
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
@@ -54,7 +53,7 @@ def test_synchronization_mutant_is_caught(
 
 async def member(chat: Chat, user: str) -> Device:
     """Returns a current device of a member of the team, which is in cell 0."""
-    CALL.set(SimpleNamespace(is_end_user=False, level=lambda: features.LATEST, state=None))
+    CALL.set(Call(Calls(level=lambda: features.LATEST), "simulation"))
     await chat.create_team()
     await chat.send(user, "team", "first")
     await chat.drain()

@@ -17,7 +17,7 @@ from kvraft.api.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import leading
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.cluster import cell_service
 from kvraft.rpc.users.media import media_service
 from kvraft.v1 import message_pb2
@@ -115,7 +115,7 @@ def _play(seed: int, level: int, cells: int, script: Script, events: Counter[str
         patch.setattr(media_service, "_SHARE_DELAYS_S", (0,))  # the model allows for a late share
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
-        CALL.set(SimpleNamespace(is_end_user=False, level=lambda: level, state=None))
+        CALL.set(Call(Calls(level=lambda: level), "simulation"))
         player = Player(world, Faults(world, patch), script.steps, level)
         await asyncio.wait((world.spawn(player.run()), world.failure), return_when=asyncio.FIRST_COMPLETED)
         await asyncio.sleep(0)

@@ -14,7 +14,7 @@ from google.protobuf.message import Message
 from kvraft.api.limits import DAY_MS
 from kvraft.machine.users.history import journal, retention
 from kvraft.node.cells import leading
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.cluster import cell_service
 from kvraft.rpc.users.history import sync_reactions, synchronization
 from kvraft.v1 import admin_pb2, contact_pb2, group_pb2, history_pb2, message_pb2, session_pb2, settings_pb2
@@ -266,7 +266,7 @@ def run(seed: int, cells: int, rounds: int = 6, show=None, workload: type[_Run] 
         patch.setattr(sync_reactions, "SKEW_MS", _LATE_S * 1_000)
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
-        CALL.set(SimpleNamespace(is_end_user=False, level=lambda: world.level, state=None))
+        CALL.set(Call(Calls(level=lambda: world.level), "simulation"))
         played = workload(world, Faults(world, patch))
         await asyncio.wait(
             (world.spawn(played.play(rounds)), world.failure), return_when=asyncio.FIRST_COMPLETED
