@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import grpc.aio
 import pytest
+import uvloop
 
 from kvraft.etcd.server import EtcdServer
 from kvraft.etcd.v3 import election_pb2_grpc, lock_pb2_grpc, rpc_pb2_grpc
@@ -64,7 +65,7 @@ class Tell:
             async with asyncio.timeout(PATIENCE_S), _etcd(timeout_s) as etcd:
                 return await story(etcd)
 
-        return asyncio.run(run())
+        return uvloop.run(run())  # asyncio leaks a connection that arrives as its port closes
 
 
 @pytest.fixture
