@@ -39,9 +39,11 @@ def allowed_origins(texts: Sequence[str], *, is_strict: bool = False) -> tuple[s
     return tuple(allowed)
 
 
-def _size(text: str) -> int:
-    """Returns a number of bytes. Raises ValueError."""
-    return int(parse_size(str(text)))
+def _memory_size(text: str) -> int:
+    """Returns a number of bytes. Raises ValueError, also if the unit was probably forgotten."""
+    if 0 < (size_bytes := int(parse_size(str(text)))) < 1 << 20:
+        raise ValueError(f"{size_bytes} bytes are too few for a gateway; give a unit, as in 800MiB")
+    return size_bytes
 
 
 def _given(flags: dict[str, Any]) -> dict[str, Any]:
@@ -118,7 +120,7 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
 )
 @click.option(
     "--memory-max",
-    type=_size,
+    type=_memory_size,
     default="0",
     metavar="SIZE",
     help="Refuse new streams and WebSockets while the gateway uses more memory than this, such as 800MiB. "

@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 from kvraft.gateway.app import Gateway, application
 from kvraft.gateway.capacity import WhenFull
@@ -213,6 +214,11 @@ def test_refusals_for_connections_and_memory_are_counted_once() -> None:
                 assert (status, gateway._shared.slots.refused) == (429, count)
 
     asyncio.run(story())
+
+
+def test_a_memory_limit_without_its_unit_is_refused() -> None:
+    result = CliRunner().invoke(command, ["--memory-max=800", "--check"])
+    assert (result.exit_code, "give a unit" in result.output) == (2, True), result.output
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
