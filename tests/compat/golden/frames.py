@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any
 
 from google.protobuf.message import Message
@@ -20,6 +21,7 @@ from kvraft.node.protocols.forwarding import (
     ReadIndexAnswer,
     ReadRefused,
 )
+from kvraft.node.protocols.mismatches import Ruling, ScanResult, Verdict
 from kvraft.node.writes.entry_traces import EntryTraces
 from kvraft.peers import append_frames, convert
 from kvraft.raft.configuration import Build, Configuration, Member
@@ -118,6 +120,7 @@ def frames() -> list[Message]:
     removal = cluster_pb2.RemoveMemberRequest(member_id=2)
     return [
         convert.vote_to_proto(vote, envelope),
+        convert.vote_to_proto(replace(vote, log_base=(Index(2), Term(1))), envelope),
         *map(
             to_proto,
             (append, heartbeat, TimeoutNow(**_BETWEEN)),
@@ -128,6 +131,11 @@ def frames() -> list[Message]:
             (AppendEntriesAccepted(match_index=Index(8), **_BETWEEN), refused, alive),
         ),
         convert.digest_to_proto(DigestAnswer(Index(8), 99)),
+        convert.digest_to_proto(DigestAnswer(Index(8), 99, ScanResult(Index(6), 2**64 - 1))),
+        *(
+            convert.digest_to_proto(DigestQuestion(Index(8), Ruling(verdict=each, scan_index=Index(6))))
+            for each in Verdict
+        ),
         *map(
             convert.forward_to_proto,
             (group, ForwardedRead(read_id=1), ForwardedChange(change_id=1, request=removal)),

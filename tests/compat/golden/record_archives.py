@@ -25,14 +25,14 @@ from tests.cluster.support.harness import eventually
 from tests.compat.golden import archives, chapters
 from tests.compat.golden.archives import KEY, OLD_KEY, STORE, Target
 from tests.compat.golden.chapters import DAY_S, Cast, b64
-from tests.compat.golden.episodes import Run, compaction, imports, logins, receipts
+from tests.compat.golden.episodes import Run, logins
 from tests.compat.golden.messenger import Messenger, pack
 from tests.compat.golden.record import JWKS
 from tests.compat.golden.record_messenger import use_own_host
 from tests.unit.cli.served import run_at
 
 LATEST = Target("latest")
-RUN = Run("a", 0, 1)
+RUN = Run.new("a", 0, 1)
 
 
 class Story:
@@ -159,7 +159,7 @@ async def _record(kind: str, directory: Path, folder: Path) -> None:
             await chapter(m.absent_cast)
         await chapters.while_absent(m.absent_cast)
         await RUN.begin(m)
-        await RUN.finish(m, imports, receipts, compaction)
+        await RUN.finish(m, *(each for each in RUN.episodes if each is not logins))
         targets = await STORIES[kind](story) | {"latest": LATEST}
         await RUN.finish(m, logins)  # no restore to an earlier time undoes a removal or a theft
         await story.mark()

@@ -36,7 +36,7 @@ from kvraft.version import __version__
 from tests.cluster.support.harness import eventually
 from tests.compat.golden import chapters, logs
 from tests.compat.golden.chapters import DAY_S, Cast
-from tests.compat.golden.episodes import Run, cursors
+from tests.compat.golden.episodes import Run, cursors, expiring_files, imports
 from tests.compat.golden.messenger import ARCHIVES, HOLD_S, Messenger, facts_of, pack, unpack
 
 HOST = "127.3.0.1"
@@ -73,9 +73,10 @@ async def _run(m: Messenger, cast: Cast, *chosen: Any) -> None:
 
 async def _begin_episodes(m: Messenger, *tags: str) -> list[Run]:
     """Begins a run for each cell, with its near members there."""
-    runs = [Run(tag, near, 1 - near) for tag, near in zip(tags, m.cells.clusters, strict=False)]
+    runs = [Run.new(tag, near, 1 - near) for tag, near in zip(tags, m.cells.clusters, strict=False)]
     for run in runs:
         await run.begin(m)
+        await expiring_files.record(m, run.cast(m, expiring_files))
     return runs
 
 
@@ -166,7 +167,7 @@ async def _tell(m: Messenger) -> Story:
         assert [line async for line in admin.admin.export_user(casts[0].ann, note="an audit entry")]
     await _run(m, m.absent_cast, chapters.introduce, chapters.absent_devices)
     if m.is_sharded:
-        await (moved := Run("a", 0, 1)).begin(m)
+        await (moved := Run.new("a", 0, 1)).begin(m)
         casts += await _shard(m)
         await moved.finish(m)
     for name in ("archive", "worker", "brief"):  # a flood would triple the size of the recording
@@ -204,6 +205,8 @@ async def _upgrade(m: Messenger) -> Story:
         await admin.cluster.finalize_upgrade()
     await _pass_time(m, m.time_s() + 2 * HOLD_S)
     await m.settle()
+    for run in (Run(*each) for each in facts["episodes"]):
+        await imports.update(m, run.cast(m, imports))
     cast = m.cast("u", 1, 0)
     await _run(m, cast, chapters.subscribe, chapters.introduce, *chapters.CHAPTERS)
     await _run(m, m.cast("b", 0, 1), chapters.continue_conversations, chapters.absent_devices)
@@ -324,7 +327,7 @@ def use_own_host(m: Messenger) -> None:
 
 
 async def _archive(kind: str, directory: Path, folder: Path) -> None:
-    m, kept = Messenger(directory / "nodes", kind), directory / "kept"
+    m, kept = Messenger(directory / "nodes", kind, expiring_files.FLAG), directory / "kept"
     kept.mkdir()
     use_own_host(m)
     async with m.running():

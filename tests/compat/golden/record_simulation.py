@@ -1,7 +1,8 @@
 """Records logs that real nodes rarely write: `python -m tests.compat.golden.record_simulation FOLDER`.
 
-`simulated.tar.xz` holds the logs of the cell simulator, with its faults and its restores of single cells,
-those of the differential test on one cell and on three, and a log of unusually encoded commands.
+`simulated.tar.xz` holds the logs of the cell simulator, with its faults, repeated imports and restores of
+single cells, those of the differential test on one cell and on three, and a log of unusually encoded
+commands.
 """
 
 from __future__ import annotations
@@ -23,10 +24,12 @@ from tests.compat.golden.messenger import pack
 from tests.sim.cells import restoring, simulation
 from tests.sim.cells.cluster import Cell
 from tests.sim.differential import simulation as differential
+from tests.sim.imports import story as importing
 from tests.unit.machine import varied_log
 
 SEED = 3
 RESTORE_SEEDS = (1, 2)
+IMPORT_SEEDS = (3, 23)
 DIFFERENTIAL_SEEDS = (1, 2, 3)
 
 Recording = tuple[logs.Rows, list[tuple[bytes, int]]]
@@ -61,6 +64,7 @@ def _simulated() -> Iterator[tuple[str, Recording]]:
     runs = {
         "faults": partial(_simulate, SEED),
         **{f"restores{seed}": partial(_simulate, seed, restoring.story) for seed in RESTORE_SEEDS},
+        **{f"imports{seed}": partial(_simulate, seed, importing.story) for seed in IMPORT_SEEDS},
         **{f"differential{seed}": partial(_compare, seed) for seed in DIFFERENTIAL_SEEDS},
     }
     for name, run in runs.items():

@@ -9,9 +9,10 @@ from typing import Any
 
 import pytest
 
+from kvraft.machine import features
 from tests.cluster.support.harness import eventually
 from tests.compat.golden.chapters import ABSENT_AFTER, b64
-from tests.compat.golden.episodes import Run, cursors
+from tests.compat.golden.episodes import Run, cursors, expiring_files
 from tests.compat.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.compat.golden.recorded import assert_same
 from tests.compat.golden.test_releases import assert_consistent
@@ -117,5 +118,10 @@ def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_
                 for tag, cursor in facts.get("cursors", {}).items():
                     await cursors.check(m.cast(tag, 0, 1), cursor)
             await assert_whole(m, facts)
+            runs = [Run(*each) for each in facts.get("episodes", ())]
+            if casts := [
+                run.cast(m, expiring_files) for run in runs if run.level >= features.MEDIA_DEFAULT_TTL
+            ]:
+                await expiring_files.check(m, casts)
 
     asyncio.run(scenario())

@@ -1,9 +1,12 @@
-"""Recorded operations that come with their own checks. They need feature level 7.
+"""Recorded operations that come with their own checks.
 
     imports      conversations and groups from another system
     receipts     delivery markers, receipt times, and group messages that need only one receipt
     logins       login times, and removed and stolen devices
     compaction   the oldest revision that etcd clients may read
+    updates      later imports of a source that has changed, beside the changes of users
+    deletions    the deletion of a message that has no deduplication record
+    failures     failed deliveries of messages that are not the first in their queue
 
 Unlike a chapter, each episode has users of its own, so that its result is known. Its module has three steps:
 
@@ -11,7 +14,8 @@ Unlike a chapter, each episode has users of its own, so that its result is known
     finish   writes shortly before the recording ends, also while the cells are held
     check    compares the data with what was written, not with recorded responses, and continues to use it
 
-`cursors` has the cursors that devices keep across an upgrade.
+`cursors` has the cursors that devices keep across an upgrade, and `expiring_files` the files that
+expire with their messages.
 """
 
 from __future__ import annotations
@@ -19,11 +23,13 @@ from __future__ import annotations
 from types import ModuleType
 from typing import NamedTuple
 
+from kvraft.machine import features
 from tests.compat.golden.chapters import Cast
-from tests.compat.golden.episodes import compaction, imports, logins, receipts
+from tests.compat.golden.episodes import compaction, deletions, failures, imports, logins, receipts, updates
 from tests.compat.golden.messenger import Messenger
 
-EPISODES = (imports, receipts, logins, compaction)
+EPISODES = {imports: 7, receipts: 7, logins: 7, compaction: 7, updates: 8, deletions: 8, failures: 8}
+"""Each episode with the feature level from which the recordings have it."""
 
 
 class Run(NamedTuple):
@@ -32,19 +38,29 @@ class Run(NamedTuple):
     tag: str
     near: int
     far: int
+    level: int = 7
+    """The feature level of the recording. The facts of 0.8.0 omit it."""
+
+    @classmethod
+    def new(cls, tag: str, near: int, far: int) -> Run:
+        return cls(tag, near, far, features.LATEST)
+
+    @property
+    def episodes(self) -> list[ModuleType]:
+        return [episode for episode, level in EPISODES.items() if level <= self.level]
 
     def cast(self, m: Messenger, episode: ModuleType) -> Cast:
         return m.cast(f"{episode.__name__.rpartition('.')[2]}-{self.tag}", self.near, self.far)
 
     async def begin(self, m: Messenger) -> None:
-        for episode in EPISODES:
+        for episode in self.episodes:
             await episode.begin(m, self.cast(m, episode))
             await m.settle()
 
     async def finish(self, m: Messenger, *episodes: ModuleType) -> None:
-        for episode in episodes or EPISODES:
+        for episode in episodes or self.episodes:
             await episode.finish(m, self.cast(m, episode))
 
     async def check(self, m: Messenger) -> None:
-        for episode in EPISODES:
+        for episode in self.episodes:
             await episode.check(m, self.cast(m, episode))

@@ -5,10 +5,18 @@ Only Amy ever has a device. Eve joins the team after its first import, and Zoë 
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tests.compat.golden.chapters import Cast, b64, name_in
+from tests.compat.golden.episodes.source import (
+    assert_unread,
+    history,
+    import_history,
+    item,
+    liked_by,
+    read_through,
+    time_of,
+)
 from tests.compat.golden.messenger import Messenger
 from tests.compat.golden.recorded import assert_same
 
@@ -19,27 +27,10 @@ FILE, LATE, NEW = COUNT, COUNT + 1, COUNT + 2
 """The numbers of the messages with a file, from `finish`, and from `check`."""
 
 
-def _time(number: int) -> str:
-    return f"{datetime(2020, 1, 1, tzinfo=UTC) + timedelta(minutes=number):%Y-%m-%dT%H:%M:%SZ}"
-
-
-def _item(c: Cast, sender: str, to: str, number: int, more: Any = (), **references: Any) -> dict[str, Any]:
-    fields = {"original_time": _time(number), **dict(more)}
-    return {"message": c.sending(sender, to, f"old-{number}", fields)["message"], **references}
-
-
-def _reactions(*users: str) -> list[dict[str, str]]:
-    return [{"user_id": user, "value": b64("👍")} for user in users]
-
-
-def _read_times(numbers: dict[str, int]) -> list[dict[str, str]]:
-    return [{"user_id": user, "time": _time(number)} for user, number in numbers.items()]
-
-
 def _direct_items(c: Cast) -> list[dict[str, Any]]:
     """Ann has written those with even numbers."""
-    items = [_item(c, *((c.bob, c.ann) if n % 2 else (c.ann, c.bob)), n) for n in range(COUNT)]
-    items[1]["reactions"] = _reactions(c.ann, c.bob)
+    items = [item(c, *((c.bob, c.ann) if n % 2 else (c.ann, c.bob)), n) for n in range(COUNT)]
+    items[1]["reactions"] = liked_by(c.ann, c.bob)
     items[2]["reply_to_message_id"] = "never-imported"
     items[COUNT - 1]["reply_to_message_id"] = "old-0"
     return items
@@ -47,9 +38,9 @@ def _direct_items(c: Cast) -> list[dict[str, Any]]:
 
 def _team_items(c: Cast) -> list[dict[str, Any]]:
     return [
-        _item(c, "application", c.team, 0, {"system": True}),
-        _item(c, c.ann, c.team, 1, reactions=_reactions(c.bob, c.zoe)),
-        _item(c, c.zoe, c.team, 2, reply_to_message_id="old-1"),
+        item(c, "application", c.team, 0, {"system": True}),
+        item(c, c.ann, c.team, 1, reactions=liked_by(c.bob, c.zoe)),
+        item(c, c.zoe, c.team, 2, reply_to_message_id="old-1"),
     ]
 
 
@@ -58,31 +49,23 @@ def _newcomer(c: Cast) -> str:
     return name_in(c.far, f"newcomer-{c.tag}")
 
 
-async def _import(c: Cast, user: str, other: str, items: list[Any], **request: Any) -> Any:
-    names = {"group_id": other} if other in (c.team, c.club) else {"user_id": user, "peer_id": other}
-    return await c.do("History.ImportHistory", **names, messages=items, **request)
-
-
-async def _import_group(c: Cast, group_id: str, owner: str, admin: str, *others: str) -> None:
+async def _import_group(c: Cast, group_id: str, owner: str, admin: str, *others: str, **request: Any) -> None:
     members = [{"user_id": owner}, {"user_id": admin, "role": "GROUP_ROLE_ADMIN"}]
     members += [{"user_id": each} for each in others]
-    await c.do("Group.ImportGroup", group={"group_id": group_id, "title": "Imported"}, members=members)
-
-
-async def _history(c: Cast, user: str, other: str) -> list[Any]:
-    """Returns the entries, oldest first."""
-    return (await c.do("History.ListHistory", **c.talk(user, other), page_size=1_000))["entries"][::-1]
+    await c.do(
+        "Group.ImportGroup", group={"group_id": group_id, "title": "Imported"}, members=members, **request
+    )
 
 
 async def _begin_direct(m: Messenger, c: Cast) -> None:
-    items, read_times = _direct_items(c), _read_times({c.ann: COUNT - 4, c.bob: COUNT - 4})
+    items, read_times = _direct_items(c), read_through({c.ann: COUNT - 4, c.bob: COUNT - 4})
     for user, peer, part in ((c.ann, c.bob, items[:40]), (c.bob, c.ann, items[30:]), (c.ann, c.bob, items)):
-        await _import(c, user, peer, part, read_times=read_times)
+        await import_history(c, user, peer, part, read_times=read_times)
         await m.settle()
     file = await c.upload(c.bob, "direct")
-    await _import(c, c.ann, c.bob, [_item(c, c.bob, c.ann, FILE, file)], read_times=read_times)
+    await import_history(c, c.ann, c.bob, [item(c, c.bob, c.ann, FILE, file)], read_times=read_times)
     await m.settle()
-    revision = (await _history(c, c.bob, c.ann))[DELETED]["revision"]
+    revision = (await history(c, c.bob, c.ann))[DELETED]["revision"]
     await c.do("Message.DeleteMessage", **c.message(c.bob, c.ann, f"old-{DELETED}"), revision=revision)
 
 
@@ -90,9 +73,9 @@ async def _begin_team(m: Messenger, c: Cast) -> None:
     await c.refused("History.ImportHistory", group_id=c.team, messages=_team_items(c))
     for _ in range(2):
         await _import_group(c, c.team, c.ann, c.bob, c.amy)
-    read_times = _read_times({c.bob: 1})
-    for items in (_team_items(c), [_item(c, c.ann, c.team, FILE, await c.upload(c.ann, "group"))]):
-        await _import(c, "", c.team, items, read_times=read_times)
+    read_times = read_through({c.bob: 1})
+    for items in (_team_items(c), [item(c, c.ann, c.team, FILE, await c.upload(c.ann, "group"))]):
+        await import_history(c, "", c.team, items, read_times=read_times)
     await m.settle()
     await _import_group(c, c.team, c.ann, c.bob, c.eve)
 
@@ -101,7 +84,7 @@ async def begin(m: Messenger, c: Cast) -> None:
     await _begin_direct(m, c)
     await _begin_team(m, c)
     for user, peer in ((c.amy, c.bob), (c.ann, c.nobody)):
-        await _import(c, user, peer, [_item(c, peer, user, 0, reactions=_reactions(user, peer))])
+        await import_history(c, user, peer, [item(c, peer, user, 0, reactions=liked_by(user, peer))])
     await m.settle()
     await c.do("Session.RegisterDevice", user_id=c.amy, device_id="phone")
     await c.cannot_send(c.amy, c.bob, "no-queue", keep_history=False)
@@ -112,24 +95,24 @@ async def begin(m: Messenger, c: Cast) -> None:
 
 
 async def finish(_: Messenger, c: Cast) -> None:
-    read_times = _read_times({c.ann: COUNT - 1, c.bob: LATE})
-    late = _item(c, c.bob, c.ann, LATE, reactions=_reactions(c.ann))
-    await _import(c, c.ann, c.bob, [late], read_times=read_times)
-    await _import(c, "", c.team, [_item(c, c.ann, c.team, LATE)], read_times=_read_times({c.bob: 1}))
+    read_times = read_through({c.ann: COUNT - 1, c.bob: LATE})
+    late = item(c, c.bob, c.ann, LATE, reactions=liked_by(c.ann))
+    await import_history(c, c.ann, c.bob, [late], read_times=read_times)
+    await import_history(c, "", c.team, [item(c, c.ann, c.team, LATE)], read_times=read_through({c.bob: 1}))
     await _import_group(c, c.club, c.ann, _newcomer(c))
 
 
 async def _assert_closed_conversations_refuse(c: Cast) -> None:
     """One has a live message, and the other an erased user."""
     for user, peer in ((c.amy, c.bob), (c.ann, c.nobody)):
-        request = {"user_id": user, "peer_id": peer, "messages": [_item(c, peer, user, NEW)]}
+        request = {"user_id": user, "peer_id": peer, "messages": [item(c, peer, user, NEW)]}
         response = await c.call("History.ImportHistory", request, "")
         assert_same(response, {"error": "FAILED_PRECONDITION"}, f"an import for {user} and {peer}")
 
 
 async def _assert_history(c: Cast, user: str, other: str, expected: dict[int, Any]) -> None:
     """`expected` has, by the number of each message, the fields that it has besides its ID and time."""
-    entries = await _history(c, user, other)
+    entries = await history(c, user, other)
     ids = {each["revision"]: each["message"]["message_id"] for each in entries}
     found = []
     for entry in entries:
@@ -143,21 +126,16 @@ async def _assert_history(c: Cast, user: str, other: str, expected: dict[int, An
         }
         present = sorted((name, value) for name, value in fields.items() if value)
         found.append([message["message_id"], message.get("original_time"), present])
-    wanted = [[f"old-{n}", _time(n), sorted(fields.items())] for n, fields in sorted(expected.items())]
+    wanted = [[f"old-{n}", time_of(n), sorted(fields.items())] for n, fields in sorted(expected.items())]
     assert_same(found, wanted, f"the history of {user} with {other}")
 
 
-async def _assert_unread(c: Cast, user: str, other: str, count: int) -> None:
-    conversation = (await c.do("History.GetConversation", **c.talk(user, other)))["conversation"]
-    assert_same(int(conversation["unread_count"]), count, f"the unread count of {user} with {other}")
-
-
 async def _check_direct(m: Messenger, c: Cast) -> None:
-    await _assert_unread(c, c.ann, c.bob, 2)
-    await _assert_unread(c, c.bob, c.ann, 0)
-    too_old = _item(c, c.ann, c.bob, 0, {"message_id": "too-old"})
-    items = [too_old, *_direct_items(c), _item(c, c.bob, c.ann, NEW, reply_to_message_id=f"old-{COUNT - 1}")]
-    response = await _import(c, c.bob, c.ann, items)
+    await assert_unread(c, c.ann, c.bob, 2)
+    await assert_unread(c, c.bob, c.ann, 0)
+    too_old = item(c, c.ann, c.bob, 0, {"message_id": "too-old"})
+    items = [too_old, *_direct_items(c), item(c, c.bob, c.ann, NEW, reply_to_message_id=f"old-{COUNT - 1}")]
+    response = await import_history(c, c.bob, c.ann, items)
     assert_same(response, {"imported": 1, "out_of_order_message_ids": ["too-old"]}, "a later direct import")
     await m.settle()
     expected = {number: {} for number in range(COUNT)} | {
@@ -173,9 +151,9 @@ async def _check_direct(m: Messenger, c: Cast) -> None:
 
 
 async def _check_groups(m: Messenger, c: Cast) -> None:
-    await _assert_unread(c, c.bob, c.team, 3)
-    await _assert_unread(c, c.eve, c.team, 0)
-    response = await _import(c, "", c.team, [*_team_items(c), _item(c, c.bob, c.team, NEW)])
+    await assert_unread(c, c.bob, c.team, 3)
+    await assert_unread(c, c.eve, c.team, 0)
+    response = await import_history(c, "", c.team, [*_team_items(c), item(c, c.bob, c.team, NEW)])
     assert_same(response, {"imported": 1, "out_of_order_message_ids": []}, "a later group import")
     await m.settle()
     expected = {0: {"system": True}, 1: {"reactions": 2}, 2: {"reply to": "old-1"}, FILE: {"file": True}}
@@ -205,3 +183,18 @@ async def check(m: Messenger, c: Cast) -> None:
             await c.do("Session.ListDevices", user_id=user), {"devices": []}, f"the devices of {user}"
         )
         await c.send(c.amy, user, f"welcome-{user}")
+
+
+async def update(m: Messenger, c: Cast) -> None:
+    """Updates a finished run of an earlier feature level, which has recorded only the IDs of messages."""
+    direct, team = _direct_items(c), _team_items(c)
+    for other, items in ((c.bob, direct), (c.team, team)):
+        items[1]["reactions"] = liked_by(c.ann)
+        items[2]["message"]["payload"] = b64("corrected")
+        await import_history(c, c.ann, other, items, update=True, deleted_message_ids=[f"old-{FILE}"])
+        await m.settle()
+        entries = {each["message"]["message_id"]: each for each in await history(c, c.ann, other)}
+        assert_same(entries["old-2"]["message"]["payload"], b64("corrected"), "an updated message")
+        assert entries[f"old-{FILE}"]["deleted"]
+    await _import_group(c, c.team, c.ann, c.bob, c.eve, c.amy, update=True)
+    await m.settle()
