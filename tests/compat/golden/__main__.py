@@ -3,6 +3,7 @@
     node.tar.xz     the data directory of a node that was stopped
     answers.jsonl   what it answers about everything in it
     frames.json     what nodes say to each other
+    files/          the small files in data directories and beside backups
 
 It also runs the `record` modules. At a release, append the checksums of the new files to SHA256SUMS,
 which freezes them.
@@ -21,7 +22,7 @@ from pathlib import Path
 
 from kvraft.version import __version__
 from tests.cluster.support.harness import Cluster
-from tests.compat.golden import frames, record, record_archives, record_messenger
+from tests.compat.golden import files, frames, record, record_archives, record_messenger
 from tests.compat.golden.story import FLAGS, GOLDEN, answers, tell
 
 
@@ -48,7 +49,8 @@ if __name__ == "__main__":
         subprocess.run(command, env=os.environ | {"KVRAFT_PURE_PYTHON": "1"}, check=True)
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "frames.json").write_text(frames.written())
+    files.write(folder / "files")
     with tempfile.TemporaryDirectory() as temporary:
         asyncio.run(_node(Path(temporary), folder))
-    for file in sorted(folder.iterdir()):
+    for file in sorted(filter(Path.is_file, folder.rglob("*"))):
         print(f"{file.stat().st_size:>8,} bytes  {file.relative_to(GOLDEN.parents[2])}")

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.support.harness import Cluster, run
-from tests.compat.golden import frames
+from tests.compat.golden import files, frames
 from tests.compat.golden.story import FLAGS, GOLDEN, answers
 
 VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
@@ -40,3 +40,9 @@ def test_golden_peer_frames_round_trip(kept: Path) -> None:
     said = frames.read((kept / "frames.json").read_text())
     assert {type(frame) for frame in said} == frames.AGAIN.keys()
     assert [frames.AGAIN[type(frame)](frame) for frame in said] == said
+
+
+def test_the_small_files_of_each_release_keep_their_meaning(tmp_path: Path) -> None:
+    files.write(tmp_path / "current")
+    for folder in (*sorted(GOLDEN.glob("*/files")), tmp_path / "current"):
+        files.check(folder)
