@@ -29,6 +29,7 @@ from kvraft.api.limits import DAY_MS
 from kvraft.machine import features
 from kvraft.machine.users.changes import subscriptions
 from kvraft.machine.users.core.rows import find_user
+from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.queues import dead_letters, queues
 from kvraft.node.cells import leading
 from kvraft.rpc.admission.calls import CALL, Call, Calls
@@ -98,6 +99,8 @@ class Sent:
     """Whether its sender's ID has a new owner."""
     revision: int = 0
     role: Role = _ORDINARY
+    file_end_s: float = inf
+    """When its file is gone at the latest, if that expires with the default TTL."""
 
 
 @dataclass
@@ -146,8 +149,9 @@ class _Client(Client):
 class Story:
     """One run."""
 
-    def __init__(self, world: World, faults: Faults, seed: int) -> None:
+    def __init__(self, world: World, faults: Faults, seed: int, *, files_expire: bool) -> None:
         self._world, self._faults, self._client = world, faults, _Client(world)
+        self._files_expire = files_expire
         self._chance, self._now_s = Random(seed), world.loop.time
         self._role_chance = Random(f"roles {seed}")
         self._sent: dict[str, Sent] = {}
@@ -247,6 +251,8 @@ class Story:
             self._sent[message_id] = Sent(
                 name, has_file, end_s, due_s, revision=response.header.revision, role=role
             )
+            if self._files_expire and not request.keep_history:
+                self._sent[message_id].file_end_s = self._now_s() + LIFETIME_S * (1 + is_scheduled)
             self._kept += [self._sent[message_id]] if request.keep_history else []
 
     def _role(self, request: message_pb2.SendMessageRequest) -> Role:
@@ -285,8 +291,9 @@ class Story:
     async def _upload(self, user_id: str, media_id: str) -> str:
         digest = sha256(media_id.encode()).digest()
         file = {"user_id": user_id, "media_id": media_id, "object_name": digest[:16], "timeout_ms": DAY_MS}
+        content = {"mime_type": "image/png", "size_bytes": 2, "sha256": digest}
         await self._client.propose(
-            reserve_media=file | {"mime_type": "image/png", "size_bytes": 2, "sha256": digest}
+            reserve_media=file | content | {"expires_with_message": self._files_expire}
         )
         await self._client.propose(update_upload=file | {"step": media_pb2.UpdateUploadCommand.STEP_COMMIT})
         return f"kvraft://media/{user_id}/{media_id}"
@@ -430,6 +437,7 @@ class Story:
         await self._faults.apply(steps.Stall())
         await self._faults.drain()
         gone = {name for name, sent in self._sent.items() if sent.end_s <= self._now_s()}
+        expired = {name for name, sent in self._sent.items() if sent.file_end_s <= self._now_s()}
         await asyncio.sleep(SETTLING_S)
         await self._faults.drain()
         for user_id, hidden in self._hidden.items():
@@ -446,6 +454,9 @@ class Story:
         for name, sent in self._sent.items():
             if sent.has_file and name in gone:
                 await self._check_file(sent)
+            elif sent.has_file and name in expired:
+                await self._check_file(sent)
+                self.happened["file expired"] += 1
             if sent.is_inherited:
                 request = message_pb2.EditMessageRequest(**sent.name)
                 if await self._write(request, "NOT_MEMBER", "MESSAGE_NOT_FOUND"):
@@ -520,8 +531,8 @@ class Story:
         self.happened["file gone"] += 1
 
 
-def run(seed: int, cells: int, count: int = 120) -> Counter[str]:
-    """Returns what happened. Raises Violation."""
+def run(seed: int, cells: int, count: int = 120, *, files_expire: bool = False) -> Counter[str]:
+    """Returns what happened. `files_expire`: as with `media_expires_with_message`. Raises Violation."""
 
     async def play(patch: pytest.MonkeyPatch) -> Counter[str]:
         world = World(seed, None, cells=cells, level=features.LATEST)
@@ -533,11 +544,13 @@ def run(seed: int, cells: int, count: int = 120) -> Counter[str]:
             node.restart()  # with that delay
         patch.setattr(queues, "MESSAGES_MAX", 8)
         patch.setattr(dead_letters, "ATTEMPTS_MAX", 1)
+        if files_expire:
+            patch.setattr(media_grants, "DEFAULT_TTL_MS", LIFETIME_S * 1_000)
         patch.setattr(media_service, "_SHARE_DELAYS_S", (0,))
         patch.setattr(cell_service, "secrets", SimpleNamespace(token_bytes=world.chance.randbytes))
         patch.setattr(leading, "_log", SimpleNamespace(warning=lambda event, **_: world.note(event)))
         CALL.set(Call(Calls(level=lambda: features.LATEST), "simulation"))
-        story = Story(world, Faults(world, patch), seed)
+        story = Story(world, Faults(world, patch), seed, files_expire=files_expire)
         task = asyncio.create_task(asyncio.wait_for(story.run(count), 10 * count))
         await asyncio.wait((task, world.failure), return_when=asyncio.FIRST_COMPLETED)
         if world.failure.done():

@@ -8,6 +8,7 @@ from collections import Counter
 import pytest
 
 from kvraft.api.limits import DAY_MS
+from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import contents
@@ -78,6 +79,17 @@ def test_nothing_outlives_its_message_for_more_seeds(seed: int, cells: int) -> N
 def test_message_lifetime_mutant_is_caught(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(*MUTANTS[name])
     assert search(f"lifetimes: {name}", range(30), raising(Violation, lambda seed: run(seed, 1)))
+
+
+@pytest.mark.parametrize("cells", [1, pytest.param(3, marks=pytest.mark.nightly)])
+def test_a_file_can_expire_with_its_message(cells: int) -> None:
+    assert run(0, cells, 60, files_expire=True)["file expired"]
+
+
+def test_a_file_that_outlives_the_default_ttl_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(features, "MEDIA_DEFAULT_TTL", features.LATEST + 1)
+    with pytest.raises(Violation, match="reads the file"):
+        run(0, 1, 60, files_expire=True)
 
 
 @chatting
