@@ -1,4 +1,4 @@
-"""The reference client passes the conformance kit, and fails it with each of 19 bugs."""
+"""The reference client passes the conformance kit, and fails it with each of 20 bugs."""
 
 from __future__ import annotations
 
@@ -51,7 +51,8 @@ BUGS = {
         "previous_epoch=self.store.epoch,",
         "previous_epoch=self.store.epoch or None,",
     ),
-    "cursor_has_32_bits": ("outbox.restore", "_seq = delivery.seq", "_seq = delivery.seq & 0xFFFFFFFF"),
+    "cursor_has_32_bits": ("outbox.restore", "cursor(delivery.seq)", "cursor(delivery.seq & 0xFFFFFFFF)"),
+    "cursor_jumps_only_forward": ("hello.cursor_jumps", "abs(seq - self.", "(seq - self."),
     "receipt_marks_one_message": (
         "deliveries.delivery_receipts",
         "update(message.receipt.message_ids)",

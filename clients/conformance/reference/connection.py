@@ -96,6 +96,7 @@ class Connection(ABC):
             user_id=self.user,
             device_id=self.device,
             processed_through_seq=self.store.processed_through_seq,
+            earlier_seqs=self.store.earlier_seqs,
             device_revision=self.store.device_revision,
             registration_id=self.store.registration_id,
             previous_epoch=self.store.epoch,
@@ -156,7 +157,7 @@ class Connection(ABC):
         for delivery in frame.deliveries:
             self.on_delivery(delivery)
             if delivery.seq:
-                self.store.processed_through_seq = delivery.seq
+                self.store.move_queue_cursor(delivery.seq)
         if any(delivery.seq for delivery in frame.deliveries):
             self.send(acknowledge_through_seq=self.store.processed_through_seq)
         self.on_presence(frame)
@@ -167,7 +168,7 @@ class Connection(ABC):
         self.phase, self.failures, self.error = "ready", 0, ""
         self.store.epoch = ready.epoch
         self.store.device_revision, self.store.registration_id = ready.device_revision, ready.registration_id
-        self.store.processed_through_seq = ready.processed_through_seq
+        self.store.move_queue_cursor(ready.processed_through_seq)
         self.plan_refresh(ready)
         self.on_ready()
 

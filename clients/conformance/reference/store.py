@@ -141,6 +141,7 @@ class Store:
     device_revision: int = 0
     registration_id: int = 0
     processed_through_seq: int = 0
+    earlier_seqs: list[int] = field(default_factory=list)
     clock_offset_ms: int = 0
     cursor: str = ""
     cluster_id: int = 0
@@ -148,6 +149,12 @@ class Store:
     outbox: list[Outgoing] = field(default_factory=list)
     unsent_markers: dict[Key, int] = field(default_factory=dict)
     delivered: set[str] = field(default_factory=set)
+
+    def move_queue_cursor(self, seq: int) -> None:
+        """Records where a jump began, because a later restore may bring back the messages in between."""
+        if abs(seq - self.processed_through_seq) > 1_000_000:
+            self.earlier_seqs = [*self.earlier_seqs, self.processed_through_seq][-16:]
+        self.processed_through_seq = seq
 
     def conversation(self, key: Key) -> Conversation:
         return self.conversations.setdefault(key, Conversation())

@@ -82,6 +82,7 @@ FAULTS = [
     ("outbox.retry_after", without("results", "error", "retryAfterMs")),
     ("outbox.restore", without("results", "response", "reload")),
     ("hello.cursor_and_epoch", without("hello", "registrationId")),
+    ("hello.cursor_jumps", without("hello", "earlierSeqs")),
     ("hello.token_refresh", without("refreshToken")),
     ("hello.server_time_with_a_fast_clock", without("serverTime")),
     ("hello.idle_connection", without("ping")),

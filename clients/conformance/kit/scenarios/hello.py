@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from ..account import DEVICE, USER
 from ..driver import require
 from ..frames import PART_BYTES, timestamp
 from ..gateway import error
@@ -25,6 +26,33 @@ def cursor_and_epoch(run: Run) -> None:
     run.reconnect()
     rule = "Only a queued delivery advances the cursor, and each `ready` replaces the epoch."
     run.expect(rule, hello={**cursor, "processedThroughSeq": "41", "previousEpoch": "92"})
+
+
+def cursor_jumps(run: Run) -> None:
+    run.start()
+    run.post("bob", "a")
+    run.expect("A delivery is acknowledged.", acknowledged="1")
+    run.reconnect()
+    run.expect("Only a jump of the cursor is recorded.", hello={"earlierSeqs": []})
+    run.restore(run.backup())
+    run.reconnect()
+    run.post("bob", "b")
+    after_restore = run.last_seq
+    run.expect("A delivery is acknowledged.", acknowledged=str(after_restore))
+    run.start()
+    rule = "`earlier_seqs` has the cursor's value before each jump, in either direction."
+    run.expect(rule, hello={"earlierSeqs": ["1"]})
+    # A second restore brings back a message that the first had lost.
+    run.restore(run.backup())
+    session = {**run.ready, "userId": USER, "deviceId": DEVICE, "processedThroughSeq": 1}
+    greet, run.on_hello = run.on_hello, lambda _: run.emit({"ready": session})
+    run.reconnect()
+    run.last_seq = run.processed = 1
+    run.post("bob", "brought back")
+    run.expect("The cursor of `ready` replaces the stored one.", announced=["a", "b", "brought back"])
+    run.on_hello = greet
+    run.start()
+    run.expect(rule, hello={"processedThroughSeq": "2", "earlierSeqs": ["1", str(after_restore)]})
 
 
 def replaced_queue(run: Run) -> None:
