@@ -63,6 +63,10 @@ export class App {
   /** While it is set, the network loses the frames that it matches, and counts them. */
   loses;
   lost = 0;
+  /** The options of `endToEnd`. */
+  encryptionOptions;
+  /** The first frame of its last connection. */
+  hello;
 
   /** `name` is USER-DEVICE. */
   constructor(name, sdk, hooks = sdk) {
@@ -77,12 +81,14 @@ export class App {
       userId: this.userId,
       deviceId: this.deviceId,
       getToken: isOnline ? undefined : () => Promise.reject(new Error("offline")),
-      encryption: this.sdk.endToEnd(this.hooks.mlsHooks()),
+      encryption: this.sdk.endToEnd(this.hooks.mlsHooks(), this.encryptionOptions),
       WebSocket: class extends WebSocket {
         constructor(url, protocols) {
           super(redirect(url), protocols);
+          app.hello = undefined;
         }
         send(frame) {
+          app.hello ??= Buffer.from(frame);
           if (app.loses?.test(Buffer.from(frame).toString("latin1"))) app.lost++;
           else super.send(frame);
         }

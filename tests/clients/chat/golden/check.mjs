@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { App, directory, eventually, importCurrent, released } from "./apps.mjs";
+import * as restored from "./restored.mjs";
 
 const facts = JSON.parse(readFileSync(`${directory}/facts.json`, "utf8"));
 const { written, silent, identities, views, sharedTokens = {} } = facts;
@@ -79,4 +80,5 @@ for (const [app, before] of withoutRepair) {
 await tablet.close();
 
 await expo?.check();
+if (facts.earlierSeq) await restored.check(current, facts.earlierSeq);
 console.log(`${apps.length} devices show ${written.length} messages`);

@@ -3,6 +3,7 @@ import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { App, directory, eventually, released } from "./apps.mjs";
 import * as expo from "./expo.mjs";
+import * as restored from "./restored.mjs";
 
 const NAMES = ["ann-phone", "ann-laptop", "bob-phone", "cyd-phone", "dan-phone"];
 const apps = await Promise.all(NAMES.map((name) => new App(name, released).open()));
@@ -110,6 +111,7 @@ const identities = await bob.identities();
 for (const app of [bob, cyd, dan]) await app.close();
 
 await expo.record();
+const earlierSeq = await restored.record();
 
 const views = {};
 for (const app of [...apps, expo.fay]) {
@@ -120,5 +122,5 @@ for (const app of [...apps, expo.fay]) {
 const silent = { "ann-phone": ["A waiting signal"], "ann-laptop": ["A waiting signal"] };
 const sharedTokens = { "cyd-phone": pushToken.token };
 const time = Math.ceil(Date.now() / 1_000);
-const facts = { time, written: [...written, ...unsent], silent, identities, views, sharedTokens };
+const facts = { time, written: [...written, ...unsent], silent, identities, views, sharedTokens, earlierSeq };
 writeFileSync(`${directory}/facts.json`, JSON.stringify(facts, undefined, 1));
