@@ -25,10 +25,20 @@ from tests.compat.golden.story import GOLDEN
 from tests.compat.releases import unless_last
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
-LEVELS = {"0.1.0": 2, "0.2.0": 1, "0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5, "0.7.0": 6, "0.8.0": 7}
+LEVELS = {
+    "0.1.0": 2,
+    "0.2.0": 1,
+    "0.3.0": 2,
+    "0.4.0": 3,
+    "0.5.0": 4,
+    "0.6.0": 5,
+    "0.7.0": 6,
+    "0.8.0": 7,
+    "0.9.0": 8,
+}
 """The feature level of each release's cluster when this version has opened it."""
 DEFAULT_QUOTAS = dict.fromkeys(
-    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0"], (25, 64 << 20, 64 << 20, 256 << 20)
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"], (25, 64 << 20, 64 << 20, 256 << 20)
 )
 """Those of a new cluster, for the releases that have quotas."""
 
