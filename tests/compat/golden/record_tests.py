@@ -47,6 +47,8 @@ SOURCES = (
 SKIPPED = "not test_check and not test_compiled and not mutant and not bug and not safeguard"
 """Tests that corrupt the state or the code on purpose."""
 LOG_BYTES_MAX = 300_000
+LARGE = ("test_an_eviction_for_reactions_is_reported",)
+"""Tests whose logs may exceed that size, because only a full quota protects their feature level check."""
 
 Branch = tuple[str, int, int]
 """A file, and two lines that ran in succession."""
@@ -77,7 +79,7 @@ class Capture:
         kept: list[logs.Log] = []
         for log in sorted(by_machine.values(), key=lambda each: -len(each.entries)):
             is_follower = any((each.rows, each.entries[: len(log.entries)]) == log[:2] for each in kept)
-            if not is_follower and log.size_bytes <= LOG_BYTES_MAX:
+            if not is_follower and (log.size_bytes <= LOG_BYTES_MAX or request.node.originalname in LARGE):
                 kept.append(log)
                 self.logs[f"{name.strip('-')}.{len(self.logs)}"] = log
 
