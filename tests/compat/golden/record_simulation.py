@@ -29,7 +29,7 @@ from tests.unit.machine import varied_log
 
 SEED = 3
 RESTORE_SEEDS = (1, 2)
-IMPORT_SEEDS = (3, 23)
+IMPORT_SEEDS = (2, 3)
 DIFFERENTIAL_SEEDS = (1, 2, 3)
 
 Recording = tuple[logs.Rows, list[tuple[bytes, int]]]
