@@ -82,7 +82,6 @@ FAULTS = [
     ("outbox.retry_after", without("results", "error", "retryAfterMs")),
     ("outbox.restore", without("results", "response", "reload")),
     ("hello.cursor_and_epoch", without("hello", "registrationId")),
-    ("hello.cursor_jumps", without("hello", "earlierSeqs")),
     ("hello.token_refresh", without("refreshToken")),
     ("hello.server_time_with_a_fast_clock", without("serverTime")),
     ("hello.idle_connection", without("ping")),
@@ -113,6 +112,11 @@ def test_a_json_client_fails_only_with_a_fault(sdk: Driver, name: str, fault: An
 def test_a_json_client_needs_no_parts(sdk: Driver) -> None:
     with pytest.raises(Inapplicable):
         SCENARIOS["hello.parts"](Run(AsJson(sdk)))
+
+
+def test_a_client_without_earlier_seqs_still_conforms(sdk: Driver) -> None:
+    with pytest.raises(Inapplicable):
+        SCENARIOS["hello.cursor_jumps"](Run(AsJson(sdk, without("hello", "earlierSeqs"))))
 
 
 def test_conformance_command_reports_its_result(

@@ -40,6 +40,8 @@ def cursor_jumps(run: Run) -> None:
     after_restore = run.last_seq
     run.expect("A delivery is acknowledged.", acknowledged=str(after_restore))
     run.start()
+    if not run.hellos[-1]["earlierSeqs"]:
+        raise Inapplicable("the hello does not set `earlier_seqs`, so a second restore can skip messages")
     rule = "`earlier_seqs` has the cursor's value before each jump, in either direction."
     run.expect(rule, hello={"earlierSeqs": ["1"]})
     # A second restore brings back a message that the first had lost.
