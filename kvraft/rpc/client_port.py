@@ -61,6 +61,7 @@ class ClientPort:
         require_auth: bool = False,
         expects_auth: bool = False,
         strict_delete_range: bool = False,
+        strict_update_mask: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Registers the services on a server that has not started. `backups_until` maps the time of an
@@ -79,7 +80,7 @@ class ClientPort:
         """Admission control for all calls of this port."""
         self.gate.calls.state = lambda: node.state
         self.gate.calls.strict_delete_range = strict_delete_range
-        self.gate.calls.strict_update_mask = cluster.recommended_settings.get("strict_update_mask") == "set"
+        self.gate.calls.strict_update_mask = strict_update_mask
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
         node.cells.on_tunnel = partial(tunneled.serve, self.gate)
         self.gate.relay = partial(relay.serve, node, reader_timeout_s)

@@ -418,6 +418,7 @@ class _Server:
             require_auth=self._config.require_auth,
             expects_auth=bool(self._config.initial_auth_file or self._config.join),
             strict_delete_range=self._config.strict_delete_range,
+            strict_update_mask=self._config.strict_update_mask,
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> str | None:

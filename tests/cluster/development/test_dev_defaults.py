@@ -12,6 +12,8 @@ import pytest
 
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
+from kvraft.v1.contact_pb2 import UpdateContactRequest
+from kvraft.v1.contact_pb2_grpc import ContactServiceStub
 from kvraft.v1.kv_pb2 import DeleteRangeRequest
 from kvraft.v1.kv_pb2_grpc import KvServiceStub
 from tests.cluster.development.test_dev import read_until
@@ -78,6 +80,9 @@ def test_defaults_prune_queues_only_in_a_new_cluster_and_need_no_auth(tmp_path):
         with grpc.insecure_channel(variables["KVRAFT_ENDPOINTS"]) as channel:
             with pytest.raises(grpc.RpcError, match="empty range"):
                 KvServiceStub(channel).DeleteRange(DeleteRangeRequest(), timeout=PATIENCE_S)
+            unmasked = UpdateContactRequest(user_id="ann", update={"contact": {"contact_id": "bob"}})
+            with pytest.raises(grpc.RpcError, match=r"update_mask.* is empty"):
+                ContactServiceStub(channel).UpdateContact(unmasked, timeout=PATIENCE_S)
             kvctl(variables, "del", "--prefix=", "--yes")
     with dev(tmp_path, port, "--defaults=0.9") as (_, variables):
         assert report(variables)[0] == lacking | {(None, "absent_after", "missing")}

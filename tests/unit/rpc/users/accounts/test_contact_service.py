@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from typing import Any
 
@@ -14,10 +13,7 @@ from kvraft.machine.users.accounts import contacts
 from kvraft.machine.users.core import keys
 from kvraft.rpc.core import pages
 from kvraft.v1 import common_pb2, contact_pb2, session_pb2
-from tests.support.fakes.client_port import client_port
-from tests.support.fakes.servers import new_server
 from tests.unit.rpc.conftest import Failed, Service
-from tests.unit.rpc.fake_node import FakeNode
 
 Contact = contact_pb2.Contact
 ContactUpdate = contact_pb2.ContactUpdate
@@ -98,15 +94,6 @@ def test_a_strict_node_refuses_an_update_without_a_mask(alice: Service) -> None:
     request = contact_pb2.UpdateContactRequest(user_id="alice", update=change)
     contact = alice.call(alice.contact.UpdateContact, request).contact
     assert (contact.display_name, contact.favorite) == ("Bob", True)
-
-
-@pytest.mark.parametrize("state", ["set", "missing", "disabled"])
-def test_the_port_takes_strict_update_mask_from_the_nodes_settings(state: str) -> None:
-    async def is_strict() -> bool:
-        port = client_port(new_server(), FakeNode(), recommended_settings={"strict_update_mask": state})
-        return port.gate.calls.strict_update_mask
-
-    assert asyncio.run(is_strict()) == (state == "set")
 
 
 def test_blocks_are_listed_in_pages(alice: Service) -> None:
