@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterable
+from functools import partial
 from typing import TYPE_CHECKING
 
 from kvraft.raft.messages import Message, RequestVoteResponse
@@ -340,7 +341,7 @@ class Nemesis:
                 others = [node for node in self._world.network.node_ids if node != host.node_id]
                 deaf = [(other, host.node_id) for other in others]
                 self._world.report.fault("leadership handed over unheard", host.name)
-                host.post(host.life, replica.transfer_leadership)
+                host.post(host.life, partial(replica.members.transfer_leadership, None))
                 host.wake()
                 self._world.timeline.after(self._chance.randrange(1, 6) * MS_US, self._deafen, deaf)
         pause_us = self._chance.randrange(200, 1_500) * MS_US
@@ -416,7 +417,7 @@ class Nemesis:
             replica = host.replica
             if replica is not None and replica.leads:
                 self._world.report.fault("leadership handed over", host.name)
-                host.post(host.life, replica.transfer_leadership)
+                host.post(host.life, partial(replica.members.transfer_leadership, None))
                 host.wake()
 
     def _no_space(self) -> None:

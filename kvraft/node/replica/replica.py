@@ -57,7 +57,6 @@ from kvraft.raft.events import (
     SnapshotInstalled,
     SnapshotReported,
     TimePassed,
-    TransferLeadership,
 )
 from kvraft.raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, Message
 from kvraft.raft.progress import LONG_AGO_MS
@@ -267,10 +266,6 @@ class Replica:
         ticket = self._leading.new_ticket()
         self.membership.track(ticket, on_changed)
         self._inbox.append(ChangeMembership(ticket=ticket, change=change, heard_after_ms=heard_after_ms))
-
-    def transfer_leadership(self) -> None:
-        """Starts a transfer to a voter of Raft's choice, if this node leads."""
-        self._inbox.append(TransferLeadership())
 
     def fail_requests(self) -> None:
         """Fails all requests because the node is stopping."""

@@ -5,6 +5,7 @@ of them longer or shorter."""
 from __future__ import annotations
 
 import random
+from functools import partial
 from typing import TYPE_CHECKING
 
 from kvraft.internal.v1 import command_pb2
@@ -76,7 +77,7 @@ class Farewell:
         for host in self._world.hosts.values():
             replica = host.replica
             if replica is not None and replica.leads:
-                host.post(host.life, replica.transfer_leadership)
+                host.post(host.life, partial(replica.members.transfer_leadership, None))
                 host.wake()
             elif is_behind:
                 host.clock.wall_ahead_ms -= BEHIND_MS

@@ -206,7 +206,7 @@ class Cluster:
         for member in self.members.values():
             member.wall_ahead_ms = wall_ahead_ms
         old = self.leader
-        old.replica.transfer_leadership()
+        old.replica.members.transfer_leadership(None)
         self.leader = self.elect(instead_of=old)
 
     def write(self, command: Command, through: Member | None = None) -> Result:
