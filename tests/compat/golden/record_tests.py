@@ -44,8 +44,8 @@ SOURCES = (
     "sim/test_rewrites.py",
     "sim/test_unread.py",
 )
-SKIPPED = "not test_check and not test_compiled and not mutant and not bug and not safeguard"
-"""Tests that corrupt the state or the code on purpose."""
+SKIPPED = ("test_check", "test_compiled", "mutant", "bug", "safeguard", "test_cell_network")
+"""Tests that corrupt the state or the code on purpose, and the slow ones of the links between cells."""
 LOG_BYTES_MAX = 300_000
 LARGE = ("test_an_eviction_for_reactions_is_reported",)
 """Tests whose logs may exceed that size, because only a full quota protects their feature level check."""
@@ -145,7 +145,7 @@ def _select(captured: dict[str, logs.Log], recorded: list[logs.Log]) -> dict[str
 def main(folder: Path) -> None:
     paths = [str(path) for pattern in SOURCES for path in sorted((ROOT / "tests").glob(pattern))]
     capture = Capture()
-    options = ["-q", "--assert=plain", "-m", "not nightly", "-k", SKIPPED]
+    options = ["-q", "--assert=plain", "-m", "not nightly", "-k", f"not ({' or '.join(SKIPPED)})"]
     assert pytest.main([*options, *paths], plugins=[capture]) == 0
     others = [each for each in folder.glob("*.tar.xz") if each.name != "selected.tar.xz"]
     selected = _select(capture.logs, [log for each in others for log in logs.in_archive(each).values()])
