@@ -57,9 +57,10 @@ def verify(state: LayeredState, directory: Path) -> Generator[int, None, None]:
 
 
 def _load(file: Path, index: int) -> _Position:
-    """Returns the stored position, or the start if it is missing, damaged or that of an earlier state."""
+    """Returns the stored position, or the start if it is missing, damaged, in the format of another
+    release, or that of an earlier state."""
     try:
         position = _Position(**decode_record(file, file.read_bytes(), "scan"))
-    except (OSError, DamagedStateError):
+    except (OSError, DamagedStateError, TypeError):
         return _Position(index)
     return position if position.index == index else _Position(index)

@@ -12,6 +12,7 @@ import pytest
 from kvraft.storage import chunks
 from kvraft.storage.errors import DamagedStateError
 from kvraft.storage.state import lmdb_pages, resumable_scan
+from kvraft.storage.state.meta_records import decode_record, encode_record
 from tests.unit.storage.damage import flip
 from tests.unit.storage.test_damage import DAMAGE, Rows, churn, data_file, opened
 
@@ -50,7 +51,7 @@ def test_a_resumed_scan_finds_damage(tmp_path: Path, rows: Rows, damage: str) ->
         scan(tmp_path)
 
 
-@pytest.mark.parametrize("fault", ["outdated", "damaged", "unwritable"])
+@pytest.mark.parametrize("fault", ["outdated", "damaged", "of another release", "unwritable"])
 def test_an_unusable_position_only_restarts_the_scan(tmp_path: Path, rows: Rows, fault: str) -> None:
     scan(tmp_path, 2)
     file = data_file(tmp_path).with_name(resumable_scan.POSITION_FILE)
@@ -59,6 +60,8 @@ def test_an_unusable_position_only_restarts_the_scan(tmp_path: Path, rows: Rows,
             churn(state, rows, random.Random(2), 100)
     elif fault == "damaged":
         flip(file, file.stat().st_size // 2, 0)
+    elif fault == "of another release":
+        file.write_bytes(encode_record({**decode_record(file, file.read_bytes(), "scan"), "pages": 7}))
     else:
         file.unlink()
         file.mkdir()
