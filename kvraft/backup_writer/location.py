@@ -35,6 +35,7 @@ from kvraft.storage.data_directory import write_atomically
 
 logger = structlog.get_logger(__name__)
 
+BACKUP_RECORD_FILE, ARCHIVE_RECORD_FILE = "BACKUP_LOCATION", "ARCHIVE_LOCATION"
 _ADOPTED = "adopted-"
 """Begins the marker of a directory that an operator has chosen."""
 _FORMER_MAX = 20

@@ -18,7 +18,13 @@ import structlog
 from kvraft.api.errors import RequestError
 from kvraft.backup.schedule import DONE
 from kvraft.backup_writer import blocking
-from kvraft.backup_writer.location import Evidence, Location, LocationError
+from kvraft.backup_writer.location import (
+    ARCHIVE_RECORD_FILE,
+    BACKUP_RECORD_FILE,
+    Evidence,
+    Location,
+    LocationError,
+)
 from kvraft.config.settings import ServerConfig
 from kvraft.internal.v1.raft_pb2 import GetLocationResponse
 from kvraft.machine import leases
@@ -186,10 +192,10 @@ class Locations:
         self._watches: dict[Path, LocationWatch] = {}
         self.backups = self.archive = None
         if config.backup_directory is not None:
-            self.backups = self._watch(config.backup_directory, "BACKUP_LOCATION", self._report)
+            self.backups = self._watch(config.backup_directory, BACKUP_RECORD_FILE, self._report)
         if config.backup_archive_interval_ms and not config.archive_location.startswith(S3_SCHEME):
             path = Path(config.archive_location)
-            self.archive = self._watches.get(path) or self._watch(path, "ARCHIVE_LOCATION", lambda _: None)
+            self.archive = self._watches.get(path) or self._watch(path, ARCHIVE_RECORD_FILE, lambda _: None)
 
     async def run(self) -> None:
         """Checks them until it is cancelled."""

@@ -1,9 +1,10 @@
 """Keeps what this version writes, for all later ones to read: `make golden`.
 
-    node.tar.xz     the data directory of a node that was stopped
-    answers.jsonl   what it answers about everything in it
-    frames.json     what nodes say to each other
-    files/          the small files in data directories and beside backups
+    node.tar.xz         the data directory of a node that was stopped
+    answers.jsonl       what it answers about everything in it
+    frames.json         what nodes say to each other
+    files/              the small files in data directories and beside backups
+    deployment.tar.xz   what `kvraft init` and `kvraft apply` leave on a workstation and on the machines
 
 It also runs the `record` modules. At a release, append the checksums of the new files to SHA256SUMS,
 which freezes them.
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from kvraft.version import __version__
 from tests.cluster.support.harness import Cluster
-from tests.compat.golden import files, frames, record, record_archives, record_messenger
+from tests.compat.golden import deployment, files, frames, record, record_archives, record_messenger
 from tests.compat.golden.story import FLAGS, GOLDEN, answers, tell
 
 
@@ -50,6 +51,7 @@ if __name__ == "__main__":
     folder.mkdir(parents=True, exist_ok=True)
     (folder / "frames.json").write_text(frames.written())
     files.write(folder / "files")
+    deployment.record(folder / deployment.ARCHIVE)
     with tempfile.TemporaryDirectory() as temporary:
         asyncio.run(_node(Path(temporary), folder))
     for file in sorted(filter(Path.is_file, folder.rglob("*"))):

@@ -2,10 +2,11 @@
 
     MISMATCH                       a digest mismatch that the node has not been fenced for
     BACKUP_LOCATION                the directory for backups that the node has accepted
+    ARCHIVE_LOCATION               the same for the log archive
     backups/.test.location         the marker of that directory, which an operator has adopted
     backups/test*-erasures.jsonl   the erasure list, and a node's copy with a further erasure
 
-A node ignores the first two if it cannot read them, so no other test would notice a changed format.
+A node ignores the first three if it cannot read them, so no other test would notice a changed format.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from kvraft.backup import audit_files, erasures
-from kvraft.backup_writer.location import Location
+from kvraft.backup_writer.location import ARCHIVE_RECORD_FILE, BACKUP_RECORD_FILE, Location
 from kvraft.raft.types import Index
 from kvraft.storage.state.mismatch_file import Mismatch, read_mismatch, write_mismatch
 from tests.unit.backup.test_erasures import digest, erasure
@@ -28,9 +29,9 @@ _BACKUPS, _MOUNT_POINT, _INODE = Path("backups"), Path("/mnt"), 7
 _ERASED = ("dora", "eve")
 
 
-def _location() -> Location:
+def _location(record_name: str) -> Location:
     """Its paths are relative to the working directory."""
-    record_file = Path("BACKUP_LOCATION")
+    record_file = Path(record_name)
     return Location(
         _BACKUPS, cluster_name="test", cell_id=0, volume="first", record_file=record_file, is_strict=True
     )
@@ -48,9 +49,10 @@ def write(folder: Path) -> None:
     write_mismatch(folder, _MISMATCH)
 
     with chdir(folder):
-        _accept(location := _location())
+        _accept(location := _location(BACKUP_RECORD_FILE))
         (_BACKUPS / ".test.location").write_bytes(b"")
         _accept(location)
+        _accept(_location(ARCHIVE_RECORD_FILE))
 
     time = datetime(2025, 1, 1, tzinfo=UTC)
     entries = [erasure(user_id, revision, time) for revision, user_id in enumerate(_ERASED, 1)]
@@ -64,9 +66,12 @@ def check(folder: Path) -> None:
     assert read_mismatch(folder) == _MISMATCH
 
     with chdir(folder):
-        location = _location()
+        location = _location(BACKUP_RECORD_FILE)
         record, found = location.record, location.look()
+        archive_record = _location(ARCHIVE_RECORD_FILE).record
     assert record is not None
+    assert archive_record is not None
+    assert archive_record.marker == found.marker
     assert (record.marker, record.mount_point, record.inode) == (found.marker, str(_MOUNT_POINT), _INODE)
     assert (found.is_adopted, found.has_files, len(record.former_markers)) == (True, True, 1)
 

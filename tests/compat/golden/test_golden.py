@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.support.harness import Cluster, run
-from tests.compat.golden import files, frames
+from tests.compat.golden import deployment, files, frames
 from tests.compat.golden.story import FLAGS, GOLDEN, answers
 
 VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
@@ -46,3 +46,10 @@ def test_the_small_files_of_each_release_keep_their_meaning(tmp_path: Path) -> N
     files.write(tmp_path / "current")
     for folder in (*sorted(GOLDEN.glob("*/files")), tmp_path / "current"):
         files.check(folder)
+
+
+@pytest.mark.parametrize(
+    "archive", sorted(GOLDEN.glob(f"*/{deployment.ARCHIVE}")), ids=lambda path: path.parent.name
+)
+def test_apply_recognizes_the_machines_of_each_release(archive: Path, tmp_path: Path) -> None:
+    deployment.check(archive, tmp_path, archive.parent.name)
