@@ -52,7 +52,7 @@ NIGHTLY = ("0.1.0", "0.2.0")
 def unless_last(version: str) -> list[pytest.MarkDecorator]:
     """Returns the marks of a slow case. The landing gate runs it for the last release, from which most users
     upgrade, so a further release does not lengthen that gate."""
-    return [pytest.mark.release] if version in EARLIER[:-1] else []
+    return [] if version == EARLIER[-1] else [pytest.mark.release]
 
 
 def unless_first_or_last(version: str, first: str) -> list[pytest.MarkDecorator]:

@@ -8,17 +8,18 @@ from pathlib import Path
 import pytest
 
 from tests.clients.chat import golden
-from tests.compat.releases import COMMITS, first_and_last
+from tests.compat.releases import first_and_last
 
-RELEASES = [version for version in COMMITS if version not in ("0.1.0", "0.2.0", "0.3.0", "0.4.0")]
+RELEASES = sorted({each.parent.name for each in golden.FOLDER.glob("*/encrypted.tar.xz")})
 
 
 def test_released_storages_are_frozen() -> None:
     """If this fails, restore the files from git. A new layout must read them as they are."""
     pinned = dict(line.split()[::-1] for line in (golden.FOLDER / "SHA256SUMS").read_text().splitlines())
-    for archive in map(golden.archive_of, RELEASES):
-        name = archive.relative_to(golden.FOLDER).as_posix()
-        assert hashlib.sha256(archive.read_bytes()).hexdigest() == pinned[name]
+    assert pinned == {
+        archive.relative_to(golden.FOLDER).as_posix(): hashlib.sha256(archive.read_bytes()).hexdigest()
+        for archive in map(golden.archive_of, RELEASES)
+    }
 
 
 @pytest.mark.needs("node")
