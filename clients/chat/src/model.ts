@@ -344,6 +344,13 @@ export class Model {
     this.store.set(FILES, id, undefined);
   }
 
+  /** Waiting replies name an unsent message by its ID, which a reload could remove before their turn. */
+  #resolveReplies(id: string, revision: number): void {
+    for (const row of this.store.rows(OUTBOX).values()) {
+      if (row.body.replyTo === id) this.store.set(OUTBOX, row.id, { ...row, body: { ...row.body, replyTo: revision } });
+    }
+  }
+
   /** Takes over the entries that were read from the database. */
   #adopt(key: string): void {
     const { store } = this;
@@ -394,6 +401,7 @@ export class Model {
     const queued = isOwn ? this.store.get(OUTBOX, id) : undefined;
     if (queued && !queued.discarded) {
       this.dequeue(id);
+      this.#resolveReplies(id, revision);
       if (queued.reaction)
         this.store.set(UNSENT_REACTIONS, entryId(key, revision), {
           value: queued.reaction,

@@ -43,6 +43,29 @@ test("a reply to a pending message gets its revision, also after a reload", asyn
   await assert.rejects(bob.send({ text: "x", replyTo: "question" }), { reason: "INVALID_ARGUMENT" });
 });
 
+test("a waiting reply keeps its quote if a reload removes the quoted message", async (t) => {
+  const gateway = new Gateway(t);
+  const { chat, bob } = await gateway.openBob();
+  gateway.network = "down";
+  gateway.disconnect();
+  const id = await bob.send("question");
+  await bob.send("slow");
+  await bob.send({ text: "answer", replyTo: { id } });
+  let isSlow = true;
+  gateway.handlers.SendMessage = (request) => {
+    if (isSlow && gateway.history.length) throw refusal("OVERLOADED");
+    return gateway.accept(request);
+  };
+  await gateway.reconnect(chat);
+  gateway.history.push(...numbered(102, 300));
+  Object.assign(gateway, { revision: 300, mustReload: true });
+  await gateway.deliver({ ...event(0, "synchronize", {}), seq: 0n, ephemeral: true });
+  assert.ok(!texts(bob).includes("question"));
+  isSlow = false;
+  await gateway.advance(10_000);
+  assert.equal(gateway.history.at(-1).message.replyToRevision, 101n);
+});
+
 test("a reply fails with its message, and is sent without a discarded one", async (t) => {
   const gateway = new Gateway(t);
   const { bob } = await gateway.openBob();
