@@ -85,7 +85,15 @@ export function oncePerFrame(signal, render) {
 export function ask(dialog) {
   dialog.returnValue = "";
   dialog.showModal();
-  return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue)));
+  return new Promise((resolve) => {
+    // `close` comes a frame later, when the page may already have taken further input.
+    dialog.onsubmit = (event) => {
+      event.preventDefault();
+      dialog.close(event.submitter.value);
+      resolve(dialog.returnValue);
+    };
+    dialog.onclose = () => dialog.open || resolve(dialog.returnValue);
+  });
 }
 
 // Returns a function that shows items as the children of `parent`. Each new `item.key` calls `create(item, signal)`,
