@@ -27,6 +27,8 @@ GROUPS = {
     *(f"{suite}{suffix}" for suite in python_tests.SUITES for suffix in ("", "-nightly")),
     *("transcripts", "imports", *library_tests.RUNNERS),
 }
+PROGRAMS = pytest.mark.needs("etcd", "helm", "prometheus", "redis", "tar")
+"""What the released tests need."""
 SLOW_MARKS = [pytest.mark.release, pytest.mark.needs("mount")]
 SUITES = [
     pytest.param(each, marks=SLOW_MARKS if each in python_tests.SLOW_SUITES else [])
@@ -59,7 +61,7 @@ def test_every_change_is_opt_in_or_corrects_a_contradiction_of_the_manual(releas
     assert changelog.problems(entries, *manuals, CONTRADICTED) == []
 
 
-@pytest.mark.needs("etcd", "helm", "redis", "tar")
+@PROGRAMS
 @pytest.mark.parametrize("suite", SUITES)
 def test_python_tests_of_the_last_release_pass(release: Path, suite: str) -> None:
     options, corrected = options_of(suite, "not nightly"), CORRECTIONS.get(suite, {})
@@ -67,7 +69,7 @@ def test_python_tests_of_the_last_release_pass(release: Path, suite: str) -> Non
 
 
 @pytest.mark.release(covered_by="test_python_tests_of_the_last_release_pass")
-@pytest.mark.needs("etcd", "helm", "redis", "tar")
+@PROGRAMS
 @pytest.mark.parametrize("suite", python_tests.SUITES)
 @pytest.mark.parametrize("version", EARLIER_CORRECTIONS)
 def test_python_tests_of_an_earlier_release_pass(tmp_path: Path, version: str, suite: str) -> None:
@@ -80,7 +82,7 @@ def test_python_tests_of_an_earlier_release_pass(tmp_path: Path, version: str, s
 
 
 @pytest.mark.nightly(covered_by="test_python_tests_of_the_last_release_pass")
-@pytest.mark.needs("etcd", "helm", "redis", "tar")
+@PROGRAMS
 @pytest.mark.parametrize("suite", python_tests.SUITES)
 def test_nightly_python_tests_of_the_last_release_pass(release: Path, suite: str) -> None:
     assert_listed(f"{suite}-nightly", python_tests.differences(release, suite, *options_of(suite, "nightly")))
