@@ -542,8 +542,9 @@ class Machine:
                 return result
             if self.is_amid_command:
                 self._spend(users.work - charged)
-                # After an early pause, this may still be an announcement, and not work that was done.
-                self.allowance -= min(work, max(0, self.allowance)) if self.reads_slowly else work
+                # ENDLESS is an announcement, not work that was done. After an early pause, others can be too.
+                is_announced = work == ENDLESS or self.reads_slowly
+                self.allowance -= min(work, max(0, self.allowance)) if is_announced else work
                 charged = users.work
                 if self.allowance <= 0:
                     yield None

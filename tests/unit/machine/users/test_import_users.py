@@ -290,6 +290,19 @@ def test_a_group_with_many_events_is_searched_in_steps(store: App, monkeypatch: 
     assert store.run(GROUP, *lines(GROUP, 1)).imported == 1
 
 
+def test_a_replay_of_many_searches_fits_the_compiled_allowance(
+    store: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Unlike a node, a restore never renews the allowance, which has 64 bits in the compiled module."""
+    monkeypatch.setattr(import_rows, "_SEARCHED_AT_ONCE", 2)
+    store.begin()
+    for _ in range(10):
+        store.join("dee")
+        store.leave("dee")
+    assert store.run(GROUP, *lines(GROUP, 1)).imported == 1
+    assert store.machine.allowance > -(2**62)
+
+
 def test_the_search_of_a_direct_conversation_is_bounded(store: App, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(import_rows, "_SEARCHED_AT_ONCE", 2)
     store.begin()
