@@ -7,6 +7,8 @@ import gzip
 import io
 import os
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -135,12 +137,6 @@ def test_raw_excludes_other_forms_of_output(run: Run, options: str) -> None:
 class WindowsPipe(io.FileIO):
     """On Windows itself, unlike under Wine, a seek in a pipe succeeds and does nothing."""
 
-    def __init__(self, data: bytes) -> None:
-        reader, writer = os.pipe()
-        os.write(writer, data)
-        os.close(writer)
-        super().__init__(reader)
-
     def seekable(self) -> bool:
         return True
 
@@ -150,17 +146,29 @@ class WindowsPipe(io.FileIO):
     tell = seek
 
 
+@contextmanager
+def windows_pipe(data: bytes) -> Iterator[WindowsPipe]:
+    """The pipe does not own its descriptor, because an old version of click drops its stdin unclosed."""
+    reader, writer = os.pipe()
+    os.write(writer, data)
+    os.close(writer)
+    try:
+        yield WindowsPipe(reader, closefd=False)
+    finally:
+        os.close(reader)
+
+
 def test_on_windows_an_upload_from_a_pipe_is_whole() -> None:
     async def uploaded(pipe: WindowsPipe) -> tuple[int, list[bytes]]:
         async with content_of(pipe) as content:
             return content.size_bytes, [each async for each in content.chunks(100)]
 
-    with WindowsPipe(VALUE) as pipe:
+    with windows_pipe(VALUE) as pipe:
         assert asyncio.run(uploaded(pipe)) == (len(VALUE), [VALUE])
 
 
 def test_on_windows_a_backup_is_shown_from_a_pipe(run: Run) -> None:
-    with WindowsPipe(written(parts())) as pipe:
+    with windows_pipe(written(parts())) as pipe:
         assert run("backup", "show", "-", stdin=pipe).exit_code == 0
 
 
