@@ -138,7 +138,9 @@ class _Known:
         is_kept = Status.CHANGED_BY_USER in self._statuses
         is_lacking = not is_kept and Status.UNKNOWN in self._statuses
         has_missed_edit = len({each.mark.edit_revision for each in self._editable}) > 1
-        has_missed_reactions = len({each.mark.reactions for each in self._changeable}) > 1
+        # A deleted copy that a block keeps from returning takes no reactions.
+        reactable = [each for each in self._changeable if each.status is Status.STORED or not each.is_frozen]
+        has_missed_reactions = len({each.mark.reactions for each in reactable}) > 1
         plan.has_different_sides |= is_lacking or has_missed_edit or has_missed_reactions
         needs_edit = not is_kept and (is_lacking or has_missed_edit or self._has_other_content())
         if request.update:

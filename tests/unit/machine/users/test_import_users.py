@@ -187,6 +187,18 @@ def test_an_update_gives_a_blocker_no_new_text_but_deletes_for_them(store: App, 
     assert store.said("bob", of_bob(to))[1:] == ["new", "new"]
 
 
+def test_a_deleted_message_that_a_block_keeps_from_returning_needs_no_reactions(store: App) -> None:
+    store.begin()
+    given = lines("bob", 1, reactions={"ada": b"+"})
+    store.run("bob", *given)
+    store.run("bob", update=True, deleted_message_ids=["m1"])
+    store.block("bob", "ada")
+    assert store.outcomes("bob", *given, update=True) == ["updated"]
+    assert store.outcomes("bob", *given, update=True) == ["changed_by_user"]
+    store.unblock("bob", "ada")
+    assert [store.outcomes("bob", *given, update=True) for _ in range(2)] == [["updated"], ["present"]]
+
+
 def test_a_later_member_sees_an_update_and_a_former_one_does_not(store: App) -> None:
     store.begin()
     store.run(GROUP, *lines(GROUP, 2))
