@@ -80,6 +80,8 @@ class Run:
         self._done: dict[str, dict] = defaultdict(dict)
         """The `texts`, `reactions`, `titles`, `joins` and `departures` that no restore has undone."""
         self._blocks: set[tuple[str, str]] = set()
+        self._last_shown: dict[Key, Shown] = {}
+        """Includes what former members have seen, which they get back when they return."""
         self._notes: list[str] = []
         """What the last run has printed."""
 
@@ -156,6 +158,7 @@ class Run:
         if shifted and not self._can_shift(shifted):
             shifted = None
         before, predicted = self._shown(), None
+        known = dict(self._last_shown)
         if options.no_evict and chance.random() < 0.5:
             predicted = await self._import(replace(options, dry_run=True), shifted)
             if self._shown() != before:
@@ -171,7 +174,7 @@ class Run:
         )
         await self._rest(_LATE_S)
         self._check_users_changes()
-        self._check_blocks(before)
+        self._check_blocks(known)
         if options.no_evict and (
             gone := before.keys() - self._shown().keys() - self._of_former_members(before)
         ):
@@ -442,6 +445,7 @@ class Run:
                         text=None if entry.kind == DELETED else message.payload.decode(),
                         reactions={each: value.decode() for each, value in values.items() if value},
                     )
+        self._last_shown |= shown
         return shown
 
     def _check_users_changes(self) -> None:
