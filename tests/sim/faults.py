@@ -42,6 +42,7 @@ FAULTS = frozenset(
         "learner added",
         "learner promoted",
         "lease holder disconnected",
+        "lease holder on the slowest clock",
         "lease holder suspended",
         "links clogged",
         "links degraded",

@@ -6,6 +6,7 @@ what its disk holds. While it is paused nothing it is told is lost; it happens o
 
 from __future__ import annotations
 
+import math
 import random
 from collections import deque
 from collections.abc import Callable
@@ -173,6 +174,7 @@ class Host:
         self._vote_deadlines_ms: dict[tuple[NodeId, bool], int] = {}
         """Of the latest RequestVote RPCs, as in `PeerNetwork.vote`."""
         self._booted_us = 0
+        self._boot_clock_zero_us = 0
         self._suspended_us: int | None = None
         self._origin_ms = 0
         self._turn_due_us = NEVER_US
@@ -337,7 +339,17 @@ class Host:
         return self._origin_ms + int(elapsed_us * self.clock.rate) // 1000
 
     def boot_ms(self) -> int:
-        return int(self.world.timeline.now_us * self.clock.rate) // 1000
+        return int((self.world.timeline.now_us - self._boot_clock_zero_us) * self.clock.rate) // 1000
+
+    def set_clock_rate(self, rate: float) -> None:
+        """Changes the rate of the monotonic clock and the boot clock, without a step in either."""
+        now_us, ratio = self.world.timeline.now_us, self.clock.rate / rate
+        running_until_us = self._suspended_us or now_us
+        self._booted_us = running_until_us - math.ceil((running_until_us - self._booted_us) * ratio)
+        self._boot_clock_zero_us = now_us - math.ceil((now_us - self._boot_clock_zero_us) * ratio)
+        self.clock.rate = rate
+        if self.is_up:
+            self.wake()  # the next turn was scheduled at the old rate
 
     def wall_ms(self) -> int:
         return EPOCH_MS + self.world.timeline.now_us // 1000 + self.clock.wall_ahead_ms

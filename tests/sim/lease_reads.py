@@ -9,6 +9,7 @@ from __future__ import annotations
 import random
 from functools import partial
 
+from kvraft.raft.roles import Leader
 from kvraft.raft.types import Term
 from tests.sim.clients import EVERYTHING, Call, Recorder
 from tests.sim.host import Host, World
@@ -71,7 +72,14 @@ class LeaseFaults:
             return
         for host in self._world.hosts.values():
             if host.replica and not host.is_paused and host.replica.is_fresh(host.boot_ms()):
-                faults = self._disconnect, self._restart_followers, self._suspend, self._delay_responses
+                faults = (
+                    self._disconnect,
+                    self._restart_followers,
+                    self._suspend,
+                    self._delay_responses,
+                    self._skew_clocks,
+                    self._skew_clocks,  # twice, because most elections are too slow for it
+                )
                 self._chance.choice(faults)(host)
                 timeline.after(3 * SECOND_US, self._inject)
                 return
@@ -120,6 +128,36 @@ class LeaseFaults:
                 network.on_broken(*pair)
 
         timeline.after(200 * MS_US, cut)
+
+    def _skew_clocks(self, leader: Host) -> None:
+        """The leader's clock is the slowest, and it is cut off just after a renewal of its lease.
+
+        A lease without a margin would outlast the promises by only 30 ms. The followers' wait after a broken
+        connection is as long as a promise, so an election fits into that time only after a prompt cut.
+        """
+        timeline = self._world.timeline
+        self._world.report.fault("lease holder on the slowest clock", leader.name)
+        for host in self._world.hosts.values():
+            timeline.after(SECOND_US, host.set_clock_rate, host.clock.rate)
+            host.set_clock_rate(SLOW if host is leader else FAST)
+        old_end_ms, give_up_us = _lease_end_ms(leader), timeline.now_us + 500 * MS_US
+
+        def cut_if_renewed() -> None:
+            if _lease_end_ms(leader) > old_end_ms:
+                self._disconnect(leader)
+            elif timeline.now_us < give_up_us:
+                timeline.after(MS_US, cut_if_renewed)
+
+        cut_if_renewed()
+
+
+def _lease_end_ms(host: Host) -> int:
+    """Returns when the promises of a majority end, on this node's boot clock, or 0 unless it leads."""
+    if host.replica is None or not isinstance(role := host.replica.raft._state.role, Leader):
+        return 0
+    ends_ms = {peer: progress.promise_end_ms for peer, progress in role.progress.items()}
+    ends_ms[host.node_id] = max(ends_ms.values(), default=0)
+    return host.replica.raft.configuration.quorum_value(ends_ms)
 
 
 def _restart(host: Host) -> None:
