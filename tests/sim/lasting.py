@@ -166,7 +166,9 @@ def all_states_have_a_mismatch(ending: Ending) -> None:
         host.disk.generations[host.disk.generation].append([(b"\xff another such row", b"")])
     host = chance.choice(hosts)
     generation = host.disk.generation
+    host.replica.scan_results.ruling = None  # as after an election, until the new leader has ruled
     host.replica.maintenance.want_rewrite()
+    host.replica.maintenance.rewrite_if_due(host.now_ms())
     ending.wait_until(lambda: host.disk.generation != generation, "the rewrite")
 
 

@@ -323,8 +323,7 @@ class Maintenance:
                 self._rewrite_job = None
             return
         if not replica.scan_results.may_copy:
-            self._is_rewrite_wanted = False
-            return
+            return  # a request waits for the leader's verdict
         time_ms, pace = replica.time_ms(now_ms), self._pace
         is_needed = self._is_rewrite_wanted or self.erasures.are_due(replica.store, time_ms, pace)
         if now_ms < self._rewrite_after_ms or not (is_needed or (self.room and self.room.is_wasteful)):
