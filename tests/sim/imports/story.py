@@ -79,6 +79,8 @@ class Run:
         """The messages, reactions, titles and memberships that a user has ever changed."""
         self._done: dict[str, dict] = defaultdict(dict)
         """The `texts`, `reactions`, `titles`, `joins` and `departures` that no restore has undone."""
+        self._cleared_s: dict[tuple[int, str], int] = defaultdict(int)
+        """By room and user. A clearing also covers the messages that the user or the source lacked then."""
         self._blocks: set[tuple[str, str]] = set()
         self._last_shown: dict[Key, Shown] = {}
         """Includes what former members have seen, which they get back when they return."""
@@ -297,9 +299,8 @@ class Run:
         await self._client.write(
             message_pb2.ClearConversationRequest(user_id=user_id, through_revision=shown.revision, **names)
         )
-        for post in self._rooms[index].posts:  # also those that the user lacks
-            if post.time_s <= shown.message.original_time.seconds:
-                self._touched.add((index, user_id, post.name))
+        time_s = shown.message.original_time.seconds
+        self._cleared_s[index, user_id] = max(time_s, self._cleared_s[index, user_id])
         for cleared in before.keys() - self._shown().keys():
             self._touched.add(cleared)
             self._done["texts"][cleared] = None
@@ -513,7 +514,8 @@ class Run:
     def _check_line(self, key: Key, post: Post, shown: dict[Key, Shown]) -> None:
         index, user_id, name = key
         entry = shown.get(key)
-        if key in self._touched or (entry is None and (user_id, post.author) in self._blocks):
+        is_changed = key in self._touched or post.time_s <= self._cleared_s[index, user_id]
+        if is_changed or (entry is None and (user_id, post.author) in self._blocks):
             return
         if entry is None:
             raise Violation(f"I1: {key} is missing")
