@@ -262,6 +262,8 @@ class Run:
         index, _, name = key
         for user_id in USERS:
             self._touched.add((index, user_id, name))
+            if user_id not in self._readers(self._rooms[index]):  # they may see either text if they return
+                self._done["texts"].pop((index, user_id, name), None)
         for other, now in self._shown().items():
             if (other[0], other[2], now.text, now.revision) == (index, name, text, shown.revision):
                 self._done["texts"][other] = text
@@ -522,6 +524,8 @@ class Run:
         found = (entry.message.sender_id, entry.message.original_time.seconds, entry.text)
         if found != (post.author, post.time_s, post.text) and not self._is_blocked(user_id, entry):
             raise Violation(f"I1: {key} is {found} instead of {post}")
+        if entry.text is None:  # the block has kept a deleted message from returning
+            return
         for reactor_id in USERS:
             is_excused = (index, name, reactor_id, "reaction") in self._touched or (
                 user_id,
