@@ -79,11 +79,25 @@ _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", 0
 class _Awaited(Submission):
     """A write that a task awaits."""
 
-    __slots__ = ("done",)
+    __slots__ = ("done", "stages")
     done: asyncio.Future[Answer]
+    stages: Stages
 
     def is_cancelled(self) -> bool:
         return self.done.done()
+
+
+def _on_ended(writes: list[_Awaited], outcomes: Sequence[Outcome | None], stages: Stages) -> None:
+    write, answer = writes[0], outcomes[0]
+    write.stages, done = stages, write.done
+    if done.done() or answer is None:
+        return
+    if isinstance(answer, RequestError):
+        done.set_exception(answer)
+    elif isinstance(answer.result, Failed):
+        done.set_exception(request_error(answer.result))
+    else:
+        done.set_result(answer)
 
 
 class Node:
@@ -190,22 +204,8 @@ class Node:
         the error says whether it was applied. Cancellation withdraws a write only while it is queued.
         `work` is the estimated cost, or 0 to have it estimated."""
         done: asyncio.Future[Answer] = self._loop.create_future()
-        stages: Stages = {}
-
-        def on_ended(_: object, outcomes: Sequence[Outcome | None], its_stages: Stages) -> None:
-            nonlocal stages
-            stages, answer = its_stages, outcomes[0]
-            if done.done() or answer is None:
-                return
-            if isinstance(answer, RequestError):
-                done.set_exception(answer)
-            elif isinstance(answer.result, Failed):
-                done.set_exception(request_error(answer.result))
-            else:
-                done.set_result(answer)
-
-        write = _Awaited(CONNECTION.get(), CALLER.get(), TRACES.get(), on_ended)
-        write.done, write.credentials = done, CREDENTIALS.get()
+        write = _Awaited(CONNECTION.get(), CALLER.get(), TRACES.get(), _on_ended)
+        write.done, write.stages, write.credentials = done, {}, CREDENTIALS.get()
         owner, deadline_ms = DEADLINE.get()
         # A cancelled call writes only to clean up.
         if owner and (task := asyncio.current_task()) and task is owner() and not task.cancelling():
@@ -221,7 +221,7 @@ class Node:
         try:
             return await done
         finally:
-            STAGES.set(stages)
+            STAGES.set(write.stages)
 
     def is_fresh(self) -> bool:
         return self._lease_reads and self.replica.is_fresh(self.boot_ms())
@@ -264,18 +264,7 @@ class Node:
         if self.replica.fence.damage:
             raise errors.diverged()
         done: asyncio.Future[StateView] = self._loop.create_future()
-
-        def on_moment(view: StateView) -> None:
-            if done.done():
-                view.close()
-            elif self.replica.fence.damage:
-                view.close()
-                done.set_exception(errors.diverged())
-            else:
-                at_that_moment()
-                done.set_result(view)
-
-        self.replica.applying.when_applied(on_moment)
+        self.replica.applying.when_applied(partial(self._on_moment, done, at_that_moment))
         self.wake()
         try:
             return await done
@@ -284,6 +273,18 @@ class Node:
             if done.done() and not done.cancelled() and not done.exception():
                 done.result().close()
             raise
+
+    def _on_moment(
+        self, done: asyncio.Future[StateView], at_that_moment: Callable[[], None], view: StateView
+    ) -> None:
+        if done.done():
+            view.close()
+        elif self.replica.fence.damage:
+            view.close()
+            done.set_exception(errors.diverged())
+        else:
+            at_that_moment()
+            done.set_result(view)
 
     async def digest_shards(self) -> None:
         """Establishes `StateStore.shard_digests` with a scan. Raises RequestError."""

@@ -321,19 +321,21 @@ class PeerNetwork:
 
     async def locations(self, path: bytes) -> dict[int, raft_pb2.GetLocationResponse]:
         """Returns the storage for backups that each responding peer has at a path."""
-        responses = {}
-
-        async def ask(link: _Link) -> None:
-            request = raft_pb2.GetLocationRequest(envelope=self.envelope(link.peer), path=path)
-            try:
-                responses[int(link.peer)] = await link.stub.GetLocation(request, timeout=LOCATION_TIMEOUT_S)
-            except grpc.aio.AioRpcError as error:
-                if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # before 0.9.0; it may have the backups
-                    responses[link.peer] = raft_pb2.GetLocationResponse(is_elsewhere=True)
-
+        responses: dict[int, raft_pb2.GetLocationResponse] = {}
+        calls = [self._ask_location(link, path, responses) for link in self._links.values()]
         # A link that is closed meanwhile cancels its call.
-        await asyncio.gather(*map(ask, self._links.values()), return_exceptions=True)
+        await asyncio.gather(*calls, return_exceptions=True)
         return responses
+
+    async def _ask_location(
+        self, link: _Link, path: bytes, responses: dict[int, raft_pb2.GetLocationResponse]
+    ) -> None:
+        request = raft_pb2.GetLocationRequest(envelope=self.envelope(link.peer), path=path)
+        try:
+            responses[int(link.peer)] = await link.stub.GetLocation(request, timeout=LOCATION_TIMEOUT_S)
+        except grpc.aio.AioRpcError as error:
+            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # before 0.9.0; it may have the backups
+                responses[link.peer] = raft_pb2.GetLocationResponse(is_elsewhere=True)
 
     # --- what comes back ----------------------------------------------------------------------
 

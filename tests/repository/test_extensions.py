@@ -33,6 +33,7 @@ WRITTEN = {
     "kvraft/upper.pxd": "from kvraft.lower cimport value\n",
     "kvraft/binding.pyx": "NAME = 'binding'\n",
 }
+FUNCTIONS = ast.FunctionDef, ast.AsyncFunctionDef
 PROBE = """
 from importlib.util import find_spec
 from kvraft import compiled, upper
@@ -199,4 +200,19 @@ def test_no_compiled_module_unpacks_arguments_for_a_cimported_function() -> None
                 and any(isinstance(each, ast.Starred) for each in call.args)
                 and ast.unparse(call.func) in functions
             ]
+    assert found == []
+
+
+def test_no_compiled_coroutine_or_generator_defines_a_function() -> None:
+    """Cython keeps all of their variables in one object, to which the function refers. That cycle would hold
+    a request until the next garbage collection, which may be gigabytes later."""
+    found = []
+    for source in (each.with_suffix(".py") for each in (ROOT / "kvraft").rglob("*.pxd")):
+        for outer in ast.walk(ast.parse(source.read_text() if source.exists() else "")):
+            if isinstance(outer, FUNCTIONS):
+                inner = [each for each in ast.walk(outer) if isinstance(each, FUNCTIONS) and each != outer]
+                own = set(ast.walk(outer)).difference(*map(ast.walk, inner))
+                yields = any(isinstance(each, ast.Yield | ast.YieldFrom) for each in own)
+                if yields or isinstance(outer, ast.AsyncFunctionDef):
+                    found += [f"{source.name}:{each.lineno}" for each in inner]
     assert found == []

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from typing import TypeVar
 
 from kvraft.api.errors import RequestError
@@ -176,17 +177,14 @@ class RemoteRows:
 
     async def _try_fetch(self, cell_id: int, missing: ReadRowsRequest) -> None:
         """Fetches rows for an optional read, and marks their shards as unavailable if that fails."""
-
-        async def attempt() -> bool:
-            await self._fetch(missing)
-            return True
-
-        if not await self._host.optional(cell_id, attempt):
+        if not await self._host.optional(cell_id, partial(self._fetch, missing)):
             self.unavailable.update(shard or 0 for shard in _locations(missing))
 
-    async def _fetch(self, missing: ReadRowsRequest) -> None:
+    async def _fetch(self, missing: ReadRowsRequest) -> bool:
+        """Returns True, by which an optional read recognizes its success."""
         for cell_id, request in self._by_cell(missing).items():
             self.add(request, await self._host.read_rows(cell_id, request))
+        return True
 
 
 def _locations(request: ReadRowsRequest) -> Iterable[int | None]:

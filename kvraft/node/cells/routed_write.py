@@ -182,13 +182,7 @@ class Write(RoutedParts):
             data = self._list_of(parts)
         is_of_any_cell = all(routing.shard_of_command(part.command) is None for part in parts)
         cell_id = host.cell_id if is_of_any_cell and is_whole and not self._has_id else 0
-
-        async def attempt() -> Answer:
-            answer = await self._call(cell_id, data, len(parts))
-            if isinstance(answer.result, Failed) and answer.result.reason in _UNSTORED:
-                raise request_error(answer.result)
-            return answer
-
+        attempt = partial(self._try_at_home, cell_id, data, len(parts))
         try:
             if is_whole and cell_id == host.cell_id:
                 answer = await attempt()  # as in an unsharded cluster, where the client retries
@@ -211,6 +205,12 @@ class Write(RoutedParts):
             )
             if part.shard == HOME or (is_awaited and not has_moved(each)):
                 self._settle(part, each)
+
+    async def _try_at_home(self, cell_id: int, data: bytes, count: int) -> Answer:
+        answer = await self._call(cell_id, data, count)
+        if isinstance(answer.result, Failed) and answer.result.reason in _UNSTORED:
+            raise request_error(answer.result)
+        return answer
 
     def _refuse(self, parts: list[Part], refusal: Outcome) -> None:
         """Fails the whole request, or only `parts` if others may have been applied."""

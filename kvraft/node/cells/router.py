@@ -143,17 +143,16 @@ class RoutedParts:
 
     async def _prepare(self, parts: list[Part]) -> None:
         """Makes commands ready for `_dispatch`, or fails them."""
+        await ForeignRows(self._host, self._retries, self._on_attached, self._on_unprepared).attach(parts)
 
-        def on_attached(attached: list[Part]) -> None:
-            for part in attached:
-                part.stage, part.may_be_overtaken = Stage.READY, False
-            self._advance()
+    def _on_attached(self, parts: list[Part]) -> None:
+        for part in parts:
+            part.stage, part.may_be_overtaken = Stage.READY, False
+        self._advance()
 
-        def on_failed(failed: list[Part], error: RequestError, cell_id: int) -> None:
-            self._fail(failed, error, cell_id)
-            self._advance()
-
-        await ForeignRows(self._host, self._retries, on_attached, on_failed).attach(parts)
+    def _on_unprepared(self, parts: list[Part], error: RequestError, cell_id: int) -> None:
+        self._fail(parts, error, cell_id)
+        self._advance()
 
     def _prepare_send(self, part: Part) -> None:
         """Prepares each attempt of a lone send."""
@@ -390,19 +389,20 @@ class RoutedParts:
             self._spawn(back_off)
 
     async def _in_feeds(self, part: Part) -> None:
-        async def attempt(cell_id: int) -> Answer:
-            answer = await self._call(cell_id, self._list_of([part]), 1)
-            if isinstance(answer.result, Failed):  # the list failed as a whole, so `Retries` decides
-                raise request_error(answer.result)
-            return answers_of(answer)[0]
-
-        async def propose(cell_id: int) -> Answer:
-            return await self._retries.run(partial(attempt, cell_id), is_idempotent=part.is_idempotent)
-
         try:
-            self._settle(part, await feeds.apply(self._host, part.command, propose))
+            self._settle(part, await feeds.apply(self._host, part.command, partial(self._in_feed, part)))
         except RequestError as error:
             self._settle(part, error)
+
+    async def _in_feed(self, part: Part, cell_id: int) -> Answer:
+        attempt = partial(self._try_in_feed, part, cell_id)
+        return await self._retries.run(attempt, is_idempotent=part.is_idempotent)
+
+    async def _try_in_feed(self, part: Part, cell_id: int) -> Answer:
+        answer = await self._call(cell_id, self._list_of([part]), 1)
+        if isinstance(answer.result, Failed):  # the list failed as a whole, so `Retries` decides
+            raise request_error(answer.result)
+        return answers_of(answer)[0]
 
     # --- finish ---------------------------------------------------------------------------------
 
