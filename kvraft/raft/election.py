@@ -8,7 +8,8 @@ without knowing the disks' latency:
 - Until then it ignores pre-votes. A new term therefore begins only after a majority's votes have been sent.
 - A candidate that times out keeps requesting and counting the votes of its term, until it wins a pre-vote.
 
-Once the latency is known, `_await_candidate` also keeps split votes rare.
+Once the latency is known, `_await_candidate` also keeps split votes rare, and `_expects_votes` keeps a
+rival from interrupting an election.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ def on_request_vote(state: State, message: RequestVote) -> None:
     if message.pre_vote:
         durable = state.persisted_hard_state
         is_voting = (durable.term, durable.voted_for) != (state.term, state.voted_for)
-        if is_voting:
+        if is_voting or _expects_votes(state):
             return
         granted = message.term > state.term and state.log.is_up_to_date(
             message.last_log_index, message.last_log_term
@@ -131,6 +132,14 @@ def on_request_vote(state: State, message: RequestVote) -> None:
         state.voted_for = message.sender
         state.reset_election_timer()
     _send_vote_response(state, message, granted=granted, term=state.term)
+
+
+def _expects_votes(state: State) -> bool:
+    """Returns whether the voters may still be writing their votes for this node, each behind one earlier
+    write. It ignores pre-votes meanwhile. Granting one would help a rival to end a term that this node may
+    have won, and `_await_candidate` would let the requests expire that the votes must answer."""
+    candidacy = state.candidacy
+    return candidacy is not None and state.now_ms < candidacy.requested_ms + 2 * state.disk_ms
 
 
 def _await_candidate(state: State, term: Term) -> None:
@@ -182,6 +191,7 @@ def on_vote_persisted(state: State, hard_state: HardState) -> None:
     ):
         state.reset_election_timer()
     if isinstance(state.role, Candidate) and hard_state == state.hard_state:
+        state.role.requested_ms = state.now_ms
         state.role.granted.add(state.node_id)
         _count_votes(state, state.role)
 

@@ -43,6 +43,8 @@ class Candidate:
     name = Role.CANDIDATE
     granted: set[NodeId] = field(default_factory=set)
     refused: set[NodeId] = field(default_factory=set)
+    requested_ms: int = LONG_AGO_MS
+    """When its own vote became durable, and its first requests were sent."""
 
 
 @dataclass(kw_only=True)

@@ -150,6 +150,12 @@ class State:
         )
 
     @property
+    def candidacy(self) -> Candidate | None:
+        """This node's election of the current term, if it can still be won."""
+        role = self.role.candidacy if isinstance(self.role, PreCandidate) else self.role
+        return role if isinstance(role, Candidate) else None
+
+    @property
     def peers(self) -> tuple[NodeId, ...]:
         """The other members."""
         return tuple(member for member in self.configuration.members if member != self.node_id)
@@ -186,8 +192,7 @@ class State:
 
     def become_pre_candidate(self) -> None:
         """Starts a pre-vote. The node's own counts at once, because a pre-vote changes no durable state."""
-        role = self.role.candidacy if isinstance(self.role, PreCandidate) else self.role
-        candidacy = role if isinstance(role, Candidate) else None
+        candidacy = self.candidacy
         self._become(
             PreCandidate(granted={self.node_id}, candidacy=candidacy, lacks_successor=self.is_fenced), None
         )

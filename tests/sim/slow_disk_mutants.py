@@ -16,12 +16,11 @@ MUTANTS = {
     ),
     "late votes do not count": _edit(State, "become_pre_candidate", "=candidacy", "=None"),
     "a voter campaigns while the candidate writes": _edit(election, "_await_candidate", "state.disk_ms", "0"),
+    "a candidate yields before its votes are due": _edit(election, "_expects_votes", "state.disk_ms", "0"),
     "votes are requested once": _edit(
         election, "on_election_timeout", "last.granted | last.refused", "state.peers"
     ),
-    "a voter grants pre-votes while it writes": _edit(
-        election, "on_request_vote", "if is_voting:", "if False:"
-    ),
+    "a voter grants pre-votes while it writes": _edit(election, "on_request_vote", "if is_voting or", "if"),
     "a transfer has a fixed timeout": _edit(
         transfer, "expire", "write_timeout_ms", "settings.election_timeout_ms"
     ),

@@ -86,6 +86,17 @@ def test_one_election_replaces_a_dead_leader(seed, fsyncs_ms) -> None:
     assert term_of(run) == 2
 
 
+def test_one_node_campaigns_once_the_latency_is_known() -> None:
+    run = cluster(FIVE)
+    slow_down(run.hosts, 2_000)
+    run.wait(7)
+    leader, followers = run.leader, run.followers
+    run.mute(leader)  # unlike a crash, this leaves the followers to their random timeouts
+    run.wait(10)
+    assert term_of(run) == 2
+    assert {host.replica.raft.hard_state.voted_for for host in followers} == {run.leader.node_id}
+
+
 def test_an_election_on_slow_disks_fails_no_call_and_no_health_check() -> None:
     run, reads = cluster(), []
     slow_down(run.hosts, 3_000)
@@ -115,7 +126,20 @@ def test_a_cluster_restarts_on_slow_disks(seed) -> None:
     for host in run.hosts:
         host.crash("with others")
         host.boot()
-    run.wait(12)
+    run.wait(13)  # allows for one split vote
+    assert all(map(is_serving, run.hosts))
+
+
+@pytest.mark.parametrize("seed", [39, 41])
+def test_rivals_let_the_first_candidate_win(seed) -> None:
+    """After a restart the latency is unknown, so several nodes become candidates."""
+    run = cluster(seed)
+    slow_down(run.hosts, 2_000)
+    for host in run.hosts:
+        host.crash("with others")
+        host.boot()
+    run.wait(8)
+    assert term_of(run) == 2
     assert all(map(is_serving, run.hosts))
 
 
@@ -302,9 +326,8 @@ SCENARIOS = {
         FIVE, (2_000,) * 4
     ),
     "late votes do not count": lambda: test_one_election_replaces_a_dead_leader(THREE, (0, 3_000)),
-    "a voter campaigns while the candidate writes": lambda: [
-        test_a_cluster_restarts_on_slow_disks(seed) for seed in (39, 41, 86)
-    ],
+    "a voter campaigns while the candidate writes": test_one_node_campaigns_once_the_latency_is_known,
+    "a candidate yields before its votes are due": lambda: test_rivals_let_the_first_candidate_win(39),
     "votes are requested once": lambda: test_one_election_replaces_a_dead_leader(THREE, (0, 3_000)),
     "a voter grants pre-votes while it writes": lambda: test_one_election_replaces_a_dead_leader(
         FIVE, (0, 0, 3_000, 3_000)

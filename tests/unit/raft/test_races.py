@@ -172,6 +172,26 @@ def test_leader_with_a_healthy_disk_keeps_leadership() -> None:
     assert cluster[1].refused == []
 
 
+def test_candidate_ignores_a_rival_and_keeps_requesting_votes_for_two_writes() -> None:
+    """A slow vote is lost unless it answers a request that has not expired."""
+    cluster, disk_ms = Cluster(5), 3_000
+    node, rival = cluster[1], request_vote(5, 1, term=2, pre_vote=True)
+    node.raft.set_disk_latency(disk_ms)
+    cluster.time_out(1)
+    for voter in (2, 3):
+        cluster.receive(vote(voter, term=1, pre_vote=True))
+    due_ms = node.clock_ms + 2 * disk_ms
+    while node.clock_ms < due_ms:
+        assert request_vote(1, 2, term=1) in cluster.take_sent()
+        cluster.receive(rival)
+        assert node.raft.deadline_ms - node.clock_ms < cluster.settings.vote_timeout_ms
+        assert cluster.take_sent() == []
+        cluster.time_out(1)
+    cluster.take_sent()
+    cluster.receive(rival)
+    assert cluster.take_sent() == [vote(1, target=5, term=2, pre_vote=True)]
+
+
 def test_candidate_with_a_stalled_disk_requests_no_votes() -> None:
     """The candidate must not request votes before its own vote is durable."""
     cluster = Cluster(3, writes_at_once=False)
