@@ -21,7 +21,10 @@ from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import PATIENCE_S
 
-rounds = pytest.mark.parametrize("count", [150, pytest.param(20_000, marks=pytest.mark.nightly)])
+rounds = pytest.mark.parametrize(
+    ("seed", "count"),
+    [(150, 150), *(pytest.param(seed, 2_000, marks=pytest.mark.nightly) for seed in range(10))],
+)
 
 _SEND = text("eve", "m")
 _SEND.message.sender_id = "eve"
@@ -87,9 +90,9 @@ def bystander(site: tuple[LocalCluster, Front, Path]) -> Iterator[None]:
 @pytest.mark.usefixtures("bystander")
 @pytest.mark.parametrize("transport", ["protobuf", pytest.param("JSON", marks=pytest.mark.nightly)])
 def test_fuzzed_device_frames_cause_no_internal_error(
-    site: tuple[LocalCluster, Front, Path], transport: str, count: int
+    site: tuple[LocalCluster, Front, Path], transport: str, seed: int, count: int
 ) -> None:
-    rng, reasons = random.Random(count), set()
+    rng, reasons = random.Random(seed), set()
     valid = ConnectDeviceRequest(calls=_CALLS, watch_presence={"user_ids": ["ann"]}).SerializeToString()
     for _ in range(count):
         if transport == "protobuf":
@@ -112,9 +115,9 @@ def test_fuzzed_device_frames_cause_no_internal_error(
 @rounds
 @pytest.mark.usefixtures("bystander")
 def test_fuzzed_multiplex_requests_cause_no_internal_error(
-    site: tuple[LocalCluster, Front, Path], count: int
+    site: tuple[LocalCluster, Front, Path], seed: int, count: int
 ) -> None:
-    rng, codes = random.Random(count), set()
+    rng, codes = random.Random(seed), set()
     opening = {"hello": {"user_id": "eve", "device_id": "phone"}, "may_register": True}
     first = MultiplexRequest(gateway_key=bytes(32), commands=[{"handle": 1, "open": opening}])
     commands = [
