@@ -110,6 +110,9 @@ OF_INTERNALS: dict[str, str] = {
             "test_released_fail_open_waits_for_every_timeout_and_sends_no_probe",
         )
     },
+    "cluster/development/test_installation.py::test_make_demo_installs_no_development_tools": (
+        "the release's own repository, which it clones"
+    ),
     # Go compiles a package's tests together.
     **{
         f"{file}_test.go": "`nodes.given` and `inbox.take`"
