@@ -139,7 +139,7 @@ def _expects_votes(state: State) -> bool:
     write. It ignores pre-votes meanwhile. Granting one would help a rival to end a term that this node may
     have won, and `_await_candidate` would let the requests expire that the votes must answer."""
     candidacy = state.candidacy
-    return candidacy is not None and state.now_ms < candidacy.requested_ms + 2 * state.disk_ms
+    return candidacy is not None and state.now_ms < candidacy.requested_ms + 2 * state.voter_disk_ms
 
 
 def _await_candidate(state: State, term: Term) -> None:

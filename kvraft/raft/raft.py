@@ -174,9 +174,9 @@ class Raft:
         """Sets `State.boot_ms`. With lease reads, this must happen between a read's arrival and its step."""
         self._state.boot_ms = boot_ms
 
-    def set_disk_latency(self, disk_ms: int) -> None:
-        """Sets `State.disk_ms`, which affects only timeouts."""
-        self._state.disk_ms = disk_ms
+    def set_disk_latency(self, disk_ms: int, voter_disk_ms: int) -> None:
+        """Sets those fields of `State`, which affect only timeouts."""
+        self._state.disk_ms, self._state.voter_disk_ms = disk_ms, voter_disk_ms
 
     def keeps_up(self, learner: NodeId) -> bool:
         """Returns whether this node leads, and a peer has caught up enough to vote without delaying

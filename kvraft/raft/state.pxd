@@ -18,7 +18,7 @@ cdef class State:
     cdef public object term, awaited_term, voted_for, standing, promise_ms, role, leader_id, installing
     cdef public HardState handed_hard_state, persisted_hard_state
     cdef public int64_t applied_index, commit_index
-    cdef public int64_t now_ms, boot_ms, disk_ms, election_deadline_ms, promised_until_ms
+    cdef public int64_t now_ms, boot_ms, disk_ms, voter_disk_ms, election_deadline_ms, promised_until_ms
     cdef public bint installing_is_new
     cdef public Ready outbox
 

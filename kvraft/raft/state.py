@@ -66,6 +66,7 @@ class State:
         "standing",
         "term",
         "voted_for",
+        "voter_disk_ms",
     )
 
     def __init__(
@@ -109,6 +110,8 @@ class State:
         """The time of the boot clock: a monotonic clock that also runs while the machine is suspended."""
         self.disk_ms = 0
         """The latency of a write on the voters' disks, as the node has measured it."""
+        self.voter_disk_ms = 0
+        """The same without the latency of a former leader's disk, which delays no vote."""
         self.election_deadline_ms = 0
         self.awaited_term = Term(0)
         """The last term for whose candidate this node has postponed its own campaign (`election`)."""

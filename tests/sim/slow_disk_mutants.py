@@ -16,7 +16,9 @@ MUTANTS = {
     ),
     "late votes do not count": _edit(State, "become_pre_candidate", "=candidacy", "=None"),
     "a voter campaigns while the candidate writes": _edit(election, "_await_candidate", "state.disk_ms", "0"),
-    "a candidate yields before its votes are due": _edit(election, "_expects_votes", "state.disk_ms", "0"),
+    "a candidate yields before its votes are due": _edit(
+        election, "_expects_votes", "state.voter_disk_ms", "0"
+    ),
     "votes are requested once": _edit(
         election, "on_election_timeout", "last.granted | last.refused", "state.peers"
     ),

@@ -52,9 +52,14 @@ class DiskLatency:
         return min(self.own_ms, self.others_ms or self.own_ms)
 
     @property
+    def voters_ms(self) -> int:
+        """The latency that a candidate can expect of its voters."""
+        return min(self.others_ms or self.finished_ms, LATENCY_MS_MAX)
+
+    @property
     def expected_ms(self) -> int:
         """The latency that a leader can expect of its successor."""
-        return min(max(self.inherited_ms, self.others_ms or self.finished_ms), LATENCY_MS_MAX)
+        return min(max(self.inherited_ms, self.voters_ms), LATENCY_MS_MAX)
 
     def note_write(self, latency_ms: int, now_ms: int) -> None:
         """Records a finished write."""

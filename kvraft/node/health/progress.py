@@ -164,7 +164,7 @@ class Health:
         self._unfinished_ms, voters = now_ms - self._write_since_ms, replica.raft.configuration.voters
         reported = [report.disk_ms for peer, report in self.reports().items() if peer in voters]
         latency.update(now_ms, self._unfinished_ms, reported if replica.leads else None)
-        replica.raft.set_disk_latency(latency.expected_ms)
+        replica.raft.set_disk_latency(latency.expected_ms, latency.voters_ms)
         replica.proposals.slack_ms = replica.reads.slack_ms = latency.slack_ms
 
     def _is_disk_stalled(self, waited_ms: int) -> bool:

@@ -176,7 +176,7 @@ def test_candidate_ignores_a_rival_and_keeps_requesting_votes_for_two_writes() -
     """A slow vote is lost unless it answers a request that has not expired."""
     cluster, disk_ms = Cluster(5), 3_000
     node, rival = cluster[1], request_vote(5, 1, term=2, pre_vote=True)
-    node.raft.set_disk_latency(disk_ms)
+    node.raft.set_disk_latency(disk_ms, disk_ms)
     cluster.time_out(1)
     for voter in (2, 3):
         cluster.receive(vote(voter, term=1, pre_vote=True))
@@ -190,6 +190,17 @@ def test_candidate_ignores_a_rival_and_keeps_requesting_votes_for_two_writes() -
     cluster.take_sent()
     cluster.receive(rival)
     assert cluster.take_sent() == [vote(1, target=5, term=2, pre_vote=True)]
+
+
+def test_the_stalled_disk_of_a_former_leader_does_not_prolong_a_split_vote() -> None:
+    cluster = Cluster(3)
+    cluster[1].raft.set_disk_latency(10_000, 1)
+    cluster.time_out(1)
+    cluster.receive(vote(2, term=1, pre_vote=True))
+    cluster.time_out(1)
+    cluster.take_sent()
+    cluster.receive(request_vote(2, 1, term=2, pre_vote=True))
+    assert cluster.take_sent() == [vote(1, target=2, term=2, pre_vote=True)]
 
 
 def test_candidate_with_a_stalled_disk_requests_no_votes() -> None:
