@@ -37,6 +37,8 @@ def compact(settings: Settings, *, member_id: int) -> None:
         client.cluster.compact_state(endpoint)
         with bar("copying", lambda: before.state_bytes) as tell:
             while (status := client.cluster.status(endpoint)).compacted_bytes is not None:
+                if not status.compacted_bytes and fencing_alarm(status):
+                    break  # the node may wait indefinitely for a verdict on its state
                 tell(status.compacted_bytes, "")
                 time.sleep(_LOOK_S)
     if problem := fencing_alarm(status):

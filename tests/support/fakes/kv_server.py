@@ -66,6 +66,7 @@ class FakeNode:
     transport: str = ""
     compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
+    compacted_bytes: int | None = None
     advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     first_log_index: int = 1
     applied_index: int = 40
@@ -412,6 +413,7 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             flushed_index=30,
             state_bytes=3 * 1024 * 1024,
             state_file_bytes=5 * 1024 * 1024,
+            compacted_bytes=self._node.compacted_bytes,
             memory_table_bytes=1000,
             log_bytes=64 * 1024 * 1024,
             uptime_ms=5000,
@@ -429,6 +431,12 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             advisory_alarms=self._node.advisory_alarms,
             recommended_settings=self._node.recommended_settings,
         )
+
+    def CompactState(self, request, context):
+        """The request stays queued."""
+        self._begin("CompactState", request, context)
+        self._node.compacted_bytes = 0
+        return cluster_pb2.CompactStateResponse(header=self._node.header())
 
     def HashLog(self, request, context):
         self._begin("HashLog", request, context)
