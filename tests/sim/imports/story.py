@@ -516,8 +516,8 @@ class Run:
     def _check_line(self, key: Key, post: Post, shown: dict[Key, Shown]) -> None:
         index, user_id, name = key
         entry = shown.get(key)
-        is_changed = key in self._touched or post.time_s <= self._cleared_s[index, user_id]
-        if is_changed or (entry is None and (user_id, post.author) in self._blocks):
+        may_lack = post.time_s <= self._cleared_s[index, user_id] or (user_id, post.author) in self._blocks
+        if key in self._touched or (entry is None and may_lack):
             return
         if entry is None:
             raise Violation(f"I1: {key} is missing")
