@@ -543,7 +543,7 @@ class Machine:
             if self.is_amid_command:
                 self._spend(users.work - charged)
                 # ENDLESS is an announcement, not work that was done. After an early pause, others can be too.
-                is_announced = work == ENDLESS or self.reads_slowly
+                is_announced = work >= ENDLESS or self.reads_slowly
                 self.allowance -= min(work, max(0, self.allowance)) if is_announced else work
                 charged = users.work
                 if self.allowance <= 0:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
+from kvraft.machine import features, work
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.history import conversations, entries, history_rows, import_rows
 from kvraft.machine.users.messages import imported_views
@@ -302,10 +302,13 @@ def test_a_group_with_many_events_is_searched_in_steps(store: App, monkeypatch: 
     assert store.run(GROUP, *lines(GROUP, 1)).imported == 1
 
 
+@pytest.mark.parametrize("known_work", [0, 100])
 def test_a_replay_of_many_searches_fits_the_compiled_allowance(
-    store: App, monkeypatch: pytest.MonkeyPatch
+    store: App, monkeypatch: pytest.MonkeyPatch, known_work: int
 ) -> None:
-    """Unlike a node, a restore never renews the allowance, which has 64 bits in the compiled module."""
+    """Unlike a node, a restore never renews the allowance, which has 64 bits in the compiled module. Some
+    commands, such as an erasure, add their known work to the announcement."""
+    monkeypatch.setattr(work, "ENDLESS", work.ENDLESS + known_work)
     monkeypatch.setattr(import_rows, "_SEARCHED_AT_ONCE", 2)
     store.begin()
     for _ in range(10):
