@@ -42,7 +42,10 @@ export function createConversation(
 
   async function enqueue(id: string, { file, ...content }: Draft): Promise<void> {
     if (views.status.get().state === "closed") throw closedError();
-    const row = { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content };
+    const { replyTo } = content.body;
+    const quoted = typeof replyTo === "string" && store.entries(key).find(replyTo, userId);
+    const body = quoted ? { ...content.body, replyTo: quoted.revision } : content.body;
+    const row = { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content, body };
     if (!sendUnstored) return store.insert(row, file);
     store.set(FILES, id, file);
     store.set(OUTBOX, id, row);

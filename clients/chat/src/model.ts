@@ -22,6 +22,7 @@ import {
   OUTBOX,
   type OutboxRow,
   PLAINTEXT_INDEX,
+  type Ref,
   STALE,
   SYNC_CURSOR,
   UNSENT_REACTIONS,
@@ -344,10 +345,14 @@ export class Model {
     this.store.set(FILES, id, undefined);
   }
 
-  /** Waiting replies name an unsent message by its ID, which a reload could remove before their turn. */
-  #resolveReplies(id: string, revision: number): void {
+  /**
+   * Changes the name under which the replies that were never attempted quote a message. That is its ID while it is
+   * in the outbox, and otherwise its revision, because a reload could remove its entry before their turn.
+   */
+  redirectReplies(key: string, from: Ref, to: Ref): void {
     for (const row of this.store.rows(OUTBOX).values()) {
-      if (row.body.replyTo === id) this.store.set(OUTBOX, row.id, { ...row, body: { ...row.body, replyTo: revision } });
+      if (row.conversation !== key || row.body.replyTo !== from || row.attemptTime !== undefined) continue;
+      this.store.set(OUTBOX, row.id, { ...row, body: { ...row.body, replyTo: to } });
     }
   }
 
@@ -401,7 +406,7 @@ export class Model {
     const queued = isOwn ? this.store.get(OUTBOX, id) : undefined;
     if (queued && !queued.discarded) {
       this.dequeue(id);
-      this.#resolveReplies(id, revision);
+      this.redirectReplies(key, id, revision);
       if (queued.reaction)
         this.store.set(UNSENT_REACTIONS, entryId(key, revision), {
           value: queued.reaction,
@@ -440,6 +445,7 @@ export class Model {
     if (plaintext && !plaintext.editTime) this.plaintexts.set(key, revision, { ...plaintext, disappearTime });
     this.plaintexts.remove(key, first.revision);
     this.#remove(key, [first]);
+    this.redirectReplies(key, first.revision, revision);
   }
 
   #change(key: string, revision: number, change: (row: MessageRow) => MessageRow): void {

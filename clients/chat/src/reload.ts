@@ -38,6 +38,7 @@ export async function reload(
         const secret = plaintext && { body: plaintext.body, reactionKey: plaintext.reactionKey };
         if (body) store.set(OUTBOX, id, { id, conversation, time, order, body, secret, error: LOST });
       }
+      for (const { id, revision, body } of rows) if (body) model.redirectReplies(conversation, revision, id);
     }
     store.set(CONTACTS_CURSOR, "", undefined);
   };

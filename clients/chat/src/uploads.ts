@@ -119,7 +119,7 @@ export class Uploads {
       },
     });
     const row = this.#store.get(OUTBOX, id);
-    if (row && !signal.aborted) this.#store.set(OUTBOX, id, { ...row, body: { ...body, media } });
+    if (row && !signal.aborted) this.#store.set(OUTBOX, id, { ...row, body: { ...row.body, media } });
   }
 
   /** A browser reports a refusal without CORS headers as a network error. A call on the connection tells them apart. */

@@ -434,6 +434,24 @@ test("own messages that a restore has lost show as failed, and can be sent again
   assert.deepEqual(statuses(bob), ["sent", "sent", "failed"]);
 });
 
+test("a waiting reply quotes the new revision of a message that a restore has lost", async (t) => {
+  const { gateway, chat, bob } = await reloadAfter(t, (history) => history.slice(0, 2));
+  const quoted = bob.timeline.get().messages[2];
+  gateway.handlers.SendMessage = () => {
+    throw refusal("OVERLOADED");
+  };
+  await bob.send("slow");
+  const reply = await bob.send({ text: "answer", replyTo: { id: quoted.id } });
+  await gateway.reconnect(chat);
+  gateway.handlers.SendMessage = (request) => gateway.accept(request);
+  await gateway.advance(10_000);
+  await bob.retry(quoted.id);
+  await bob.retry(reply);
+  await settle();
+  const [question, answer] = gateway.history.slice(-2);
+  assert.deepEqual([question.message.messageId, answer.message.replyToRevision], [quoted.id, question.revision]);
+});
+
 test("a message that arrives after a restore does not hide the lost ones", async (t) => {
   const { gateway, chat, bob } = await reloadAfter(t, () => []);
   gateway.history = [entry(gateway.revision + 1, "new")];
