@@ -82,8 +82,7 @@ class ClientPort:
         self.gate.calls.strict_delete_range = strict_delete_range
         self.gate.calls.strict_update_mask = strict_update_mask
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
-        node.cells.on_tunnel = partial(tunneled.serve, self.gate)
-        self.gate.relay = partial(relay.serve, node, reader_timeout_s)
+        self._link_cells(node, reader_timeout_s)
         writes, write_quota = Writes(node, headers), self.authority.write_quota
         self.media = MediaServicer(node, headers, media or MediaSettings(), reader_timeout_s=reader_timeout_s)
         servicers: dict[str, object] = {
@@ -110,6 +109,11 @@ class ClientPort:
         }
         self._add_devices(node, headers, servicers)
         self._add(server, servicers, writes, UnaryBatches(node, headers, self.gate.calls, self.authority))
+
+    def _link_cells(self, node: Serving, reader_timeout_s: float) -> None:
+        """Serves the calls that other cells pass on, and passes on those that belong to them."""
+        node.cells.on_tunnel = partial(tunneled.serve, self.gate)
+        self.gate.relay = partial(relay.serve, node, reader_timeout_s)
 
     def _add_devices(self, node: Serving, headers: ResponseHeaders, servicers: dict[str, object]) -> None:
         """Devices call the other services through the host, so it is created after them."""
