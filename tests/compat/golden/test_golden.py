@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.version import __version__
 from tests.cluster.support.harness import Cluster, run
 from tests.compat.golden import deployment, files, frames
 from tests.compat.golden.story import FLAGS, GOLDEN, answers
@@ -48,8 +49,8 @@ def test_the_small_files_of_each_release_keep_their_meaning(tmp_path: Path) -> N
         files.check(folder)
 
 
-@pytest.mark.parametrize(
-    "archive", sorted(GOLDEN.glob(f"*/{deployment.ARCHIVE}")), ids=lambda path: path.parent.name
-)
-def test_apply_recognizes_the_machines_of_each_release(archive: Path, tmp_path: Path) -> None:
-    deployment.check(archive, tmp_path, archive.parent.name)
+def test_apply_recognizes_the_machines_of_each_release(tmp_path: Path) -> None:
+    (current := tmp_path / __version__).mkdir()
+    deployment.record(current / deployment.ARCHIVE)
+    for number, archive in enumerate((*sorted(GOLDEN.glob(f"*/{deployment.ARCHIVE}")), *current.iterdir())):
+        deployment.check(archive, tmp_path / str(number), archive.parent.name)
