@@ -258,7 +258,7 @@ def _replace(cell: Cell) -> float:
 
 
 @click.command(context_settings={"show_default": True})
-@click.option("--limit-mib", default=200, type=click.IntRange(128), help="Memory limit of each node.")
+@click.option("--limit-mib", default=512, type=click.IntRange(128), help="Memory limit of each node.")
 @click.option("--users", default=2_000, type=click.IntRange(3), help="Users, who are all connected.")
 @click.option("--in-flight", default=100, type=click.IntRange(1), help="Messages in flight.")
 @click.option(
