@@ -454,9 +454,20 @@ export class Model {
   }
 
   #remove(key: string, rows: readonly MessageRow[]): void {
+    if (rows.length) this.#resolveLateReplies(key);
     for (const { id, senderId, revision } of [...rows]) {
       this.store.set(messagesOf(key), String(revision), undefined);
       if (senderId === this.userId) this.#own.delete(id);
+    }
+  }
+
+  /** A reply still names a sent message by ID if it has reached the outbox after the confirmation, as from another tab. */
+  #resolveLateReplies(key: string): void {
+    const { store } = this;
+    for (const { conversation, body } of store.rows(OUTBOX).values()) {
+      if (conversation !== key || typeof body.replyTo !== "string" || store.get(OUTBOX, body.replyTo)) continue;
+      const quoted = store.entries(key).find(body.replyTo, this.userId);
+      if (quoted) this.redirectReplies(key, body.replyTo, quoted.revision);
     }
   }
 

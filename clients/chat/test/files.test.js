@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
-import { entry, Gateway, settle, statuses } from "./gateway.js";
+import { entry, Gateway, numbered, refusal, settle, statuses, texts } from "./gateway.js";
 
 class NativeBlob {
   constructor(bytes, type = "", name = undefined) {
@@ -140,6 +140,29 @@ test("an upload is not disturbed when only the WebSocket resets", async (t) => {
   await media.receive(100);
   await gateway.advance(20_000, 500);
   assert.deepEqual([media.all("PATCH").length, statuses(bob)], [1, ["sent", "sent"]]);
+});
+
+test("an upload keeps a quote that gets its revision meanwhile", async (t) => {
+  const [gateway, media] = [new Gateway(t), new Media()];
+  const { chat, bob } = await gateway.openBob();
+  gateway.handlers.SendMessage = (request) => {
+    gateway.accept(request);
+    throw gateway.attempts.length === 1 ? refusal("OUTCOME_UNKNOWN", { applied: "unknown" }) : refusal("FORBIDDEN");
+  };
+  const id = await bob.send("question");
+  await bob.send({ file: picture(), replyTo: { id } });
+  await gateway.advance(2_000);
+  await media.receive(500);
+  assert.deepEqual(statuses(bob), ["failed", "pending"]);
+  await gateway.deliver(...gateway.history);
+  // After the reload, the ID no longer leads to the revision.
+  gateway.history.push(...numbered(102, 300));
+  Object.assign(gateway, { revision: 300, mustReload: true });
+  gateway.handlers.SendMessage = (request) => gateway.accept(request);
+  await gateway.reconnect(chat);
+  assert.ok(!texts(bob).includes("question"));
+  await media.receive(500);
+  assert.deepEqual([media.all("PATCH").length, gateway.history.at(-1).message.replyToRevision], [1, 101n]);
 });
 
 const REFUSALS = [

@@ -475,6 +475,18 @@ for (const [order, revisions] of [
   });
 }
 
+test("a waiting reply quotes the copy that a restored server has accepted again", async (t) => {
+  const gateway = new Gateway(t);
+  const { bob } = await gateway.openBob();
+  await gateway.deliver(entry(90, "retried", { messageId: "same" }));
+  const release = gateway.hold("SendMessage");
+  await bob.send("slow");
+  await bob.send({ text: "answer", replyTo: { revision: 90 } });
+  await gateway.deliver(entry(RESTORED, "retried", { messageId: "same" }));
+  await release();
+  assert.equal(gateway.history.at(-1).message.replyToRevision, BigInt(RESTORED));
+});
+
 test("an ID names another message for another sender, after an erasure, and after a day", async (t) => {
   const gateway = new Gateway(t);
   const { bob } = await gateway.openBob();

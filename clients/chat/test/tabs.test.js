@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { installBrowser } from "./browser.js";
-import { BOB, entry, Gateway, observed, refusal, settle, statuses, texts } from "./gateway.js";
+import { BOB, entry, event, Gateway, numbered, observed, refusal, settle, statuses, texts } from "./gateway.js";
 
 /** Opens tabs of one device. The first one leads. */
 async function openTabs(t, count) {
@@ -176,6 +176,27 @@ test("a follower whose storage fails hands its message to the leader once", asyn
   await gateway.advance(20_000, 500);
   assert.deepEqual([gateway.attempts, gateway.requests("DeleteMessage").length], [["a"], 1]);
   assert.doesNotMatch(await storage.dump(), /outbox/);
+});
+
+test("a follower's reply keeps its quote if it crosses the confirmation, and a reload follows", async (t) => {
+  const { gateway, browser, tabs } = await openTabs(t, 2);
+  const confirm = gateway.hold("SendMessage");
+  const id = await tabs[0].bob.send("question");
+  await settle();
+  const resume = browser.suspend({ tab: 1 });
+  await confirm();
+  const release = gateway.hold("SendMessage");
+  await tabs[0].bob.send("slow");
+  await gateway.advance(50);
+  resume();
+  assert.deepEqual(statuses(tabs[1].bob), ["pending"]);
+  await tabs[1].bob.send({ text: "answer", replyTo: { id } });
+  gateway.history.push(...numbered(103, 300));
+  Object.assign(gateway, { revision: 300, mustReload: true });
+  await gateway.deliver({ ...event(0, "synchronize", {}), seq: 0n, ephemeral: true });
+  assert.ok(!texts(tabs[0].bob).includes("question"));
+  await release();
+  assert.deepEqual([gateway.attempts.at(-1), gateway.history.at(-1).message.replyToRevision], ["answer", 101n]);
 });
 
 test("the leader completes the logout of a tab that is gone", async (t) => {
