@@ -93,10 +93,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @skip_later_option
 @click.option("--dry-run", is_flag=True, help="With --restore: print the plan, and stop or change nothing.")
 @click.option(
-    "--ssh-user",
-    default="root",
-    show_default=True,
-    help="With --restore: the user on the machines. If the default cannot log in, ssh chooses the user.",
+    "--ssh-user", default="root", show_default=True, help="With --restore: the user on the machines."
 )
 @click.option(
     "--cell",
@@ -301,7 +298,7 @@ def _restore(shown: Path, hosts: list[Address], what: str, passed: list[str], fl
             *([] if has_lists else [f"--erasures={path.parent}"]),
         ]
     arguments, cell = [*source, *passed], flags["cell"]
-    restoring.restore(shown.resolve(), nodes, arguments, cell, _ssh_user(flags), is_dry_run=flags["dry_run"])
+    restoring.restore(shown.resolve(), nodes, arguments, cell, flags["ssh_user"], is_dry_run=flags["dry_run"])
     return _DRY_RUN if flags["dry_run"] else Instructions(shown).for_restore(nodes, cell, is_backup=is_backup)
 
 
@@ -354,7 +351,7 @@ def _restore_from(
         if flags["wheels"] is not None:
             _install(existing.nodes, path, flags)
         arguments, is_dry_run = [*original.flags(existing.nodes), *passed], flags["dry_run"]
-        restoring.restore(path, existing.nodes, arguments, None, _ssh_user(flags), is_dry_run=is_dry_run)
+        restoring.restore(path, existing.nodes, arguments, None, flags["ssh_user"], is_dry_run=is_dry_run)
         if is_dry_run:
             return _DRY_RUN
         undo.pop_all()
@@ -367,15 +364,9 @@ def _install(nodes: Sequence[Node], directory: Path, flags: dict[str, Any]) -> N
     context = click.get_current_context()
     group = context.find_root().command
     assert isinstance(group, click.Group)
-    options = {"wheels": flags["wheels"], "ssh_user": _ssh_user(flags), "dry_run": flags["dry_run"]}
+    options = {name: flags[name] for name in ("wheels", "ssh_user", "dry_run")}
     names = tuple(str(each.directory) for each in nodes)
     context.invoke(group.commands["apply"], directory=directory, names=names, no_start=True, **options)
-
-
-def _ssh_user(flags: dict[str, Any]) -> str | None:
-    """Returns the value of --ssh-user, if it was given."""
-    source = click.get_current_context().get_parameter_source("ssh_user")
-    return None if source is click.core.ParameterSource.DEFAULT else str(flags["ssh_user"])
 
 
 def _check_unused(names: Set[str], mode: str) -> None:

@@ -48,7 +48,7 @@ def restore(
     every: Sequence[Node],
     flags: Sequence[str],
     cell: int | None,
-    ssh_user: str | None,
+    ssh_user: str,
     *,
     is_dry_run: bool,
 ) -> None:
@@ -150,19 +150,11 @@ def _founder_config(node: Node, founders: Sequence[Node]) -> str:
     return tomlkit.dumps(document)
 
 
-def _run(command: list[str], given: bytes, variables: dict[str, str]) -> subprocess.CompletedProcess[bytes]:
-    environment = {**os.environ, **variables}
-    return subprocess.run(command, input=given, stdout=subprocess.PIPE, env=environment, check=False)  # noqa: S603
-
-
 class _Machines:
     """All methods raise ValueError and OSError."""
 
-    def __init__(self, ssh_user: str | None) -> None:
-        """Without a user, it tries root, which earlier releases used, and then the default of ssh."""
-        self._ssh_users = ["root", None] if ssh_user is None else [ssh_user]
-        self._destinations: dict[Node, str] = {}
-        """Where each node's last login has succeeded."""
+    def __init__(self, ssh_user: str) -> None:
+        self._ssh_user = ssh_user
         self._scripts = {name: (resources.files(__package__) / name).read_bytes() for name in _SCRIPTS}
 
     def check(self, node: Node, founders: Sequence[Node], *, may_install: bool) -> bool:
@@ -191,35 +183,24 @@ class _Machines:
         """Runs a step, and returns its output. Its errors go to stderr."""
         if node.uses_systemd:
             script = f'{_UNPACK} && sh "$d/in/restore.sh" {shlex.join(words)}'
-            ran = self._ssh(node, words[0], script)
+            command = ["ssh", destination_of(node.directory, node.address.host, self._ssh_user), script]
+            given, variables = self._tar(node), {}
         else:
+            command, given = ["sh", "-s", *words], self._scripts["restore.sh"]
             config = _founder_config(node, [node])  # the flags name the members
             variables = {"data": str(_data_directory(node)), "config": config, "python": sys.executable}
-            ran = _run(["sh", "-s", *words], self._scripts["restore.sh"], variables)
+        variables = {**os.environ, **variables}
+        ran = subprocess.run(command, input=given, stdout=subprocess.PIPE, env=variables, check=False)  # noqa: S603
+        if node.uses_systemd and ran.returncode == _SSH_FAILED:
+            raise ValueError(
+                f"the step `{words[0]}` failed on {node.address}, because `ssh {command[1]}` did. "
+                "--ssh-user selects another user"
+            )
         if ran.returncode:
             raise ValueError(
                 f"the step `{words[0]}` failed on {node.address} with exit code {ran.returncode}"
             )
         return ran.stdout.decode(errors="replace")
-
-    def _ssh(self, node: Node, step: str, script: str) -> subprocess.CompletedProcess[bytes]:
-        """A lost connection looks like a refused login. So only a node's first step, `status`, which changes
-        nothing, is repeated as another user."""
-        if node in self._destinations:
-            destinations = [self._destinations[node]]
-        else:
-            candidates = (destination_of(node.directory, node.address.host, each) for each in self._ssh_users)
-            destinations = list(dict.fromkeys(candidates))
-        for destination in destinations:
-            ran = _run(["ssh", destination, script], self._tar(node), {})
-            if ran.returncode != _SSH_FAILED:
-                self._destinations[node] = destination
-                return ran
-        tried = " and ".join(f"`ssh {each}`" for each in destinations)
-        raise ValueError(
-            f"the step `{step}` failed on {node.address}, because {tried} did. "
-            "--ssh-user selects another user"
-        )
 
     def _tar(self, node: Node) -> bytes:
         own = {each.name: each.read_bytes() for each in node.directory.iterdir() if each.is_file()}

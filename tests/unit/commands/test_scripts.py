@@ -80,33 +80,7 @@ def test_a_node_is_not_taken_for_stopped_if_systemctl_fails(chat: Path) -> None:
 
 def test_a_restore_that_cannot_log_in_names_the_user_and_the_flag(chat: Path) -> None:
     (chat.parent / "workstation-bin/ssh").write_text("#!/bin/sh\nexit 255\n")
-    assert "`ssh root@a` and `ssh a` did. --ssh-user" in init(chat, "--restore=latest").output
-    assert "because `ssh root@a` did." in init(chat, "--restore=latest", "--ssh-user=root").output
-
-
-@pytest.mark.parametrize(
-    ("refused", "flags", "logins"),
-    [
-        ("none", [], ["root@a status", "root@a check", "root@a plan"]),
-        ("root@a*", [], ["root@a status", "a status", "a check", "a plan"]),
-        ("root@a*", ["--ssh-user=root"], ["root@a status"]),
-        # A lost connection has the same exit code, so a step that can change the machine is not repeated.
-        ("*check", [], ["root@a status", "root@a check"]),
-    ],
-)
-def test_a_restore_logs_in_as_apply_does_if_root_cannot(
-    chat: Path, refused: str, flags: list[str], logins: list[str]
-) -> None:
-    log = chat.parent / "logins"
-    (chat.parent / "workstation-bin/ssh").write_text(
-        f"""#!/bin/sh
-        step=${{2##*restore.sh\\" }}
-        echo "$1 ${{step%% *}}" >> {shlex.quote(str(log))}
-        case "$1 ${{step%% *}}" in {refused}) exit 255 ;; esac
-        """
-    )
-    init(chat, "--restore=latest", "--dry-run", *flags)
-    assert log.read_text().splitlines() == logins
+    assert "`ssh root@a` did. --ssh-user" in init(chat, "--restore=latest").output
 
 
 def test_a_restore_leaves_node_env_equal_on_both_sides(chat: Path) -> None:
