@@ -55,6 +55,8 @@ class NodeSettings:
     """If set, a table that is old enough waits until applying its entries has taken this long."""
     memory_bytes_max: int = 128 << 20
     """Above this size of the unflushed rows, committed entries wait for a flush."""
+    memory_limit_bytes: int = 1 << 40
+    """The memory of the machine or the container."""
     erasure_delay_ms: int | None = None
     """How long after an erasure the files are rewritten; None: as the time budget allows (`erasures`)."""
     erasure_deadline_ms: int = 604_800_000
@@ -74,8 +76,11 @@ class NodeSettings:
 
     @property
     def table_bytes_max(self) -> int:
-        """The size at which the memory table is flushed. The rest of the memory serves during the flush."""
-        return self.memory_bytes_max // 4 if self.flush_replay_ms else self.flush_bytes
+        """The size at which the memory table is flushed. The rest of `memory_bytes_max` serves during the
+        flush. LMDB keeps each changed page in memory until it commits. In a large state, most rows change a
+        page of their own, so a flush takes about 16 times the table: here, a quarter of the limit."""
+        wanted_bytes = self.memory_bytes_max // 4 if self.flush_replay_ms else self.flush_bytes
+        return min(wanted_bytes, self.memory_limit_bytes // 64)
 
     @property
     def history_limits(self) -> HistoryLimits:

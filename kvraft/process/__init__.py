@@ -7,6 +7,7 @@ Modules:
     log_output        the thread that writes log lines
     journal           the priorities of log lines under systemd
     heap              garbage collection, and returning free memory
+    memory            the memory limit of the machine or the container
     descriptors       limits on open files and core dumps
     shared_files      files in a directory that several users share
     mounts            the file system that a directory is on

@@ -36,7 +36,7 @@ from kvraft.node.settings import NodeSettings
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort
 from kvraft.peers.service import RaftServicer
-from kvraft.process import exit_codes, reload_socket, signals
+from kvraft.process import exit_codes, memory, reload_socket, signals
 from kvraft.process.descriptors import disable_core_dumps
 from kvraft.process.heap import Heap, collect_rarely
 from kvraft.process.logs import set_log_level
@@ -361,6 +361,7 @@ class _Server:
                 flush_interval_ms=config.flush_interval_ms,
                 flush_replay_ms=config.flush_replay_ms,
                 memory_bytes_max=config.memory_bytes_max,
+                memory_limit_bytes=memory.limit_bytes(),
                 pace_writes=config.pace_writes,
                 queue_timeout_ms=config.queue_timeout_ms,
                 avoid_slow_nodes=config.avoid_slow_nodes,
