@@ -111,7 +111,7 @@ class State:
         self.disk_ms = 0
         """The latency of a write on the voters' disks, as the node has measured it."""
         self.voter_disk_ms = 0
-        """The same without the latency of a former leader's disk, which delays no vote."""
+        """The same without the latency of a former leader's disk, whose vote is seldom needed."""
         self.election_deadline_ms = 0
         self.awaited_term = Term(0)
         """The last term for whose candidate this node has postponed its own campaign (`election`)."""

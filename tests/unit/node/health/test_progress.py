@@ -39,3 +39,16 @@ def test_a_leader_that_is_being_removed_compares_its_disk_with_the_last_voters()
     remove(cluster, cluster.leader)
     stall_all_disks(cluster)
     assert cluster.leader.replica.health.fault is None
+
+
+def test_a_follower_expects_its_leaders_stall_of_a_successor_but_not_of_a_vote() -> None:
+    cluster = Cluster()
+    for member in cluster.members.values():
+        member.replica.health.start(lambda: None)
+    cluster.run(1_000)
+    follower = next(each for each in cluster.members.values() if each is not cluster.leader).replica
+    cluster.leader.replica.health.test_write = object()
+    cluster.run(1_500)
+    state = follower.raft._state
+    assert state.disk_ms >= 1_000
+    assert state.voter_disk_ms < 100
