@@ -13,9 +13,15 @@ import (
 	pb "kvraft.dev/go/kvraft/v1"
 )
 
+// The calls of a connection that the gateway runs at a time. It does not know when a caller gives up, and would
+// run any further ones later.
+const deviceCallsMax = 16
+
 // Device is a sender's WebSocket to the gateway.
 type device struct {
-	socket  *websocket.Conn
+	socket *websocket.Conn
+	// Has an element for each unanswered call.
+	running chan struct{}
 	mutex   sync.Mutex
 	lastID  uint64
 	pending map[uint64]chan<- *pb.DeviceError
@@ -29,7 +35,11 @@ func connectDevices(users []sender) (attempt, error) {
 		if err != nil {
 			return nil, err
 		}
-		d := &device{socket: socket, pending: map[uint64]chan<- *pb.DeviceError{}}
+		d := &device{
+			socket:  socket,
+			running: make(chan struct{}, deviceCallsMax),
+			pending: map[uint64]chan<- *pb.DeviceError{},
+		}
 		d.write(&pb.ConnectDeviceRequest{Hello: &pb.ConnectDeviceRequest_Hello{Token: each.token}})
 		d.read() // `ready`
 		go func() {
@@ -45,6 +55,11 @@ func connectDevices(users []sender) (attempt, error) {
 }
 
 func (d *device) send(ctx context.Context, request *pb.SendMessageRequest) (string, time.Duration) {
+	select {
+	case d.running <- struct{}{}:
+	default:
+		return "not sent by a busy device", 0
+	}
 	result := make(chan *pb.DeviceError, 1)
 	encoded, _ := proto.Marshal(request)
 	d.mutex.Lock()
@@ -81,5 +96,6 @@ func (d *device) read() {
 	for _, each := range frame.Results {
 		d.pending[each.Id] <- each.GetError()
 		delete(d.pending, each.Id)
+		<-d.running
 	}
 }
