@@ -15,7 +15,7 @@ from kvctl.printing.progress import bar
 from kvctl.settings import Command, Settings, pass_settings
 
 _LOOK_S = 0.2
-_QUEUED = "The request stays queued, and the node compacts its state unless that must be replaced"
+_QUEUED = "unless it restarts or must be reseeded, the node will still compact its state"
 
 
 @click.command(cls=Command)
@@ -44,7 +44,7 @@ def compact(settings: Settings, *, member_id: int) -> None:
                 time.sleep(_LOOK_S)
     if problem := fencing_alarm(status):
         is_queued = status.compacted_bytes is not None
-        refuse(f"{problem}. {_QUEUED}" if is_queued else problem, "DIVERGED")
+        refuse(f"{problem}; {_QUEUED}" if is_queued else problem, "DIVERGED")
     answer = {
         "member_id": member_id,
         "previous_file_bytes": before.state_file_bytes,

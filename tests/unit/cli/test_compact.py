@@ -13,4 +13,5 @@ def test_it_does_not_wait_for_the_verdict_on_a_mismatch(run: Run, node: FakeNode
     )
     result = run("compact", "1")
     assert (result.exit_code != 0, result.stdout, node.compacted_bytes) == (True, "", 0)
-    assert "it has a mismatch. The request stays queued" in result.stderr
+    assert "it has a mismatch" in result.stderr
+    assert "will still compact" in result.stderr
