@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build
 from kvraft.storage.interfaces import HistoryLimits
+
+AMPLE_MEMORY_BYTES = 2 << 30
+"""Enough for the largest flush, also during a rewrite, which writes to two files."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,8 +58,6 @@ class NodeSettings:
     """If set, a table that is old enough waits until applying its entries has taken this long."""
     memory_bytes_max: int = 128 << 20
     """Above this size of the unflushed rows, committed entries wait for a flush."""
-    memory_limit_bytes: int = 1 << 40
-    """The memory of the machine or the container."""
     erasure_delay_ms: int | None = None
     """How long after an erasure the files are rewritten; None: as the time budget allows (`erasures`)."""
     erasure_deadline_ms: int = 604_800_000
@@ -74,13 +75,22 @@ class NodeSettings:
     build: Build = levels.OWN
     """This node's version and feature levels. Only tests override it."""
 
+    def within_memory(self, limit_bytes: int) -> NodeSettings:
+        """Returns the settings for a machine or a container with this much memory.
+
+        LMDB keeps the pages that a flush changes in memory, up to 512 MiB. In a large state, most rows change
+        a page of their own, so these pages take about 16 times the table: here, at most half of the limit."""
+        if limit_bytes >= AMPLE_MEMORY_BYTES:
+            return self
+        unflushed_bytes = min(self.memory_bytes_max, limit_bytes // 32)
+        return replace(
+            self, memory_bytes_max=unflushed_bytes, flush_bytes=min(self.flush_bytes, unflushed_bytes // 2)
+        )
+
     @property
     def table_bytes_max(self) -> int:
-        """The size at which the memory table is flushed. The rest of `memory_bytes_max` serves during the
-        flush. LMDB keeps each changed page in memory until it commits. In a large state, most rows change a
-        page of their own, so a flush takes about 16 times the table: here, a quarter of the limit."""
-        wanted_bytes = self.memory_bytes_max // 4 if self.flush_replay_ms else self.flush_bytes
-        return min(wanted_bytes, self.memory_limit_bytes // 64)
+        """The size at which the memory table is flushed. The rest of the memory serves during the flush."""
+        return self.memory_bytes_max // 4 if self.flush_replay_ms else self.flush_bytes
 
     @property
     def history_limits(self) -> HistoryLimits:

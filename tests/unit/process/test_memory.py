@@ -16,6 +16,7 @@ CASES = {
     "no cgroups": (None, {}, MACHINE),
     "no limit": (f"0::/{UNIT}", {f"{UNIT}/memory.max": "max"}, MACHINE),
     "no limit in version 1": ("4:memory:/", {"memory/memory.limit_in_bytes": 2**63 - 4096}, MACHINE),
+    "unusable values": ("\nnonsense\n0::/", {"memory.max": -1}, MACHINE),
     "a unit": (f"0::/{UNIT}", {f"{UNIT}/memory.max": 300 * MIB}, 300 * MIB),
     "its slice": (
         f"0::/{UNIT}",

@@ -210,9 +210,7 @@ def test_the_log_stays_for_a_follower_that_has_received_a_snapshot(outcome: str)
     assert site.rewrites == 1
 
 
-@pytest.mark.parametrize(
-    "cause", ["replay time", "changes", "age", "low space", "low memory", "rewrite", "the default"]
-)
+@pytest.mark.parametrize("cause", ["replay time", "changes", "age", "low space", "rewrite", "the default"])
 def test_a_postponed_flush_happens_when_it_is_needed(cause: str) -> None:
     site = Site(5_000, flush_replay_ms=5_000)
     site.put([1])
@@ -227,9 +225,6 @@ def test_a_postponed_flush_happens_when_it_is_needed(cause: str) -> None:
             site.now_ms += 600_000
         case "low space":
             site.free_bytes = 400 * KB
-        case "low memory":
-            site.settings = NodeSettings(flush_replay_ms=5_000, memory_limit_bytes=512 * KB)
-            site.put(range(8))
         case "rewrite":
             site.maintenance.want_rewrite()
         case _:
