@@ -54,7 +54,7 @@ def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
     if defaults := defaults_flags(program):
         return [*defaults, "--no-require-auth"]
     usage = _output(*program, "serve", "--help")
-    values = recommended.values("node", recommended.LATEST)
+    values = recommended.values("node", recommended.RELEASES[0])
     return [
         flag(key) if value is True else f"{flag(key)}={value}"
         for key, value in values.items()

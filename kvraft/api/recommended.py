@@ -119,6 +119,14 @@ SETTINGS = (
     ),
     Setting(
         component="node",
+        key="memory_bytes_max",
+        value="auto",
+        release="0.9",
+        reason="Without it, a node with a large state and under 2 GiB of memory can be killed in a flush.",
+        remedy='Set `memory_bytes_max = "auto"`. Such a node then flushes more often.',
+    ),
+    Setting(
+        component="node",
         key="queue_timeout_ms",
         value="8s",
         release="0.8",

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, Literal, NoReturn
 
 from kvraft.api import advice, recommended, text_files
 from kvraft.api.addresses import MemberAddresses, is_loopback
@@ -80,7 +80,7 @@ class ServerConfig:
     """With less free on the disk, writes that grow the state are refused."""
     state_quota_bytes: int = 0
     """Near this size of the state writes that grow it are refused; 0: as large as the disk lets."""
-    memory_bytes_max: int = NodeSettings().memory_bytes_max
+    memory_bytes_max: int | Literal["auto"] = NodeSettings().memory_bytes_max
     history_revisions_max: int = NodeSettings().history_revisions_max
     history_bytes_max: int = NodeSettings().history_bytes_max
     history_age_ms_max: int = NodeSettings().history_age_ms_max

@@ -83,6 +83,15 @@ def _size(minimum: int, maximum: int, multiple_of: int = 1) -> ValueKind:
     return _with_units(plain, parse_size, "SIZE", '(bytes), or a size in that range, such as "64MiB"')
 
 
+def _or_auto(kind: ValueKind) -> ValueKind:
+    """Extends a kind by the word `auto`."""
+
+    def extend(read: Callable[[Any], Any]) -> Callable[[Any], Any]:
+        return lambda value: "auto" if str(value).strip().lower() == "auto" else read(value)
+
+    return ValueKind(f"{kind.allowed}, or auto", kind.metavar, extend(kind.from_toml), extend(kind.from_text))
+
+
 def _duration(minimum_ms: int, maximum_ms: int) -> ValueKind:
     return _with_units(
         _whole_number(minimum_ms, maximum_ms),
@@ -266,7 +275,7 @@ KEYS: Mapping[str, ValueKind] = {
     "transport": _one_of(get_args(TransportSetting), "NAME"),
     "disk_reserve_bytes": _size(0, 1 << 50),
     "state_quota_bytes": _size(0, 1 << 50),
-    "memory_bytes_max": _size(32 << 20, 1 << 40),
+    "memory_bytes_max": _or_auto(_size(32 << 20, 1 << 40)),
     "history_revisions_max": _whole_number(1, 1 << 40),
     "history_bytes_max": _size(0, 1 << 50),
     "history_age_ms_max": _duration(0, 1 << 50),

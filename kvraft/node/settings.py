@@ -79,10 +79,11 @@ class NodeSettings:
         """Returns the settings for a machine or a container with this much memory.
 
         LMDB keeps the pages that a flush changes in memory, up to 512 MiB. In a large state, most rows change
-        a page of their own, so these pages take about 16 times the table: here, at most half of the limit."""
+        a page of their own, so these pages take about 16 times the table, and twice that during a rewrite:
+        here, at most half of the limit."""
         if limit_bytes >= AMPLE_MEMORY_BYTES:
             return self
-        unflushed_bytes = min(self.memory_bytes_max, limit_bytes // 32)
+        unflushed_bytes = limit_bytes // 64
         return replace(
             self, memory_bytes_max=unflushed_bytes, flush_bytes=min(self.flush_bytes, unflushed_bytes // 2)
         )

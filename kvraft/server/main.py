@@ -23,7 +23,6 @@ from kvraft.api.authorization import AUTH_DISABLED_WARNING
 from kvraft.api.reasons import Reason
 from kvraft.config.settings import RELOADABLE, ServerConfig, reloaded
 from kvraft.config.values import ConfigError
-from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.node.cells import leading as cell_tasks
 from kvraft.node.disk_threads import ThreadedDisk
@@ -32,17 +31,15 @@ from kvraft.node.node import Node
 from kvraft.node.protocols.levels import FeatureLevelError
 from kvraft.node.replica.alarms import name_of
 from kvraft.node.replica.replica import Replica
-from kvraft.node.settings import NodeSettings
 from kvraft.peers.network import PeerNetwork
 from kvraft.peers.port import PeerPort
 from kvraft.peers.service import RaftServicer
-from kvraft.process import exit_codes, memory, reload_socket, signals
+from kvraft.process import exit_codes, reload_socket, signals
 from kvraft.process.descriptors import disable_core_dumps
 from kvraft.process.heap import Heap, collect_rarely
 from kvraft.process.logs import set_log_level
 from kvraft.process.supervisor import Supervisor
 from kvraft.raft.ready import RoleChange
-from kvraft.raft.settings import Settings
 from kvraft.raft.types import NodeId
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
 from kvraft.rpc.client_port import ClientPort
@@ -54,6 +51,7 @@ from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_l
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
+from kvraft.server.replica_settings import node_settings, raft_settings
 from kvraft.server.scans import ScanSchedule
 from kvraft.server.tls import NodeTls
 from kvraft.storage.data_directory import DataDirectory
@@ -211,16 +209,6 @@ def _open_data(directory: DataDirectory, config: ServerConfig) -> _Data:
     return _Data(directory, log, state, ScanSchedule(directory, generation))
 
 
-def _raft_settings(config: ServerConfig) -> Settings:
-    return Settings(
-        election_timeout_ms=config.election_timeout_ms,
-        heartbeat_interval_ms=config.heartbeat_interval_ms,
-        thrift_ms=config.thrift_ms,
-        lease_reads=config.lease_reads,
-        lease_level=features.LEASE_READS,
-    )
-
-
 def _tracing(config: ServerConfig) -> Tracing | None:
     """Returns the tracer, if a tracing endpoint is configured."""
     if config.tracing_endpoint is None:
@@ -269,7 +257,7 @@ class _Server:
         self._network = PeerNetwork(
             identity=identity,
             address_book=self._address_book,
-            vote_timeout_ms=_raft_settings(config).vote_timeout_ms,
+            vote_timeout_ms=raft_settings(config).vote_timeout_ms,
             credentials=self._tls.to_peers,
             transport=config.transport,
         )
@@ -356,24 +344,8 @@ class _Server:
         config = self._config
         return Replica(
             node_id=NodeId(config.node_id),
-            settings=NodeSettings(
-                leaderless_timeout_ms=config.election_timeout_ms,
-                flush_interval_ms=config.flush_interval_ms,
-                flush_replay_ms=config.flush_replay_ms,
-                memory_bytes_max=config.memory_bytes_max,
-                pace_writes=config.pace_writes,
-                queue_timeout_ms=config.queue_timeout_ms,
-                avoid_slow_nodes=config.avoid_slow_nodes,
-                stay_ready_on_stall=config.stay_ready_on_stall,
-                confirm_damage=config.confirm_damage,
-                erasure_delay_ms=config.erasure_delay_ms,
-                erasure_deadline_ms=config.erasure_deadline_ms,
-                log_retained_bytes=config.log_retained_bytes,
-                history_revisions_max=config.history_revisions_max,
-                history_bytes_max=config.history_bytes_max,
-                history_age_ms_max=config.history_age_ms_max,
-            ).within_memory(memory.limit_bytes()),
-            raft_settings=_raft_settings(config),
+            settings=node_settings(config),
+            raft_settings=raft_settings(config),
             log=self._log,
             state=state,
             peers=self._network,

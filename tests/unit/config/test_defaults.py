@@ -32,6 +32,7 @@ LATER_KEYS = (
     "backup_erasure_copies",
     "confirm_damage",
     "media_expires_with_message",
+    "memory_bytes_max",
     "strict_backup_location",
     "strict_delete_range",
     "strict_import",
