@@ -34,6 +34,8 @@ def has_policy(reported: Mapping[str, str], key: str) -> bool:
 
 def describe(setting: Setting, state: str) -> str:
     """Returns the message for a setting that is not set."""
+    if state == "disabled" and setting.value == "auto":
+        return f"{setting.key} has a fixed value instead of auto"
     if state == "disabled":
         return f"{setting.key} is disabled explicitly"
     return f"{setting.key} is not set. {setting.reason} {setting.remedy}"

@@ -123,7 +123,8 @@ SETTINGS = (
         value="auto",
         release="0.9",
         reason="Without it, a node with a large state and under 2 GiB of memory can be killed in a flush.",
-        remedy='Set `memory_bytes_max = "auto"`. Such a node then flushes more often.',
+        remedy='Set `memory_bytes_max = "auto"`. Such a node then flushes more often, and stops applying '
+        "writes sooner if its disk is full.",
     ),
     Setting(
         component="node",

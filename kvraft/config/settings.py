@@ -214,9 +214,10 @@ class ServerConfig:
         flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
         if self.defaults is not None:
             flags.append(f"{flag('defaults')}={self.defaults}")
-        for key, value in recommended.values("node", self.defaults).items():
+        for key in recommended.values("node", self.defaults):
             if self.recommendations[key] == "disabled":
-                flags.append(flag(f"no_{key}") if isinstance(value, bool) else f"{flag(key)}=0")
+                value = getattr(self, key)
+                flags.append(flag(f"no_{key}") if isinstance(value, bool) else f"{flag(key)}={value}")
         return flags
 
     @property
@@ -373,6 +374,8 @@ class _Found:
         # The archive has full backups too, so its store replaces the directory.
         store = values.get("backup_archive_store") if values.get("backup_archive_interval_ms") else None
         recommendations = advice.states("node", {"backup_directory": store or None} | values)
+        if isinstance(values.get("memory_bytes_max"), int):  # a fixed size does not follow the memory
+            recommendations["memory_bytes_max"] = "disabled"
         config = ServerConfig(**values, recommendations=recommendations)
         self._check_timing(config)
         self._check_links(config)

@@ -207,6 +207,14 @@ def test_the_chart_and_kvraft_init_agree_on_every_recommended_setting(tmp_path: 
         assert [line for line in output.splitlines() if not line.startswith("good")] == []
 
 
+def test_every_recommended_value_of_a_node_can_be_set_without_defaults(tmp_path: Path) -> None:
+    selected = recommended.values("node", recommended.LATEST)
+    values = ",".join(f"config.{key}={str(value).lower()}" for key, value in selected.items())
+    objects = rendered("--set=tls.enabled=true,auth.enabled=true,backups.archive=saved", f"--set={values}")
+    output = check_all(objects, tmp_path)["StatefulSet/chat"]
+    assert [line for line in output.splitlines() if not line.startswith("good")] == []
+
+
 def test_explicit_values_win_over_the_defaults(tmp_path: Path) -> None:
     values = "tls.enabled=false,auth.enabled=false,config.pace_writes=false,gateway.replicas=1"
     objects = rendered(f"--set=defaults=0.8,{values},gateway.inheritScheduling=false,nodeSelector.pool=a")

@@ -159,6 +159,13 @@ def test_a_new_member_gets_the_defaults_and_the_opt_outs(run, tmp_path):
     assert node(run, "", *flags) == [False, True, True, 0]
 
 
+def test_a_fixed_memory_limit_is_an_opt_out(run, tmp_path):
+    checked = run("node", 'defaults = "0.9"\nmemory_bytes_max = "1GiB"')
+    assert named(checked, "has a fixed value instead of auto$") == {"memory_bytes_max"}
+    flags = load_config(file=tmp_path / "config.toml", environment={}, flags={})[0].join_flags
+    assert node(run, "", *flags, keys=["memory_bytes_max"]) == [1 << 30]
+
+
 @pytest.fixture
 def gateway(run, monkeypatch):
     """Returns the settings with which a gateway would start."""

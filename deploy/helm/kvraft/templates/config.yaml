@@ -17,7 +17,8 @@
 {{- if regexMatch `^[0-9]*\.?[0-9]+([eE][-+]?[0-9]+)?$` $value }}
 {{- $value = float64 $value }}
 {{- else if regexMatch "_bytes(_max)?$" $key }}
-{{- if not (regexMatch `(?i)^[0-9]+(\.[0-9]+)? ?([kmgt]i?)?b?$` $value) }}
+{{- $isAuto := and (eq $key "memory_bytes_max") (eq (lower $value) "auto") }}
+{{- if not (or $isAuto (regexMatch `(?i)^[0-9]+(\.[0-9]+)? ?([kmgt]i?)?b?$` $value)) }}
 {{- fail (printf "config.%s must be a number of bytes or a size such as 200GiB, not %q" $key $value) }}
 {{- end }}
 {{- else if regexMatch "_ms(_max)?$" $key }}
