@@ -62,6 +62,8 @@ def extract(version: str, directory: Path) -> Path:
     """Writes what the tests of a release read, and the source of its kvctl."""
     unpack_tests(version, directory)
     unpack(version, directory, "docs", "kvraft", "cli")
+    if version != "0.1.0":  # it has no such directory
+        unpack(version, directory, "deploy/prometheus")
     return directory
 
 
