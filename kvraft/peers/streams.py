@@ -100,6 +100,22 @@ class FrameQueue(Generic[Request]):
             await self._ready.wait()
 
 
+class _Requests(Generic[Request]):
+    """The frames of one call. A call that cannot connect never reads them, and a compiled generator would
+    then warn that it was never awaited."""
+
+    __slots__ = ("_first_frame", "_queue")
+
+    def __init__(self, first_frame: Callable[[], Request], queue: FrameQueue[Request]) -> None:
+        self._first_frame = first_frame
+        self._queue = queue
+
+    async def __aiter__(self) -> AsyncIterator[Request]:
+        yield self._first_frame()
+        async for frame in self._queue:
+            yield frame
+
+
 class _StreamLog:
     """Logs when a stream opens and closes, and once a minute while it stays closed."""
 
@@ -132,7 +148,7 @@ class OutboundStream(Generic[Request, Response]):
         self,
         *,
         name: str,
-        open_call: Callable[[AsyncIterator[Request]], Any],
+        open_call: Callable[[AsyncIterable[Request]], Any],
         first_frame: Callable[[], Request],
         on_response: Callable[[Response], None],
         on_refused: Callable[[grpc.aio.AioRpcError], None],
@@ -185,7 +201,7 @@ class OutboundStream(Generic[Request, Response]):
     async def _run_once(self, queue: FrameQueue[Request]) -> float:
         """Keeps the stream open until it ends. Returns for how many seconds it was."""
         clock = asyncio.get_running_loop().time
-        call = self._open_call(self._frames(queue))
+        call = self._open_call(_Requests(self._first_frame, queue))
         opened_at_s: float | None = None
         try:
             if ACCEPTED in tuple(await call.initial_metadata()):
@@ -204,11 +220,6 @@ class OutboundStream(Generic[Request, Response]):
             self.is_connected = False
             call.cancel()
         return 0.0 if opened_at_s is None else clock() - opened_at_s
-
-    async def _frames(self, queue: FrameQueue[Request]) -> AsyncIterator[Request]:
-        yield self._first_frame()
-        async for frame in queue:
-            yield frame
 
 
 class InboundStreams(Generic[Response]):
