@@ -234,7 +234,8 @@ FIND_PYTHON = python=python$(1); \
 
 NEWEST := 3.14
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
-COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/admission rpc/users rpc/validation rpc/devices)
+COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/admission rpc/users rpc/validation rpc/devices \
+	peers/test_unreachable_cell.py)
 NOT_ON_NEWEST := $(addprefix tests/unit/,cli native property typing)
 # GCC 14 rejects these, whereas earlier versions only warn.
 C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declaration implicit-int

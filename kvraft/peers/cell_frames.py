@@ -21,7 +21,7 @@ async def call(
     Raises RequestError, TimeoutError, grpc.aio.BaseError, grpc.aio.AioRpcError."""
     queue = FrameQueue[Frame]()
     queue.put(Frame(envelope=envelope))
-    opened = stub.Frames(aiter(queue))
+    opened = stub.Frames(queue)
     try:
         async with asyncio.timeout(LATE_S):
             if ACCEPTED not in tuple(await opened.initial_metadata()):

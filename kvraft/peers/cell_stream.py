@@ -102,7 +102,7 @@ class _Stream:
     async def _run(self, stub: Any) -> None:
         call, code = None, grpc.StatusCode.UNAVAILABLE
         try:
-            call = stub.Exchange(aiter(self._writer.queue))
+            call = stub.Exchange(self._writer.queue)
             if ACCEPTED in tuple(await call.initial_metadata()):
                 self._writer.queue.bypass(call)
                 self.takes_calls = True
