@@ -95,7 +95,7 @@ class AddMemberResult:
     invitation: str
     """The argument for `kvraft serve --join`. Valid for one data directory."""
     serve_flags: tuple[str, ...] = ()
-    """Further flags for `kvraft serve`: the responding node's `defaults`, and its TLS or `--insecure`."""
+    """Flags for `kvraft serve`: the responding node's `defaults`, opt-outs, and TLS or `--insecure`."""
 
 
 @dataclass(frozen=True, slots=True)
