@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
 from tests.sim.chat.commands import DEVICES as CHAT_DEVICES
@@ -25,14 +26,14 @@ LATE_MS_MAX = 10_000
 """How long after its due time a scheduled message may still wait to be queued."""
 
 
-def check_story(story: Story, dead: Mapping[Device, set[str]]) -> None:
-    """`dead`: the ids of the messages that each device's queue has given up. Raises Violation."""
+def check_story(story: Story, withheld: Mapping[Device, set[str]]) -> None:
+    """`withheld`: the result of `check_state`. Raises Violation."""
     check_answers(story.sendings.values())
     check_revisions(story.sendings.values())
     check_given(story)
     check_order(story)
     check_acknowledged(story)
-    check_owed(story, dead)
+    check_owed(story, withheld)
     check_blocks(story)
 
 
@@ -145,7 +146,7 @@ def check_acknowledged(story: Story) -> None:
             )
 
 
-def check_owed(story: Story, dead: Mapping[Device, set[str]]) -> None:
+def check_owed(story: Story, withheld: Mapping[Device, set[str]]) -> None:
     """What was accepted, and could not vanish, was given, under the number that the sender was told."""
     given = {(each.device, each.message_id) for each in story.given}
     numbers = {(each.device, each.message_id, each.seq) for each in story.given}
@@ -159,7 +160,7 @@ def check_owed(story: Story, dead: Mapping[Device, set[str]]) -> None:
             if _may_be_canceled(story, sending, answer):
                 continue
             was_given = (device, sending.message_id) in given
-            if not was_given and device not in story.purged and sending.message_id not in dead[device]:
+            if not was_given and device not in story.purged and sending.message_id not in withheld[device]:
                 raise Violation(f"{device} was never given {sending.message_id}: {answer}")
         for result in answer.device_results:
             user_id = sending.request.message.user_id
@@ -240,23 +241,36 @@ def _check_not_given(given: Iterable[Given], message_id: str, user_id: str) -> N
 # --- the state ------------------------------------------------------------------------------------
 
 
-def check_state(state: StateReader) -> dict[Device, set[str]]:
-    """The invariants of the rows once everything is read: counters, references, the deadline index. The IDs
-    of the messages that are dead, by device. Raises Violation."""
+def not_yet_due(story: Story, calendar_ms: int) -> set[str]:
+    """Returns the IDs of the messages whose delivery time has not come. A sender chooses a time within a
+    second, but most clocks can be set back before its request is applied."""
+    return {
+        each.message_id
+        for each in story.sendings.values()
+        if each.request.deliver_time.ToMilliseconds() > calendar_ms
+    }
+
+
+def check_state(state: StateReader, may_wait: set[str]) -> dict[Device, set[str]]:
+    """The invariants of the rows once everything is read: counters, references, the deadline index. Only
+    the messages in `may_wait` may still be scheduled. Returns the IDs of the dead and scheduled messages, by
+    device. Raises Violation."""
     referred: Counter[tuple[str, int]] = Counter()
-    dead: dict[Device, set[str]] = {}
+    withheld: dict[Device, set[str]] = {}
     for device in DEVICES:
         row = queues.find(state, *device)
         gone = row.acked + row.expired + row.collapsed + row.dead + row.purged
         if row.next_seq - 1 != row.live + gone:
             raise Violation(f"the counters of {device} do not add up: {row}")
-        if row.live or row.scheduled:
+        scheduled_rows = state.scan(*keys.scheduled_range(keys.queue_key(*device)))
+        scheduled = [EntryRow.decode(each) for _, each in scheduled_rows]
+        waiting = {queues.message_of(state, entry).message_id for entry in scheduled}
+        if row.live or row.scheduled != len(scheduled) or waiting - may_wait:
             raise Violation(f"{device} has not read everything: {row}")
         letters = list(queues.dead_letters(state, *device, 0))
-        dead[device] = {letter.message.message_id for letter in letters}
-        referred.update(
-            (letter.entry.body_owner, letter.entry.body_id) for letter in letters if letter.entry.body_id
-        )
+        withheld[device] = waiting | {letter.message.message_id for letter in letters}
+        kept = [*scheduled, *(letter.entry for letter in letters)]
+        referred.update((entry.body_owner, entry.body_id) for entry in kept if entry.body_id)
         if row.due_ms and state.get(keys.due_key(row.due_ms, *device)) is None:
             raise Violation(f"{device} is due at {row.due_ms}, and not in the index")
     counted: Counter[tuple[str, int]] = Counter()
@@ -271,4 +285,4 @@ def check_state(state: StateReader) -> dict[Device, set[str]]:
         referred.update(("", entry.body_id) for entry in entries if entry.body_id and not entry.body_owner)
     if counted != referred:
         raise Violation(f"shared bodies are referred to {dict(referred)}, and say {dict(counted)}")
-    return dead
+    return withheld

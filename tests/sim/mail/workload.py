@@ -5,11 +5,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 
+from kvraft.machine.users.core import calendar_time
 from kvraft.machine.users.queues import queues
 from tests.sim.chat.chatter import Chatter
 from tests.sim.history import Violation
 from tests.sim.host import World
-from tests.sim.mail.checker import DEVICES, check_state, check_story
+from tests.sim.mail.checker import DEVICES, check_state, check_story, not_yet_due
 from tests.sim.mail.devices import Receiver
 from tests.sim.mail.feature_probe import FeatureProbe
 from tests.sim.mail.guest import Guest
@@ -76,5 +77,6 @@ class MailWorkload:
                 self._world.report.events[f"{part} delivered"] += 1
         self._guest.check()
         self._probe.check(journal)
-        check_story(self._story, check_state(replica.state))
+        may_wait = not_yet_due(self._story, calendar_time.at(replica.state, replica.machine.clock_ms))
+        check_story(self._story, check_state(replica.state, may_wait))
         self._chatter.check(journal)
