@@ -262,11 +262,13 @@ def check_state(state: StateReader, may_wait: set[str]) -> dict[Device, set[str]
         gone = row.acked + row.expired + row.collapsed + row.dead + row.purged
         if row.next_seq - 1 != row.live + gone:
             raise Violation(f"the counters of {device} do not add up: {row}")
-        scheduled_rows = state.scan(*keys.scheduled_range(keys.queue_key(*device)))
-        scheduled = [EntryRow.decode(each) for _, each in scheduled_rows]
+        scheduled_rows = dict(state.scan(*keys.scheduled_range(keys.queue_key(*device))))
+        scheduled = [EntryRow.decode(each) for each in scheduled_rows.values()]
         waiting = {queues.message_of(state, entry).message_id for entry in scheduled}
         if row.live or row.scheduled != len(scheduled) or waiting - may_wait:
             raise Violation(f"{device} has not read everything: {row}")
+        if any(not 0 < row.due_ms <= keys.due_of_scheduled(each) for each in scheduled_rows):
+            raise Violation(f"{device} has no timer for a scheduled message: {row}")
         letters = list(queues.dead_letters(state, *device, 0))
         withheld[device] = waiting | {letter.message.message_id for letter in letters}
         kept = [*scheduled, *(letter.entry for letter in letters)]
