@@ -95,7 +95,8 @@ class AddMemberResult:
     invitation: str
     """The argument for `kvraft serve --join`. Valid for one data directory."""
     serve_flags: tuple[str, ...] = ()
-    """Flags for `kvraft serve`: the responding node's `defaults`, opt-outs, and TLS or `--insecure`."""
+    """Further flags for `kvraft serve`: the responding node's TLS settings or `--insecure`, its
+    `--require-auth`, its `defaults`, and the recommended settings that it disables."""
 
 
 @dataclass(frozen=True, slots=True)

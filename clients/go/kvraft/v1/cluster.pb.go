@@ -843,7 +843,8 @@ type AddMemberResponse struct {
 	// Value for `kvraft serve --join`, valid for one data directory.
 	Invitation string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
 	// Further flags of `kvraft serve` that the new node needs: the responding node's TLS settings or
-	// `--insecure`, its `defaults` and its opt-outs. Install the new node's own certificates at these paths.
+	// `--insecure`, its `--require-auth`, its `defaults`, and the recommended settings that it disables.
+	// Install the new node's own certificates at these paths.
 	ServeFlags    []string `protobuf:"bytes,4,rep,name=serve_flags,json=serveFlags,proto3" json:"serve_flags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
