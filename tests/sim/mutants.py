@@ -612,14 +612,14 @@ class Catch:
     message: str
 
 
-def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = 0) -> Catch | None:
-    """Runs seeds until one fails; None if none does."""
+def hunt(mutant: Mutant, *, only_clients: bool, seeds_max: int = 0, checker: str = "") -> Catch | None:
+    """Runs seeds until one fails, in `checker` if that is given; None if none does."""
 
     def catch(seed: int) -> Catch | None:
         with pytest.MonkeyPatch.context() as patch:
             mutant.apply(patch)
             result = run(seed, only_clients=only_clients)
-        if result.failure is None:
+        if result.failure is None or checker not in ("", checker_of(result)):
             return None
         return Catch(seed, checker_of(result), " ".join(str(result.failure).split())[:90])
 

@@ -37,9 +37,7 @@ LONG = ("group given to a leader twice", "of many keys of a lease some are left"
 )
 def test_simulation_catches_each_mutant(name: str) -> None:
     mutant = next(mutant for mutant in MUTANTS if mutant.name == name)
-    catch = hunt(mutant, only_clients=False, seeds_max=70)
-    assert catch is not None
-    assert catch.checker == QUICK[name], catch
+    assert hunt(mutant, only_clients=False, seeds_max=70, checker=QUICK[name]) is not None
 
 
 def test_any_crash_of_the_node_counts_as_a_catch() -> None:
