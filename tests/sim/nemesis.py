@@ -411,6 +411,7 @@ class Nemesis:
         host = self._victim()
         host.clock.wall_ahead_ms = self._chance.randrange(-100_000, 100_000)
         self._world.report.fault("clock set", host.name)
+        self._world.on_clock_set()
 
     def _hand_over(self) -> None:
         for host in self._hosts:

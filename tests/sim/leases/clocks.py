@@ -36,4 +36,5 @@ class ClockSetter:
         furthest_ms = max(host.clock.wall_ahead_ms for host in hosts)
         victim.clock.wall_ahead_ms = furthest_ms + self._chance.randrange(-5_000, 3_000)
         self._world.report.fault("clock set", victim.name)
+        self._world.on_clock_set()
         self._later()

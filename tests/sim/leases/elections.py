@@ -27,7 +27,7 @@ ROUNDING_MS = 3
 
 @dataclass(frozen=True, slots=True)
 class Election:
-    """A node begins to lead."""
+    """A node begins to lead. It is noted again if a clock is set before the leader has read the clocks."""
 
     moment_us: int
     term: int
@@ -65,12 +65,8 @@ class Elections:
 
     def _stampers(self, renewed: Sighting) -> list[Election]:
         """The leaders that may have stamped a renewal."""
-        earlier = [each for each in self._all if each.moment_us <= renewed.begun_us]
-        latest = max(earlier, key=lambda each: each.term, default=None)
-        since = [each for each in self._all if renewed.begun_us < each.moment_us <= renewed.ended_us]
-        if latest is None:
-            return since
-        return [latest, *(each for each in since if each.term > latest.term)]
+        term = max((each.term for each in self._all if each.moment_us <= renewed.begun_us), default=0)
+        return [each for each in self._all if each.moment_us <= renewed.ended_us and each.term >= term]
 
 
 def _ahead_ms_min(election: Election, moment_us: int) -> float:

@@ -41,6 +41,7 @@ class LeaseWorkload:
         self._elections = Elections()
         self._farewell: Farewell | None = None
         world.on_elected = self._elected
+        world.on_clock_set = self._clock_set
         count = stream("owners").randrange(2, 6)
         self._owners = [
             Owner(number, world, self._story, stream(f"owner {number}"), pace_us)
@@ -56,6 +57,12 @@ class LeaseWorkload:
         voters = host.replica.raft.configuration.voters
         aheads_ms = [self._world.hosts[voter].clock.wall_ahead_ms for voter in voters]
         self._elections.note(Election.among(self._world.timeline.now_us, term, aheads_ms))
+
+    def _clock_set(self) -> None:
+        """A leader takes the median only when it first needs the time, so the new clock may still count."""
+        for host in self._world.hosts.values():
+            if host.leads and host.replica._clock._term != host.replica.raft.term:
+                self._elected(host, host.replica.raft.term)
 
     def stop(self) -> None:
         for actor in (*self._owners, self._clock_setter, *self._watchers):
