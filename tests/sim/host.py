@@ -130,7 +130,7 @@ class World:
         self.on_elected: Callable[[Host, Term], None] = lambda _, __: None
         """Told of each node that begins to lead."""
         self.on_clock_set: Callable[[], None] = lambda: None
-        """Called after a fault has set a wall clock."""
+        """Called after each fault of the kind "clock set"."""
         self.on_heard: Callable[[Host, NodeId], None] = lambda _, __: None
         """Told of each node that hears another one."""
         self.on_health_change: Callable[[Host], None] = lambda _: None

@@ -138,6 +138,18 @@ def _time_follows_the_machines_clock(patch: Patch) -> None:
     patch.setattr(LeaderClock, "read", read_anew)
 
 
+def _median_is_taken_anew(patch: Patch) -> None:
+    """A serving leader follows a step of the voters' median."""
+    read = LeaderClock.read
+
+    def read_anew(self: LeaderClock, *arguments: object, **times: int) -> int | None:
+        stamp_ms = read(self, *arguments, **times)
+        self._term = None
+        return stamp_ms
+
+    patch.setattr(LeaderClock, "read", read_anew)
+
+
 def _time_is_set_back(patch: Patch) -> None:
     """A new leader whose clock is behind sets replicated time back."""
     apply = Machine.apply
@@ -186,6 +198,7 @@ LEASE_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("a renewal is known to its leader alone", _renewals_in_the_leaders_memory),
     ("an election extends leases", _elections_extend_leases),
     ("a clock that is set ends leases", _time_follows_the_machines_clock),
+    ("a step of the median ends leases", _median_is_taken_anew),
     ("a new leader sets the time back", _time_is_set_back),
     ("what passed since the last stamp is lost in an election", _idle_time_is_lost),
     ("keys outlive their lease", _keys_outlive_their_lease),

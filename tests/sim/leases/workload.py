@@ -27,6 +27,9 @@ from tests.sim.timeline import MS_US, SECOND_US
 from tests.sim.watchers import Watcher
 
 WATCHERS = 2
+FIRST_READ_US_MAX = 2 * SECOND_US
+"""How long after its election a leader may first read the clocks: it needs the reports of a majority, and
+looks for expired leases twice a second."""
 
 
 class LeaseWorkload:
@@ -39,6 +42,7 @@ class LeaseWorkload:
         self._stream = stream
         self._story = Story()
         self._elections = Elections()
+        self._elected_us: dict[Term, int] = {}
         self._farewell: Farewell | None = None
         world.on_elected = self._elected
         world.on_clock_set = self._clock_set
@@ -56,7 +60,9 @@ class LeaseWorkload:
         assert host.replica is not None
         voters = host.replica.raft.configuration.voters
         aheads_ms = [self._world.hosts[voter].clock.wall_ahead_ms for voter in voters]
-        self._elections.note(Election.among(self._world.timeline.now_us, term, aheads_ms))
+        now_us = self._world.timeline.now_us
+        if now_us - self._elected_us.setdefault(term, now_us) <= FIRST_READ_US_MAX:
+            self._elections.note(Election.among(now_us, term, aheads_ms))
 
     def _clock_set(self) -> None:
         """A leader takes the median only when it first needs the time, so the new clock may still count."""
