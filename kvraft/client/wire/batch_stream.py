@@ -64,10 +64,13 @@ Failure = Callable[[str, bool], KvraftError]
 class _Requests:
     """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
-    __slots__ = ("_next", "is_over")
+    __slots__ = ("_next", "is_held", "is_over")
 
     def __init__(self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
         self._next = next_request
+        self.is_held = False
+        """Set while the stream has no connection. A batch counts as sent once it is taken, so a call that
+        timed out before the stream has failed would have an unknown outcome."""
         self.is_over = False
         """Set when the stream ends, so that a pending `__anext__` takes no further batch."""
 
@@ -335,8 +338,13 @@ class BatchStream:
         self._silent_since_s = None
         self._resend = deque(self._in_flight.values())
         requests = _Requests(self._next_request)
+        requests.is_held = endpoint.has_failed
         self._stream = endpoint.bidirectional(_PIPELINE, requests)
         try:
+            if requests.is_held:
+                await self._stream.wait_for_connection()  # fails at once, unless gRPC has just reconnected
+                requests.is_held = False
+                self._due.set()
             await self._receive(self._stream, endpoint)
         except asyncio.CancelledError:
             task = asyncio.current_task()
@@ -377,7 +385,9 @@ class BatchStream:
 
     async def _next_request(self, requests: _Requests) -> pipeline_pb2.PipelineRequest:
         while not requests.is_over:
-            batch = self._resend.popleft() if self._resend else self._next_batch()
+            batch = None
+            if not requests.is_held:
+                batch = self._resend.popleft() if self._resend else self._next_batch()
             if batch is not None and batch.tag in self._in_flight:
                 batch.sent(now_s := asyncio.get_running_loop().time())
                 if self._silent_since_s is None:

@@ -171,6 +171,11 @@ class Endpoint:
         """Whether a call would have to wait for a handshake."""
         return self._channel is not None and self._channel.get_state() is grpc.ChannelConnectivity.CONNECTING
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether the last attempt to connect has failed, so that gRPC would reject a call at once."""
+        return self._channel is not None and self._channel.get_state() is _FAILED
+
     def connect(self) -> grpc.ChannelConnectivity:
         """Starts connecting if there is no connection, and returns the current state."""
         return self._connected().get_state(try_to_connect=True)

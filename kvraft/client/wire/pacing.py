@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from typing import NoReturn
 
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.status import UNIMPLEMENTED
@@ -67,9 +68,14 @@ class Pacing:
             self._failed = error
         self._unimplemented = self._unimplemented + 1 if error.reason == UNIMPLEMENTED else 0
         if self.left_s <= self._attempt_min_s or self._unimplemented == self._endpoint_count:
-            self._failed.add_note(f"Retried for {self._timeout_s:g} s.")
-            raise self._failed
+            self._give_up(self._failed)
         self._failures += 1
         if self._failures % self._endpoint_count == 0:
             wanted_s = pause_s(self._failures // self._endpoint_count, self._rng)
             await asyncio.sleep(min(wanted_s, max(0.0, self.left_s - self._attempt_min_s)))
+            if self.left_s < self._attempt_min_s / 2:  # the process has woken up late
+                self._give_up(self._failed)
+
+    def _give_up(self, error: KvraftError) -> NoReturn:
+        error.add_note(f"Retried for {self._timeout_s:g} s.")
+        raise error

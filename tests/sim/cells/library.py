@@ -92,6 +92,7 @@ class Endpoint:
         self._node = node
         self._stream: Stream | None = None
         self.address = f"cell{node.cell.cell_id}:{node.node_id}"
+        self.has_failed = False
 
     async def settle(self, _timeout_s: float) -> None:
         await asyncio.sleep(self._node.world.latency_s())

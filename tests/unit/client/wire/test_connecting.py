@@ -9,7 +9,8 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from kvraft.client import Client, KeyRange, Status, SyncClient, Unavailable
+from kvraft.client import Client, KeyRange, KvraftError, Status, SyncClient, Unavailable
+from kvraft.client.wire.endpoint import Endpoint
 from kvraft.local.ports import free_ports
 from tests.support.fakes.kv_server import FakeServer, dead_endpoint
 
@@ -99,3 +100,40 @@ def test_a_node_is_reached_although_another_client_was_just_refused() -> None:
             early.cluster.status(address)
         with FakeServer(address=address), SyncClient(address) as late:
             assert late.cluster.status(address).cluster_name == "test"
+
+
+def test_a_write_that_times_out_before_a_refusal_is_read_was_not_applied(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Each new stream to a node that is down fails a moment after it is opened, which can be too late."""
+    open_stream = Endpoint.bidirectional
+
+    def open_slow_stream(*arguments):
+        stream = open_stream(*arguments)
+        stream.read = asyncio.Event().wait
+        return stream
+
+    with FakeServer() as server:
+        client = SyncClient(server.endpoint, timeout_s=1)
+        client.kv.put(b"k", b"registers the client")
+    with client:
+        with pytest.raises(KvraftError):
+            client.kv.get(b"k")
+        monkeypatch.setattr(Endpoint, "bidirectional", open_slow_stream)
+        with pytest.raises(KvraftError) as failure:
+            client.with_timeout(2).kv.put(b"k", b"v")
+    assert (failure.value.reason, failure.value.applied) == ("CONNECT_FAILED", "no")
+
+
+def test_a_write_waits_for_a_node_that_starts_before_the_timeout() -> None:
+    async def scenario() -> None:
+        address = dead_endpoint()
+        async with Client(address, timeout_s=30) as client:
+            with pytest.raises(Unavailable):
+                await client.with_timeout(0.2).kv.get(b"k")
+            put = asyncio.create_task(client.kv.put(b"k", b"v"))
+            with FakeServer(address=address):
+                await put
+                assert (await client.kv.get(b"k")).kv.value == b"v"
+
+    asyncio.run(scenario())

@@ -3,7 +3,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Coroutine
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from itertools import pairwise
 
 import pytest
@@ -64,6 +64,23 @@ def test_timeout_raises_the_last_informative_error() -> None:
             await Pacing(0.01, 1, random.Random(1)).pause(cut_short)
 
     run(both())
+
+
+@pytest.mark.parametrize(("left_s", "retries"), [(-1.0, False), (0.01, False), (0.09, True)])
+def test_a_backoff_that_ends_late_starts_no_attempt_without_time(
+    monkeypatch: pytest.MonkeyPatch, left_s: float, retries: bool
+) -> None:
+    """Such an attempt would time out, and turn a write that no node has received into an unknown outcome."""
+    sleep = asyncio.sleep
+
+    async def late() -> None:
+        pacing = Pacing(1.0, 1, random.Random(1))
+        monkeypatch.setattr(asyncio, "sleep", lambda _: sleep(pacing.left_s - left_s))
+        with nullcontext() if retries else pytest.raises(Unavailable, match="refused"):
+            await pacing.pause(Unavailable("refused", reason="CONNECT_FAILED"))
+        assert pacing.left_s == pytest.approx(left_s)
+
+    run(late())
 
 
 def test_a_read_gives_each_node_half_of_the_time_and_a_write_all_of_it() -> None:
