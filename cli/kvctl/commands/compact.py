@@ -42,13 +42,17 @@ def compact(settings: Settings, *, member_id: int) -> None:
                     break  # the node may wait indefinitely for a verdict on its state
                 tell(status.compacted_bytes, "")
                 time.sleep(_LOOK_S)
+    before_mb, after_mb = (round(each.state_file_bytes / 1e6, 1) for each in (before, status))
+    sizes = f"{before_mb:,.1f} MB to {after_mb:,.1f} MB"
     if problem := fencing_alarm(status):
-        is_queued = status.compacted_bytes is not None
-        refuse(f"{problem}; {_QUEUED}" if is_queued else problem, "DIVERGED")
+        if status.compacted_bytes is not None:
+            problem += f"; {_QUEUED}"
+        elif after_mb < before_mb:
+            problem += f"; its state file has nevertheless shrunk from {sizes}"
+        refuse(problem, "DIVERGED")
     answer = {
         "member_id": member_id,
         "previous_file_bytes": before.state_file_bytes,
         "state_file_bytes": status.state_file_bytes,
     }
-    sizes = f"{before.state_file_bytes / 1e6:,.1f} MB to {status.state_file_bytes / 1e6:,.1f} MB"
     show(settings, answer, f"compacted the state file of node {member_id} from {sizes}")

@@ -67,6 +67,9 @@ class FakeNode:
     compiled: bool = False
     alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     compacted_bytes: int | None = None
+    state_file_bytes: int = 5 * 1024 * 1024
+    compacted_file_bytes: int | None = None
+    """If set, a compaction ends at once and leaves a file of this size. Otherwise it stays queued."""
     advisory_alarms: list[cluster_pb2.Alarm] = field(default_factory=list)
     first_log_index: int = 1
     applied_index: int = 40
@@ -412,7 +415,7 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             state_digest=0xFEDCBA9876543210,
             flushed_index=30,
             state_bytes=3 * 1024 * 1024,
-            state_file_bytes=5 * 1024 * 1024,
+            state_file_bytes=self._node.state_file_bytes,
             compacted_bytes=self._node.compacted_bytes,
             memory_table_bytes=1000,
             log_bytes=64 * 1024 * 1024,
@@ -433,9 +436,11 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
         )
 
     def CompactState(self, request, context):
-        """The request stays queued."""
         self._begin("CompactState", request, context)
-        self._node.compacted_bytes = 0
+        if self._node.compacted_file_bytes is None:
+            self._node.compacted_bytes = 0
+        else:
+            self._node.state_file_bytes = self._node.compacted_file_bytes
         return cluster_pb2.CompactStateResponse(header=self._node.header())
 
     def HashLog(self, request, context):
