@@ -37,6 +37,17 @@ def test_simulated_clusters_keep_their_invariants() -> None:
 
 
 @pytest.mark.acceptance
+@pytest.mark.parametrize(
+    ("seed", "event"), [(68, "clock set before a leader's first reading"), (952954725, "message not yet due")]
+)
+def test_the_checks_accept_the_documented_effects_of_wrong_clocks(seed: int, event: str) -> None:
+    """If a change moves a run away from its event, choose another seed that reports it."""
+    result = run(seed)
+    assert result.failure is None, f"make sim SEED={seed}: {result.failure!r}"
+    assert result.events[event]
+
+
+@pytest.mark.acceptance
 def test_simulation_is_deterministic_across_hash_seeds() -> None:
     program = (
         "from tests.sim.simulation import run\n"

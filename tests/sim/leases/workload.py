@@ -61,8 +61,12 @@ class LeaseWorkload:
         voters = host.replica.raft.configuration.voters
         aheads_ms = [self._world.hosts[voter].clock.wall_ahead_ms for voter in voters]
         now_us = self._world.timeline.now_us
-        if now_us - self._elected_us.setdefault(term, now_us) <= FIRST_READ_US_MAX:
-            self._elections.note(Election.among(now_us, term, aheads_ms))
+        if term in self._elected_us:
+            if now_us - self._elected_us[term] > FIRST_READ_US_MAX:
+                return
+            self._world.report.events["clock set before a leader's first reading"] += 1
+        self._elected_us.setdefault(term, now_us)
+        self._elections.note(Election.among(now_us, term, aheads_ms))
 
     def _clock_set(self) -> None:
         """A leader takes the median only when it first needs the time, so the new clock may still count."""

@@ -78,5 +78,7 @@ class MailWorkload:
         self._guest.check()
         self._probe.check(journal)
         may_wait = not_yet_due(self._story, calendar_time.at(replica.state, replica.machine.clock_ms))
+        if may_wait:
+            self._world.report.events["message not yet due"] += len(may_wait)
         check_story(self._story, check_state(replica.state, may_wait))
         self._chatter.check(journal)

@@ -123,6 +123,17 @@ def test_a_deadline_is_reached_on_time_while_a_lead_shrinks(ahead_ms: int) -> No
     assert calendar_time.deadline(state, stamp_ms, NOW_MS - 1) <= stamp_ms
 
 
+def test_a_deadline_from_clocks_that_were_set_back_is_late_by_at_most_their_error() -> None:
+    state, alone, error_ms = PlainState(), Configuration.of((1,)), 7_200_000
+    clock = LeaderClock(1, replicated_ms=NOW_MS, now_ms=0)
+    stamp_ms = clock.read(1, alone, now_ms=0, wall_ms=NOW_MS - error_ms)
+    stamp(state, stamp_ms, clock.correction(alone, state, now_ms=0, wall_ms=NOW_MS - error_ms))
+    due_ms = calendar_time.deadline(state, stamp_ms, NOW_MS + 1_000)
+    # Replicated time has stayed right, so it equals the clocks once they are corrected.
+    assert stamp_ms == NOW_MS
+    assert NOW_MS + 1_000 < due_ms <= NOW_MS + 1_000 + error_ms
+
+
 def test_a_logout_under_a_fast_clock_does_not_advance_while_the_lead_shrinks() -> None:
     state, fast_ms = PlainState(), NOW_MS + 7_200_000
     record = RevocationRow(revision=1, user_time_ms=fast_ms, write_time_ms=fast_ms)
