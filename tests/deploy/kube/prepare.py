@@ -24,7 +24,10 @@ PYTHON = "3.11"
 """The version of python3 in the base image's Debian."""
 CONDA_PACKAGES = (
     *(f"kubernetes-{part}={KUBERNETES}" for part in ("server", "node", "client")),
-    *("kubernetes-helm", "etcd", "coredns", "traefik", "seaweedfs"),
+    *("kubernetes-helm", "etcd", "coredns", "traefik"),
+    # In 4.12 to 4.20, a server can fall into a loop of reconnecting to its own master, which occupies two
+    # cores: https://github.com/seaweedfs/seaweedfs/pull/9089
+    "seaweedfs=4.09",
 )
 NODE_PACKAGES = (
     *("containerd", "runc", "containernetworking-plugins", "buildah", "netavark", "docker-registry"),
