@@ -208,8 +208,8 @@ class ServerConfig:
 
     @property
     def join_flags(self) -> list[str]:
-        """The flags that give a new member this node's transport security, `require_auth` and `defaults`,
-        and disable the same recommended settings."""
+        """The flags that give a new member this node's transport security, `require_auth`, `defaults`
+        and opt-outs from recommended settings."""
         files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
         flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
         flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
