@@ -64,22 +64,28 @@ Failure = Callable[[str, bool], KvraftError]
 class _Requests:
     """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
-    __slots__ = ("_next", "is_held", "is_over")
+    __slots__ = ("_next", "is_over", "unconnected")
 
     def __init__(self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
         self._next = next_request
-        self.is_held = False
-        """Set while the stream has no connection. A batch counts as sent once it is taken, so a call that
-        timed out before the stream has failed would have an unknown outcome."""
         self.is_over = False
         """Set when the stream ends, so that a pending `__anext__` takes no further batch."""
+        self.unconnected: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse] | None = None
+        """The stream, if it was opened without a connection. A batch counts as sent once it is taken, so a
+        call that timed out just before that stream fails would have an unknown outcome."""
 
     def __aiter__(self) -> _Requests:
         return self
 
     async def __anext__(self) -> pipeline_pb2.PipelineRequest:
         try:
+            if (stream := self.unconnected) is not None:
+                self.unconnected = None
+                # This never returns for a cancelled stream, so it must run in a task that gRPC then cancels.
+                await stream.wait_for_connection()
             return await self._next(self)
+        except grpc.aio.AioRpcError:
+            raise StopAsyncIteration from None  # the reader of the stream gets the status too
         except asyncio.CancelledError:
             if not self.is_over:
                 raise
@@ -338,13 +344,10 @@ class BatchStream:
         self._silent_since_s = None
         self._resend = deque(self._in_flight.values())
         requests = _Requests(self._next_request)
-        requests.is_held = endpoint.has_failed
         self._stream = endpoint.bidirectional(_PIPELINE, requests)
+        if endpoint.has_failed:
+            requests.unconnected = self._stream
         try:
-            if requests.is_held:
-                await self._stream.wait_for_connection()  # fails at once, unless gRPC has just reconnected
-                requests.is_held = False
-                self._due.set()
             await self._receive(self._stream, endpoint)
         except asyncio.CancelledError:
             task = asyncio.current_task()
@@ -385,9 +388,7 @@ class BatchStream:
 
     async def _next_request(self, requests: _Requests) -> pipeline_pb2.PipelineRequest:
         while not requests.is_over:
-            batch = None
-            if not requests.is_held:
-                batch = self._resend.popleft() if self._resend else self._next_batch()
+            batch = self._resend.popleft() if self._resend else self._next_batch()
             if batch is not None and batch.tag in self._in_flight:
                 batch.sent(now_s := asyncio.get_running_loop().time())
                 if self._silent_since_s is None:

@@ -125,15 +125,33 @@ def test_a_write_that_times_out_before_a_refusal_is_read_was_not_applied(
     assert (failure.value.reason, failure.value.applied) == ("CONNECT_FAILED", "no")
 
 
-def test_a_write_waits_for_a_node_that_starts_before_the_timeout() -> None:
-    async def scenario() -> None:
-        address = dead_endpoint()
-        async with Client(address, timeout_s=30) as client:
-            with pytest.raises(Unavailable):
-                await client.with_timeout(0.2).kv.get(b"k")
-            put = asyncio.create_task(client.kv.put(b"k", b"v"))
-            with FakeServer(address=address):
-                await put
-                assert (await client.kv.get(b"k")).kv.value == b"v"
+def test_a_stream_carries_calls_if_grpc_has_just_reconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Endpoint, "has_failed", True)
+    with FakeServer() as server, SyncClient(server.endpoint) as client:
+        client.kv.put(b"k", b"v")
+        assert client.kv.get(b"k").kv.value == b"v"
 
-    asyncio.run(scenario())
+
+@pytest.mark.parametrize("iterations", range(4))
+def test_calls_fail_over_if_a_stream_without_a_connection_is_cancelled(
+    monkeypatch: pytest.MonkeyPatch, iterations: int
+) -> None:
+    """A client with direct routing cancels a cell's stream when it changes the route."""
+    open_stream, dead = Endpoint.bidirectional, dead_endpoint()
+
+    def cancel_after(stream, iterations_left: int) -> None:
+        if iterations_left:
+            asyncio.get_running_loop().call_soon(cancel_after, stream, iterations_left - 1)
+        else:
+            stream.cancel()
+
+    def open_and_cancel(endpoint, *arguments):
+        stream = open_stream(endpoint, *arguments)
+        if endpoint.address == dead:
+            cancel_after(stream, iterations)
+        return stream
+
+    monkeypatch.setattr(Endpoint, "bidirectional", open_and_cancel)
+    with FakeServer() as server, SyncClient([dead, server.endpoint]) as client:
+        client.kv.put(b"k", b"v")
+        assert client.kv.get(b"k").kv.value == b"v"
