@@ -206,4 +206,4 @@ class ClientClosed(Copyable, RuntimeError):
 
 
 class InternalError(KvraftError):
-    """An unexpected failure occurred, or the endpoint is not a kvraft node."""
+    """An unexpected failure occurred, or the response is not that of a kvraft node."""
