@@ -64,7 +64,7 @@ Failure = Callable[[str, bool], KvraftError]
 class _Requests:
     """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
-    __slots__ = ("_next", "is_over", "unconnected")
+    __slots__ = ("_next", "is_over", "unconnected", "waiter")
 
     def __init__(self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
         self._next = next_request
@@ -73,19 +73,32 @@ class _Requests:
         self.unconnected: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse] | None = None
         """The stream, if it was opened without a connection. A batch counts as sent once it is taken, so a
         call that timed out just before that stream fails would have an unknown outcome."""
+        self.waiter: asyncio.Task[object] | None = None
+        """gRPC's task, while it waits for that connection."""
+
+    async def await_connection(self) -> None:
+        """Raises StopAsyncIteration if the stream fails instead, whose reader gets the status."""
+        assert self.unconnected is not None
+        self.waiter = asyncio.current_task()
+        try:
+            await self.unconnected.wait_for_connection()
+        except grpc.aio.AioRpcError:
+            raise StopAsyncIteration from None
+        finally:
+            self.unconnected = self.waiter = None
+
+    def end(self) -> None:
+        """Notes that the stream has ended. gRPC does not end the wait for a cancelled stream's connection."""
+        self.is_over, self.unconnected = True, None
+        if self.waiter is not None:
+            self.waiter.cancel()
 
     def __aiter__(self) -> _Requests:
         return self
 
     async def __anext__(self) -> pipeline_pb2.PipelineRequest:
         try:
-            if (stream := self.unconnected) is not None:
-                self.unconnected = None
-                # This never returns for a cancelled stream, so it must run in a task that gRPC then cancels.
-                await stream.wait_for_connection()
             return await self._next(self)
-        except grpc.aio.AioRpcError:
-            raise StopAsyncIteration from None  # the reader of the stream gets the status too
         except asyncio.CancelledError:
             if not self.is_over:
                 raise
@@ -366,7 +379,7 @@ class BatchStream:
             elif not is_retried(self._failure("Pipeline", False)):
                 self._fail_all(self._failure)
         finally:
-            requests.is_over = True
+            requests.end()
             self._silent_since_s = None
             self._stream.cancel()
             self._due.set()
@@ -387,6 +400,10 @@ class BatchStream:
                 self._end(batch)
 
     async def _next_request(self, requests: _Requests) -> pipeline_pb2.PipelineRequest:
+        if requests.unconnected is not None:
+            self._silent_since_s = asyncio.get_running_loop().time()
+            await requests.await_connection()
+            self._silent_since_s = None
         while not requests.is_over:
             batch = self._resend.popleft() if self._resend else self._next_batch()
             if batch is not None and batch.tag in self._in_flight:

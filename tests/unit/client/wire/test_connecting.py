@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, suppress
 
@@ -114,11 +115,11 @@ def test_a_write_that_times_out_before_a_refusal_is_read_was_not_applied(
         return stream
 
     with FakeServer() as server:
-        client = SyncClient(server.endpoint, timeout_s=1)
+        client = SyncClient(server.endpoint)
         client.kv.put(b"k", b"registers the client")
     with client:
         with pytest.raises(KvraftError):
-            client.kv.get(b"k")
+            client.with_timeout(1).kv.get(b"k")
         monkeypatch.setattr(Endpoint, "bidirectional", open_slow_stream)
         with pytest.raises(KvraftError) as failure:
             client.with_timeout(2).kv.put(b"k", b"v")
@@ -155,3 +156,24 @@ def test_calls_fail_over_if_a_stream_without_a_connection_is_cancelled(
     with FakeServer() as server, SyncClient([dead, server.endpoint]) as client:
         client.kv.put(b"k", b"v")
         assert client.kv.get(b"k").kv.value == b"v"
+
+
+@pytest.mark.parametrize("iterations", range(8))
+def test_closing_leaves_no_task_waiting_for_a_connection(
+    monkeypatch: pytest.MonkeyPatch, iterations: int
+) -> None:
+    async def scenario() -> None:
+        open_stream, opened = Endpoint.bidirectional, asyncio.Event()
+        monkeypatch.setattr(Endpoint, "bidirectional", lambda *given: opened.set() or open_stream(*given))
+        async with Client(dead_endpoint()) as client:
+            get = asyncio.create_task(client.kv.get(b"k"))
+            await opened.wait()
+            for _ in range(iterations):
+                time.sleep(0.005)  # noqa: ASYNC251 - lets gRPC's threads finish while the loop stands still
+                await asyncio.sleep(0)
+        with pytest.raises(Unavailable):
+            await get
+        if others := asyncio.all_tasks() - {asyncio.current_task()}:
+            assert not (await asyncio.wait(others, timeout=5))[1]
+
+    asyncio.run(scenario())
