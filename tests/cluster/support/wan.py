@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache
@@ -28,6 +29,7 @@ class Wan:
         self._lost: set[str] = set()
         self.separated: set[str] = set()
         """Two sites between which all traffic is dropped."""
+        self._sockets = _Sockets()
         self._started = threading.Event()
         self._listeners: list[Listener] = []
         self._thread = threading.Thread(target=lambda: asyncio.run(self._run()))
@@ -78,7 +80,7 @@ class Wan:
 
     async def _listen(self, host: str, port: int, target_port: int, site: str) -> None:
         async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            names = _socket_of(writer.get_extra_info("peername")[1], port)
+            names = self._sockets.names_of(writer.get_extra_info("peername")[1], port)
 
             @cache
             def ends(placed: tuple[int, ...]) -> set[str]:
@@ -121,12 +123,26 @@ class Wan:
         await asyncio.sleep(due_s - self._loop.time())
 
 
-def _socket_of(port: int, remote_port: int) -> set[str]:
-    """Returns the name under which the local end of a TCP connection appears in /proc/PID/fd."""
-    tables = [path for name in ("tcp", "tcp6") if (path := Path("/proc/net", name)).exists()]
-    rows = (row.split() for table in tables for row in table.read_text().splitlines())
-    ends = f":{port:04X}", f":{remote_port:04X}"
-    return {f"socket:[{row[9]}]" for row in rows if (row[1][-5:], row[2][-5:]) == ends}
+class _Sockets:
+    """The machine's TCP sockets. Reading their table is slow on a busy machine. If each connection did so,
+    the nodes' handshakes would time out, and their retries would keep the relays from ever catching up."""
+
+    def __init__(self) -> None:
+        self._names: dict[tuple[str, str], set[str]] = {}
+        self._stale_s = 0.0
+        """When the table is too old, because ports are reused."""
+
+    def names_of(self, port: int, remote_port: int) -> set[str]:
+        """Returns the name under which the local end of a connection appears in /proc/PID/fd."""
+        ends = f":{port:04X}", f":{remote_port:04X}"
+        if ends not in self._names or time.monotonic() > self._stale_s:
+            tables = [path for name in ("tcp", "tcp6") if (path := Path("/proc/net", name)).exists()]
+            self._names = {}
+            for row in (row.split() for table in tables for row in table.read_text().splitlines()):
+                if row[9] != "0":  # a closed socket has no inode
+                    self._names.setdefault((row[1][-5:], row[2][-5:]), set()).add(f"socket:[{row[9]}]")
+            self._stale_s = time.monotonic() + 1
+        return self._names.get(ends, set())
 
 
 def _descriptors(process_id: int) -> Iterator[str]:
