@@ -157,13 +157,20 @@ def _report(reports: int, event: str, number: int = 0) -> None:
 
 
 def _start(command: list[str], reports: int) -> int:
-    """Starts the command and leaves its process group. Returns its process ID."""
+    """Leaves the process group, and only then lets the command run in it. Returns its process ID."""
     signal.signal(signal.SIGCHLD, lambda *_: None)  # if it is ignored, an exit leaves no status
+    released, release = os.pipe()
     if not (pid := os.fork()):
+        os.close(release)
+        if not os.read(released, 1):  # the guardian was killed
+            os._exit(127)
         _execute(command, reports)
     os.setsid()
     if signal.SIGINT in signal.sigpending():  # a Ctrl-C from before the command existed
         os.kill(pid, signal.sigwait([signal.SIGINT]))
+    os.write(release, b"\n")
+    os.close(released)
+    os.close(release)
     with suppress(OSError):  # kvctl may have started without stdin
         os.close(0)  # otherwise a write to a command that has closed its stdin would block
     return pid

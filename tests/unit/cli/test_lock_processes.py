@@ -159,13 +159,38 @@ def test_a_killed_guardian_ends_only_its_own_processes(tmp_path: Path) -> None:
             os.kill(server, signal.SIGKILL)
 
 
+def before_setsid(expression: str, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes guardians evaluate an expression just before they leave the process group."""
+    hook = f"import os, time; setsid = os.setsid; os.setsid = lambda: ({expression}, setsid())\n"
+    (copy := directory / "guardian.py").write_text(hook + Path(guardian.__file__).read_text())
+    monkeypatch.setattr(guardian, "__file__", str(copy))
+
+
+def test_a_command_does_not_start_if_its_guardian_is_killed_first(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before_setsid("os.kill(os.getpid(), 9)", tmp_path, monkeypatch)
+    with pytest.raises(OSError, match="the process that was to start touch has exited"):
+        children.run(["touch", str(tmp_path / "ran")], {}, stdin=b"")
+    assert not (tmp_path / "ran").exists()
+
+
+def test_a_command_starts_only_after_its_guardian_has_left_the_group(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise a signal for the group could kill or stop the guardian of a running command."""
+    before_setsid("time.sleep(0.3)", tmp_path, monkeypatch)
+    script = "import os, sys; sys.exit(1 if os.getpgid(os.getppid()) == os.getpgid(0) else 42)"
+    assert children.run([sys.executable, "-S", "-c", script], {}, stdin=b"").exit_code == 42
+
+
 def test_a_signal_for_the_parent_of_the_script_reaches_kvctl(served: Served) -> None:
     with served.process("lock", "name", "sh", "-c", "kill $PPID; sleep 600") as process:
         assert process.wait(PATIENCE_S) == 128 + signal.SIGTERM
 
 
 def test_a_nested_command_gets_a_signal_once(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
-    script = "trap 'trap : TERM; sleep 0.5; exit $?' TERM; echo $$ $PPID; while :; do sleep 0.05; done"
+    script = "trap 'trap : TERM; sleep 0.5; exit $?' TERM; sleep 600 & echo $$ $PPID; wait"
     inner = sys.executable, "-m", "kvctl", "lock", "inner", "sh", "-c", script
     with started(served, "lock", "outer", *inner, child_count=0) as job:
         table, signaled = guardian._from_proc(), []
