@@ -89,7 +89,7 @@ def test_erasure_is_incomplete_while_data_replaced_by_a_restore_remains(tmp_path
             cluster.start(1)
             await client.kv.get(b"waits for the node")
             assert not await is_clean()
-            assert str(replaced) in cluster.log(1)
+            await cluster.said(1, str(replaced))
             shown = await asyncio.to_thread(
                 run_at, cluster.endpoints, "user", "erasure", str(erased.erasure_id)
             )

@@ -51,7 +51,7 @@ def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path, is
             async with cluster.client() as client:
                 await client.kv.put(b"key", b"value")
             await has_alarms(cluster, ALARMS)
-            assert f"{folder} is not the expected storage" in cluster.log(1)
+            await cluster.said(1, f"{folder} is not the expected storage")
             if is_strict:
                 assert os.listdir(folder) == []
             else:

@@ -184,7 +184,7 @@ def test_a_node_starts_fenced_if_its_first_reads_meet_a_damaged_key_value_pair(t
             for _ in range(2):
                 cluster.start(1)
                 assert "is damaged" in await alarm_of(cluster, 1)
-                assert "checksum mismatch" in cluster.log(1)
+                await cluster.said(1, "checksum mismatch")
                 await cluster.kill(1)
 
     asyncio.run(story())
@@ -276,6 +276,7 @@ def test_a_damaged_leader_resigns_instead_of_sending_its_snapshot(tmp_path: Path
             await reseed(cluster, client, new)
             await alarm_of(cluster, leader)
             await cluster.said(new, "snapshot received")
+            await cluster.said(leader, "sending snapshot")
             assert cluster.log(leader).count("sending snapshot") == 1
             async with cluster.client(new) as reader:
                 assert len((await reader.kv.range(page_size=1_000)).kvs) == len(KEYS)

@@ -19,12 +19,13 @@ from kvraft.local.child_nodes import serve_command
 from kvraft.local.ports import free_ports
 from kvraft.process import exit_codes
 from tests.cluster.faults.test_damage import KEYS, fill
-from tests.cluster.support.harness import PATIENCE_S, Cluster
+from tests.cluster.support.harness import PATIENCE_S, Cluster, until
 from tests.unit.server.ops.test_endpoint import ask
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="systemd's abstract socket")
 
 YEAR_S = 365 * 86_400
+PROGRESS = re.compile(r"scanning the state before using it .*rows=(\d+)")
 SLOW_NODE = """
 import runpy, time
 from kvraft.storage.state import resumable_scan
@@ -50,15 +51,14 @@ def interrupted_start(cluster: Cluster, ops_port: int, signal_number: int) -> tu
         program=[sys.executable, "-c", SLOW_NODE],
     )
     name = f"kvraft-test-{uuid.uuid4()}"
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+    log = cluster.directory / f"{name}.log"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd, log.open("wb") as output:
         systemd.bind(f"\0{name}")
         systemd.settimeout(PATIENCE_S)
         with subprocess.Popen(
             [*command, f"--ops-address=127.0.0.1:{ops_port}"],
             env=os.environ | {"NOTIFY_SOCKET": f"@{name}"},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
+            stderr=output,
         ) as node:
             try:
                 assert [systemd.recv(100) for _ in range(2)] == [
@@ -70,11 +70,13 @@ def interrupted_start(cluster: Cluster, ops_port: int, signal_number: int) -> tu
                     200,
                     503,
                 ]
+                # Another thread writes the log, so the report may follow the notifications.
+                until(lambda: PROGRESS.search(log.read_text()) is not None, "the scan logs its progress")
                 node.send_signal(signal_number)
-                log, _ = node.communicate(timeout=PATIENCE_S)
+                node.wait(PATIENCE_S)
             finally:
                 node.kill()
-    return node.returncode, int(re.search(r"rows\W+(\d+)", log)[1])
+    return node.returncode, int(PROGRESS.search(log.read_text())[1])
 
 
 def test_the_scan_passes_the_probes_and_resumes(tmp_path: Path) -> None:

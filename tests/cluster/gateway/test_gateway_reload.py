@@ -156,7 +156,7 @@ def test_a_gateway_at_its_connection_limit_refuses_and_stays_alive(
                 kv_pb2_grpc.KvServiceStub(channel).Put(kv_pb2.PutRequest(key=b"chat/a"), timeout=PATIENCE_S)
             assert refusal.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             assert gateway.is_there()
-            assert "--connections-max" in (tmp_path / "log").read_text()
+            until(lambda: "--connections-max" in (tmp_path / "log").read_text(), "the log names the limit")
         until(lambda: gateway.ask("GET", "/v1/keys/chat/none").status == 404, "callers are served again")
 
 

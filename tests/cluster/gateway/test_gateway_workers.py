@@ -128,12 +128,17 @@ def running(log: Path, port: int, *flags: str) -> Iterator[Front]:
             process.kill()
 
 
+def wait_for_workers(gateway: Front, log: Path) -> None:
+    until(gateway.is_there, "the gateway serves")
+    until(lambda: len(worker_pids(log)) >= 2, "the log names both workers")
+    assert statuses(gateway, "/livez") == {200}
+
+
 @pytest.mark.parametrize("end", ["kill", pytest.param("eof", marks=pytest.mark.nightly)])
 def test_no_worker_outlives_the_parent(tmp_path: Path, end: str) -> None:
     log, (port,) = tmp_path / "log", free_ports(1)
     with running(log, port, "--stop-at-eof") as gateway:
-        until(gateway.is_there, "the gateway serves")
-        assert statuses(gateway, "/livez") == {200}
+        wait_for_workers(gateway, log)
         if end == "kill":
             gateway.process.kill()
         else:
@@ -156,8 +161,7 @@ def test_the_others_take_over_while_a_worker_cannot_start(tmp_path: Path) -> Non
     log, policy, (port,) = tmp_path / "log", tmp_path / "policy.toml", free_ports(1)
     policy.write_text("")
     with running(log, port, f"--policy-file={policy}", "--timeout=0.1") as gateway:
-        until(gateway.is_there, "the gateway serves")
-        assert statuses(gateway, "/livez") == {200}
+        wait_for_workers(gateway, log)
         policy.write_text("broken")
         os.kill(worker_pids(log)[0], signal.SIGKILL)
         until(lambda: "exit_code=2" in log.read_text(), "the replacement fails")
@@ -169,8 +173,7 @@ def test_the_others_take_over_while_a_worker_cannot_start(tmp_path: Path) -> Non
 def test_a_hung_worker_is_replaced(tmp_path: Path) -> None:
     log, (port,) = tmp_path / "log", free_ports(1)
     with running(log, port) as gateway:
-        until(gateway.is_there, "the gateway serves")
-        assert statuses(gateway, "/livez") == {200}
+        wait_for_workers(gateway, log)
         hung, healthy = worker_pids(log)
         os.kill(hung, signal.SIGSTOP)
         until(lambda: len(worker_pids(log)) == 3, "the worker is replaced")
