@@ -252,9 +252,11 @@ def test_stopping_gateway_ends_streams_and_finishes_calls_in_flight(cluster: Loc
             await stubs.session.RegisterDevice(
                 session_pb2.RegisterDeviceRequest(user_id="ann", device_id="phone")
             )
-            wait = message_pb2.PullMessagesRequest(user_id="ann", device_id="phone", wait={"seconds": 2})
+            wait = message_pb2.PullMessagesRequest(user_id="ann", device_id="phone", wait={"seconds": 20})
             pull = stubs.message.PullMessages(wait)
-            await pull.wait_for_connection()
+            # The response to a later call on the connection shows that the gateway has received the pull.
+            await stubs.kv.Get(kv_pb2.GetRequest(key=b"chat/a"))
+            assert not pull.done()
             gateway.process.terminate()
             with pytest.raises(grpc.aio.AioRpcError) as ended:
                 await watch.read()
