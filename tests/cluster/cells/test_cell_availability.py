@@ -316,6 +316,7 @@ def test_an_idle_reader_outside_cell_0_keeps_its_session_quietly(site: FailingCe
         site.gateway.stream(f"{inbox(ann)}?online=true", site.token(ann)) as messages,
     ):
         next_event(messages)
+        until(lambda: session() != {}, "the reader is online")
         site.run(site.cells.settled())
         first, before = session(), operations()
         time.sleep(1)  # the period that is observed

@@ -213,6 +213,7 @@ def test_devices_and_readers_share_one_lease(site: DeviceCluster) -> None:
     devices = [site.phone() for _ in range(3)]
     site.admin.sessions.register_device("reader", "phone")
     with site.gateway.events("/v1/users/reader/devices/phone/messages?online=true"):
+        until(lambda: bool(site.admin.sessions.list(user_id="reader").sessions), "the reader is online")
         (reader,) = site.admin.sessions.list(user_id="reader").sessions
         assert {site.sessions(each)[0].lease_id for each in devices} == {reader.lease_id}
 

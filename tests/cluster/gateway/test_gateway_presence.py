@@ -122,6 +122,7 @@ def test_a_reader_stays_online_while_it_renews_its_token(
     site.service.messages.send("sender", to=user, payload=b"hello")
     with site.gateway.stream(path, site.cluster.user_token(user, lifetime_s=6)) as expiring:
         next_event(expiring)
+        until(lambda: site.session(user) != {}, "the reader is online")
         session = site.session(user)
         assert next_event(expiring)["reason"] == "CREDENTIALS_INVALID"
     time.sleep(1)  # the reader fetches a token

@@ -28,6 +28,7 @@ def test_compaction_on_request_shrinks_the_state_file(tmp_path: Path) -> None:
 
             await eventually(is_flushed, "all values are in the files")
             await client.kv.batch_write([Delete(b"%03d" % each) for each in range(COUNT)])
+            await cluster.assert_equal_states()  # the followers apply the deletions later
             victim, _ = await cluster.followers()
             compact = ("--endpoints", cluster.endpoints, "compact", str(victim), "-o", "json")
             answer = json.loads(await run("kvctl", *compact))

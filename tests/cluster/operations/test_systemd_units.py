@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import select
 import shlex
 import socket
 import subprocess
@@ -72,6 +73,9 @@ def running(unit: str, directory: Path, *arguments: str, **variables: str) -> It
         )
         stack.callback(process.kill)
         yield service
+        # Watchdog notifications fill the socket in about five seconds, and the server drops further ones.
+        while select.select([systemd], [], [], 0)[0]:
+            systemd.recv(100)
         process.terminate()
         service.notifications_until("STOPPING=1")
         assert process.wait(PATIENCE_S) == 0

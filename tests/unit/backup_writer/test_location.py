@@ -376,10 +376,13 @@ def test_a_backup_to_a_hung_mount_ends_and_a_new_mount_is_used(
         watching = asyncio.create_task(machine.watch.run())
         with monkeypatch.context() as patch:
 
+            def check_hangs(_: object) -> None:
+                patch.setattr(location_watch, "HUNG_S", 0)  # any earlier, a slow check would count as hung
+                hang()
+
             def write_hangs(_: int) -> None:
-                patch.setattr(location_watch, "HUNG_S", 0)
-                for name in ("statvfs", "unlink"):
-                    patch.setattr(os, name, hang)
+                patch.setattr(os, "unlink", hang)
+                patch.setattr(os, "statvfs", check_hangs)
                 hang()
 
             patch.setattr(os, "fsync", write_hangs)

@@ -96,6 +96,7 @@ def test_a_gateway_that_reaches_only_an_isolated_node_is_not_ready_and_logs_why(
                 for cause, node in nodes.items():
                     assert cause in warnings(logs)[0]["nodes"][node.address]
                 await isolated.set_leader(is_known=True)
+                await probe()  # it may share a check that the node has already answered
                 assert await probe() == 200
 
     asyncio.run(story())
