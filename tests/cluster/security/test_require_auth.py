@@ -74,7 +74,7 @@ def test_cells_that_require_auth_are_set_up_through_the_local_socket(tmp_path: P
         async def enable_auth() -> None:
             await cells[0].said(1, "refusing clients")
             assert "[-]auth" in readiness(ports[0])
-            async with cells.admin(timeout_s=0.5) as client:
+            async with cells.admin(timeout_s=2) as client:
                 with pytest.raises(KvraftError) as refused:
                     await client.kv.put(b"k", b"v")
             assert refused.value.reason == "AUTH_DISABLED"

@@ -108,8 +108,8 @@ def test_bench_text_output_has_statistics_and_a_histogram(bench: Bench) -> None:
 
 
 def test_bench_runs_for_the_given_duration(bench: Bench) -> None:
-    measured = numbers(bench("put", "--callers", "2", "--seconds", "0.2", "-o", "json"))
-    assert measured["elapsed_s"] >= 0.2
+    measured = numbers(bench("put", "--callers", "2", "--seconds", "0.8", "-o", "json"))
+    assert measured["elapsed_s"] >= 0.8
     assert measured["count"] > 2
 
 

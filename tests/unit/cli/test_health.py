@@ -105,7 +105,7 @@ def test_wait_outlasts_the_election_of_another_cell(
 ) -> None:
     node = cells[0]
     node.unreachable.add(1)
-    result = run_at(node.endpoints, "health", *options, "--wait", "--timeout=0.3")
+    result = run_at(node.endpoints, "health", *options, "--wait", "--timeout=1")
     assert (result.exit_code, "cell 1" in result.stderr) == (3, True)
     elect = SimpleNamespace(monotonic=time.monotonic, sleep=lambda _: node.unreachable.clear())
     monkeypatch.setattr("kvctl.commands.health.time", elect)

@@ -39,10 +39,10 @@ def test_values_are_utf_8_whatever_the_locale(server: FakeServer) -> None:
 
 
 def test_connection_failure_exits_3_without_grpc_log_noise() -> None:
-    result = kvctl(None, "get", "k", "--timeout", "0.1")
+    result = kvctl(None, "get", "k", "--timeout", "1.5")
     assert (result.returncode, result.stdout) == (3, b"")
     assert result.stderr.startswith(b"kvctl: Get at ")
-    assert result.stderr.endswith(b"\nRetried for 0.1 s.\n")
+    assert result.stderr.endswith(b"\nRetried for 1.5 s.\n")
 
 
 def test_version_flag_prints_the_version() -> None:

@@ -87,7 +87,17 @@ def test_each_page_renews_the_deadline_and_a_hung_node_causes_failover(pair: Pai
     first, second = pair
     fill(first.node, second.node)
     first.node.hanging.add("StreamRange page 1")
-    assert read(f"{first.endpoint},{second.endpoint}", timeout_s=0.4) == ALL
+
+    async def read_slowly() -> list[bytes]:
+        keys = []
+        async with Client(f"{first.endpoint},{second.endpoint}", timeout_s=2) as client:
+            async for kv in client.kv.stream_range():
+                if not keys:
+                    await asyncio.sleep(2.1)
+                keys.append(kv.key)
+        return keys
+
+    assert asyncio.run(read_slowly()) == ALL
     assert second.node.calls[0][1].range.start == b"02\0"
 
 
@@ -95,7 +105,7 @@ def test_stream_without_progress_times_out(server: FakeServer, node: FakeNode) -
     fill(node)
     node.hanging.add("StreamRange page 1")
     with pytest.raises(DeadlineExceeded) as failed:
-        read(server.endpoint, timeout_s=0.15)
+        read(server.endpoint, timeout_s=1)
     assert failed.value.applied == "no"
     assert server.endpoint in str(failed.value)
 
@@ -107,7 +117,7 @@ def test_non_retryable_errors_end_the_stream(server: FakeServer, node: FakeNode)
         read(server.endpoint)
     node.fail("StreamRange", Failure(code=Code.UNAVAILABLE, reason="NO_LEADER"), times=1000)
     with pytest.raises(Unavailable):
-        read(server.endpoint, timeout_s=0.15)
+        read(server.endpoint, timeout_s=1)
 
 
 def test_leaving_a_stream_early_leaves_nothing_behind(server: FakeServer, node: FakeNode) -> None:

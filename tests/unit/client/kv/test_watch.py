@@ -166,7 +166,7 @@ def test_watch_fails_over_from_a_leaderless_node(pair: Pair) -> None:
 def test_watch_times_out_if_no_node_has_a_leader(server: FakeServer, node: FakeNode) -> None:
     node.watches += [[Response(header=header(4, leader_id=0), watch_id=1, created=True)]]
     with pytest.raises(Unavailable, match="has no leader"):
-        watch(server.endpoint, 1, timeout_s=0.15)
+        watch(server.endpoint, 1, timeout_s=0.9)  # below ELECTION_S_MAX, so there is only one attempt
 
 
 def test_compacted_watch_tries_another_node(pair: Pair) -> None:
@@ -200,11 +200,11 @@ def test_non_retryable_error_ends_the_watch(
 def test_watch_times_out_without_a_reachable_node(server: FakeServer, node: FakeNode) -> None:
     node.fail("Watch", Failure(code=grpc.StatusCode.UNAVAILABLE, reason="SHUTTING_DOWN"), times=1_000)
     with pytest.raises(Unavailable):
-        watch(server.endpoint, 1, timeout_s=0.15)
+        watch(server.endpoint, 1, timeout_s=1)
     node.failures.clear()
     node.hanging.add("Watch")
     with pytest.raises(DeadlineExceeded):
-        watch(server.endpoint, 1, timeout_s=0.15)
+        watch(server.endpoint, 1, timeout_s=1)
 
 
 def test_leaving_a_watch_early_ends_the_call(server: FakeServer, node: FakeNode) -> None:

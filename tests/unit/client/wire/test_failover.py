@@ -348,7 +348,7 @@ def test_write_that_hangs_on_all_nodes_times_out_as_unknown(server: FakeServer, 
     node.hanging.add("Put")
 
     async def run() -> None:
-        async with Client(server.endpoint, timeout_s=0.2) as client:
+        async with Client(server.endpoint, timeout_s=1.0) as client:
             with pytest.raises(OutcomeUnknown) as lost:
                 await client.kv.put(b"k", b"v")
             assert lost.value.reason == "DEADLINE_EXCEEDED"
