@@ -1,6 +1,6 @@
 """The one place that names the version."""
 
-__version__ = "0.9.0"
+__version__ = "1.0.0"
 
 
 def described() -> str:

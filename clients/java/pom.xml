@@ -4,7 +4,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>dev.kvraft</groupId>
   <artifactId>kvraft</artifactId>
-  <version>0.9.0</version>
+  <version>1.0.0</version>
   <name>kvraft</name>
   <description>The client of a kvraft cluster: keys and values, leases and locks, users, their devices and messages</description>
   <licenses>

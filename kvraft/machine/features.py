@@ -3,12 +3,18 @@
 An entry is applied at the level of the last configuration before it in the log, which is the same on every
 node and in every replay. A command tests `space.level >= features.NAME`; below that level it must write,
 return and cost exactly what earlier releases did. Released values never change.
+
+The levels below `SERVED` are replay rules. A node applies old logs and archives by them, but takes no new
+work until its cluster is finalized, so no client can observe them. Code outside the state machine, restores
+and migrations therefore tests only the levels above `SERVED`.
 """
 
 from __future__ import annotations
 
-LATEST = 8
+LATEST = 9
 """The highest level that this state machine implements."""
+SERVED = 8
+"""The lowest level at which a node serves clients."""
 
 DURABLE_REVOCATION = 2
 """Token revocations outlive the device or user that they name."""

@@ -29,6 +29,7 @@ COMMITS = {
     "0.6.0": "ace37b494aa2d4d5bbf91688c46e5897c055498d",
     "0.7.0": "f404e6591ee70828f8ea72aa7aac373031609e25",
     "0.8.0": "902972d02e7afba1cbcae3e33e260187af59a59e",
+    "0.9.0": "8bc4480cee59ffd604524edf24f3cfc8972ea20f",
 }
 """Every release, oldest first. Entries are only added."""
 EARLIER = [version for version in COMMITS if version != kvraft.__version__]

@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   podSelector:
     matchLabels:
@@ -47,7 +47,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   maxUnavailable: 1
   # No gateway is ready while the cluster is down, which would block every drain.
@@ -65,7 +65,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   maxUnavailable: 1
   selector:
@@ -85,7 +85,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -199,7 +199,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   selector: {kvraft/gateway: "chat"}
   ports: [{name: http, port: 80, targetPort: http}]
@@ -215,7 +215,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -234,7 +234,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -257,7 +257,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   selector:
     matchLabels: {kvraft/gateway: "chat"}
@@ -280,7 +280,7 @@ spec:
         env:
         - name: KVRAFT_ENDPOINTS
           value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
-        image: registry.example.org/kvraft:0.9.0
+        image: registry.example.org/kvraft:1.0.0
         lifecycle:
           preStop:
             exec:
@@ -370,7 +370,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: chat-gateway}
   minReplicas: 2
@@ -399,7 +399,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
   annotations: # for checks.yaml and the guard Job
     kvraft/template: "164f14c9531aa3819292d14762b84efc29fd7beaf34262b5f33516e2728e5ca9"
     kvraft/owner: "chat/kvraft"
@@ -421,7 +421,7 @@ spec:
         app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/version: 0.9.0
+        app.kubernetes.io/version: 1.0.0
       annotations:
         kvraft/config: 6e6e32e4e9b00ec9
     spec:
@@ -453,7 +453,7 @@ spec:
         envFrom:
         - secretRef:
             name: media-key
-        image: registry.example.org/kvraft:0.9.0
+        image: registry.example.org/kvraft:1.0.0
         livenessProbe:
           failureThreshold: 3
           httpGet:
@@ -587,7 +587,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   secretName: chat-clients-tls
   issuerRef:
@@ -614,7 +614,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   secretName: chat-peers-tls
   issuerRef:
@@ -635,7 +635,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
     release: prometheus
 spec:
   selector:
@@ -653,7 +653,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
     release: prometheus
 spec:
   groups:
@@ -1011,7 +1011,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
     release: prometheus
 spec:
   # Alerts group by job, so each cluster gets its own.

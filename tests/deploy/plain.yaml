@@ -9,7 +9,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   podSelector:
     matchLabels:
@@ -39,7 +39,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   maxUnavailable: 1
   selector:
@@ -59,7 +59,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
   annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
@@ -123,7 +123,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
 spec:
   selector:
     app.kubernetes.io/name: kvraft
@@ -142,7 +142,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
     kvraft/scraped: "true"
 spec:
   clusterIP: None
@@ -165,7 +165,7 @@ metadata:
     app.kubernetes.io/instance: chat
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
-    app.kubernetes.io/version: 0.9.0
+    app.kubernetes.io/version: 1.0.0
   annotations: # for checks.yaml and the guard Job
     kvraft/template: "7cad8bb78ae9a7248b90ac1103e111a20d2c727226b87eddaf7061de8f659301"
     kvraft/owner: "chat/kvraft"
@@ -187,7 +187,7 @@ spec:
         app.kubernetes.io/instance: chat
         app.kubernetes.io/managed-by: Helm
         app.kubernetes.io/name: kvraft
-        app.kubernetes.io/version: 0.9.0
+        app.kubernetes.io/version: 1.0.0
       annotations:
         kvraft/config: 854d30193807c085
     spec:
@@ -214,7 +214,7 @@ spec:
           value: /etc/kvraft/config/pod-$(POD).toml
         - name: KVRAFT_ENDPOINTS
           value: unix:/run/kvraft/admin.sock
-        image: kvraft:0.9.0
+        image: kvraft:1.0.0
         livenessProbe:
           failureThreshold: 3
           httpGet:
