@@ -6,6 +6,7 @@ Modules:
     limits         size and count limits
     reasons        the table of error reasons
     reason_rows    the columns of that table
+    removed        the names of settings that no longer exist
     recommended    the table of recommended settings
     advice         the recommended settings that a configuration lacks
     shards         the shard of a user or group

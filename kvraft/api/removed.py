@@ -1,0 +1,29 @@
+"""The names that 0.9.0 documents and that no longer select anything.
+
+A process accepts each of them in a file, a flag or a variable, and prints one notice. Any other unknown name
+is refused. The changelog describes the behavior that applies instead.
+"""
+
+from __future__ import annotations
+
+NODE = (
+    "avoid_slow_nodes",
+    "backup_erasure_copies",
+    "confirm_damage",
+    "fence_damaged_state",
+    "media_expires_with_message",
+    "pace_writes",
+    "report_all_members",
+    "silence_unused_tokens",
+    "stay_ready_on_stall",
+    "strict_backup_location",
+    "strict_delete_range",
+    "strict_etcd_compaction",
+    "strict_import",
+    "strict_update_mask",
+)
+
+
+def notice(source: str) -> str:
+    """Returns the message for a removed name. `source` says where it was found, as in `--pace-writes`."""
+    return f"{source} is ignored, because kvraft 1.0 has removed this setting; see the changelog"
