@@ -21,7 +21,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 from kvraft.v1.message_pb2 import *
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\x8e\x03\n\x12UploadMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tmime_type\x18\x03 \x01(\t\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\x12&\n\x03ttl\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\x12\x17\n\tfile_name\x18\x08 \x01(\tB\x04\xd0\xbb\x18\x03\x12:\n\x06\x61\x63tion\x18\t \x01(\x0e\x32$.kvraft.v1.UploadMediaRequest.ActionB\x04\xd0\xbb\x18\x04\x12\x0e\n\x06offset\x18\n \x01(\x04\x12\x16\n\x08metadata\x18\x0b \x01(\tB\x04\xd8\xbb\x18\x05\"k\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x11\n\rACTION_CREATE\x10\x01\x12\x10\n\x0c\x41\x43TION_QUERY\x10\x02\x12\x11\n\rACTION_APPEND\x10\x03\x12\x11\n\rACTION_CANCEL\x10\x04\"\xa1\x01\n\x13UploadMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\x12\x11\n\tduplicate\x18\x03 \x01(\x08\x12+\n\x08progress\x18\x04 \x01(\x0b\x32\x19.kvraft.v1.UploadProgress\"\xb7\x01\n\x0eUploadProgress\x12\x10\n\x08media_id\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\x12\x16\n\x0ereceived_bytes\x18\x03 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x11\n\tmime_type\x18\x05 \x01(\t\x12\x11\n\tfile_name\x18\x06 \x01(\t\x12\x10\n\x08metadata\x18\x07 \x01(\t\"\xaf\x01\n\x14\x44ownloadMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tviewer_id\x18\x03 \x01(\t\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0e\n\x06length\x18\x05 \x01(\x04\x12+\n\x0b\x63onsistency\x18\x06 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x07 \x01(\x04\"q\n\x15\x44ownloadMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x8a\x01\n\x0fGetMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tviewer_id\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"^\n\x10GetMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\"\x8d\x01\n\x10ListMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xb5\x01\n\x11ListMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Media\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\x12\n\nused_bytes\x18\x04 \x01(\x04\x12\x12\n\nused_files\x18\x05 \x01(\r\x12\x13\n\x0bquota_bytes\x18\x06 \x01(\x04\"0\n\x16\x41\x64optMediaStoreRequest\x12\x16\n\x0e\x64\x65lete_unknown\x18\x01 \x01(\x08\"[\n\x17\x41\x64optMediaStoreResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x15\n\rdeleted_files\x18\x02 \x01(\x04\x32\x82\x05\n\x0cMediaService\x12\x66\n\x0bUploadMedia\x12\x1d.kvraft.v1.UploadMediaRequest\x1a\x1e.kvraft.v1.UploadMediaResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x01(\x02(\x01\x12u\n\rDownloadMedia\x12\x1f.kvraft.v1.DownloadMediaRequest\x1a .kvraft.v1.DownloadMediaResponse\"\x1f\x90\x02\x01\xaa\xbb\x18\x18\n\x07user_id\x18\x01(\x02\x32\tviewer_id0\x01\x12\x64\n\x08GetMedia\x12\x1a.kvraft.v1.GetMediaRequest\x1a\x1b.kvraft.v1.GetMediaResponse\"\x1f\x90\x02\x01\xaa\xbb\x18\x18\n\x07user_id\x18\x01(\x02\x32\tviewer_id\x12\\\n\tListMedia\x12\x1b.kvraft.v1.ListMediaRequest\x1a\x1c.kvraft.v1.ListMediaResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12\x64\n\x0b\x44\x65leteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x16\x90\x02\x02\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x12i\n\x0f\x41\x64optMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\x0f\x90\x02\x02\xaa\xbb\x18\x08\x10\x01\x18\x03 \x02(\x02\x42\x44\n\rdev.kvraft.v1B\x0fMediaOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xfc\x02\n\x12UploadMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tmime_type\x18\x03 \x01(\t\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x0e\n\x06sha256\x18\x05 \x01(\x0c\x12&\n\x03ttl\x18\x06 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0c\n\x04\x64\x61ta\x18\x07 \x01(\x0c\x12\x11\n\tfile_name\x18\x08 \x01(\t\x12\x34\n\x06\x61\x63tion\x18\t \x01(\x0e\x32$.kvraft.v1.UploadMediaRequest.Action\x12\x0e\n\x06offset\x18\n \x01(\x04\x12\x10\n\x08metadata\x18\x0b \x01(\t\"k\n\x06\x41\x63tion\x12\x16\n\x12\x41\x43TION_UNSPECIFIED\x10\x00\x12\x11\n\rACTION_CREATE\x10\x01\x12\x10\n\x0c\x41\x43TION_QUERY\x10\x02\x12\x11\n\rACTION_APPEND\x10\x03\x12\x11\n\rACTION_CANCEL\x10\x04\"\xa1\x01\n\x13UploadMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\x12\x11\n\tduplicate\x18\x03 \x01(\x08\x12+\n\x08progress\x18\x04 \x01(\x0b\x32\x19.kvraft.v1.UploadProgress\"\xb7\x01\n\x0eUploadProgress\x12\x10\n\x08media_id\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x04\x12\x16\n\x0ereceived_bytes\x18\x03 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x11\n\tmime_type\x18\x05 \x01(\t\x12\x11\n\tfile_name\x18\x06 \x01(\t\x12\x10\n\x08metadata\x18\x07 \x01(\t\"\xaf\x01\n\x14\x44ownloadMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tviewer_id\x18\x03 \x01(\t\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0e\n\x06length\x18\x05 \x01(\x04\x12+\n\x0b\x63onsistency\x18\x06 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x07 \x01(\x04\"q\n\x15\x44ownloadMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\x12\x0c\n\x04\x64\x61ta\x18\x03 \x01(\x0c\"\x8a\x01\n\x0fGetMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x10\n\x08media_id\x18\x02 \x01(\t\x12\x11\n\tviewer_id\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"^\n\x10GetMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x01(\x0b\x32\x10.kvraft.v1.Media\"\x8d\x01\n\x10ListMediaRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12+\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x05 \x01(\x04\"\xb5\x01\n\x11ListMediaResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x1f\n\x05media\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Media\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\x12\x12\n\nused_bytes\x18\x04 \x01(\x04\x12\x12\n\nused_files\x18\x05 \x01(\r\x12\x13\n\x0bquota_bytes\x18\x06 \x01(\x04\"0\n\x16\x41\x64optMediaStoreRequest\x12\x16\n\x0e\x64\x65lete_unknown\x18\x01 \x01(\x08\"[\n\x17\x41\x64optMediaStoreResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x15\n\rdeleted_files\x18\x02 \x01(\x04\x32\xf6\x04\n\x0cMediaService\x12\x64\n\x0bUploadMedia\x12\x1d.kvraft.v1.UploadMediaRequest\x1a\x1e.kvraft.v1.UploadMediaResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01(\x01\x12s\n\rDownloadMedia\x12\x1f.kvraft.v1.DownloadMediaRequest\x1a .kvraft.v1.DownloadMediaResponse\"\x1d\x90\x02\x01\xaa\xbb\x18\x16\n\x07user_id\x18\x01\x32\tviewer_id0\x01\x12\x62\n\x08GetMedia\x12\x1a.kvraft.v1.GetMediaRequest\x1a\x1b.kvraft.v1.GetMediaResponse\"\x1d\x90\x02\x01\xaa\xbb\x18\x16\n\x07user_id\x18\x01\x32\tviewer_id\x12Z\n\tListMedia\x12\x1b.kvraft.v1.ListMediaRequest\x1a\x1c.kvraft.v1.ListMediaResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x62\n\x0b\x44\x65leteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x12g\n\x0f\x41\x64optMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x42\x44\n\rdev.kvraft.v1B\x0fMediaOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -29,48 +29,42 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.media_pb2', _glob
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1B\017MediaOuterClassP\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['file_name']._loaded_options = None
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['file_name']._serialized_options = b'\320\273\030\003'
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['action']._loaded_options = None
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['action']._serialized_options = b'\320\273\030\004'
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['metadata']._loaded_options = None
-  _globals['_UPLOADMEDIAREQUEST'].fields_by_name['metadata']._serialized_options = b'\330\273\030\005'
   _globals['_MEDIASERVICE'].methods_by_name['UploadMedia']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['UploadMedia']._serialized_options = b'\220\002\002\252\273\030\017\n\007user_id\030\002 \001(\002'
+  _globals['_MEDIASERVICE'].methods_by_name['UploadMedia']._serialized_options = b'\220\002\002\252\273\030\r\n\007user_id\030\002 \001'
   _globals['_MEDIASERVICE'].methods_by_name['DownloadMedia']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['DownloadMedia']._serialized_options = b'\220\002\001\252\273\030\030\n\007user_id\030\001(\0022\tviewer_id'
+  _globals['_MEDIASERVICE'].methods_by_name['DownloadMedia']._serialized_options = b'\220\002\001\252\273\030\026\n\007user_id\030\0012\tviewer_id'
   _globals['_MEDIASERVICE'].methods_by_name['GetMedia']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['GetMedia']._serialized_options = b'\220\002\001\252\273\030\030\n\007user_id\030\001(\0022\tviewer_id'
+  _globals['_MEDIASERVICE'].methods_by_name['GetMedia']._serialized_options = b'\220\002\001\252\273\030\026\n\007user_id\030\0012\tviewer_id'
   _globals['_MEDIASERVICE'].methods_by_name['ListMedia']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['ListMedia']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\002'
+  _globals['_MEDIASERVICE'].methods_by_name['ListMedia']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
   _globals['_MEDIASERVICE'].methods_by_name['DeleteMedia']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['DeleteMedia']._serialized_options = b'\220\002\002\252\273\030\017\n\007user_id\030\002 \002(\002'
+  _globals['_MEDIASERVICE'].methods_by_name['DeleteMedia']._serialized_options = b'\220\002\002\252\273\030\r\n\007user_id\030\002 \002'
   _globals['_MEDIASERVICE'].methods_by_name['AdoptMediaStore']._loaded_options = None
-  _globals['_MEDIASERVICE'].methods_by_name['AdoptMediaStore']._serialized_options = b'\220\002\002\252\273\030\010\020\001\030\003 \002(\002'
+  _globals['_MEDIASERVICE'].methods_by_name['AdoptMediaStore']._serialized_options = b'\220\002\002\252\273\030\006\020\001\030\003 \002'
   _globals['_UPLOADMEDIAREQUEST']._serialized_start=178
-  _globals['_UPLOADMEDIAREQUEST']._serialized_end=576
-  _globals['_UPLOADMEDIAREQUEST_ACTION']._serialized_start=469
-  _globals['_UPLOADMEDIAREQUEST_ACTION']._serialized_end=576
-  _globals['_UPLOADMEDIARESPONSE']._serialized_start=579
-  _globals['_UPLOADMEDIARESPONSE']._serialized_end=740
-  _globals['_UPLOADPROGRESS']._serialized_start=743
-  _globals['_UPLOADPROGRESS']._serialized_end=926
-  _globals['_DOWNLOADMEDIAREQUEST']._serialized_start=929
-  _globals['_DOWNLOADMEDIAREQUEST']._serialized_end=1104
-  _globals['_DOWNLOADMEDIARESPONSE']._serialized_start=1106
-  _globals['_DOWNLOADMEDIARESPONSE']._serialized_end=1219
-  _globals['_GETMEDIAREQUEST']._serialized_start=1222
-  _globals['_GETMEDIAREQUEST']._serialized_end=1360
-  _globals['_GETMEDIARESPONSE']._serialized_start=1362
-  _globals['_GETMEDIARESPONSE']._serialized_end=1456
-  _globals['_LISTMEDIAREQUEST']._serialized_start=1459
-  _globals['_LISTMEDIAREQUEST']._serialized_end=1600
-  _globals['_LISTMEDIARESPONSE']._serialized_start=1603
-  _globals['_LISTMEDIARESPONSE']._serialized_end=1784
-  _globals['_ADOPTMEDIASTOREREQUEST']._serialized_start=1786
-  _globals['_ADOPTMEDIASTOREREQUEST']._serialized_end=1834
-  _globals['_ADOPTMEDIASTORERESPONSE']._serialized_start=1836
-  _globals['_ADOPTMEDIASTORERESPONSE']._serialized_end=1927
-  _globals['_MEDIASERVICE']._serialized_start=1930
-  _globals['_MEDIASERVICE']._serialized_end=2572
+  _globals['_UPLOADMEDIAREQUEST']._serialized_end=558
+  _globals['_UPLOADMEDIAREQUEST_ACTION']._serialized_start=451
+  _globals['_UPLOADMEDIAREQUEST_ACTION']._serialized_end=558
+  _globals['_UPLOADMEDIARESPONSE']._serialized_start=561
+  _globals['_UPLOADMEDIARESPONSE']._serialized_end=722
+  _globals['_UPLOADPROGRESS']._serialized_start=725
+  _globals['_UPLOADPROGRESS']._serialized_end=908
+  _globals['_DOWNLOADMEDIAREQUEST']._serialized_start=911
+  _globals['_DOWNLOADMEDIAREQUEST']._serialized_end=1086
+  _globals['_DOWNLOADMEDIARESPONSE']._serialized_start=1088
+  _globals['_DOWNLOADMEDIARESPONSE']._serialized_end=1201
+  _globals['_GETMEDIAREQUEST']._serialized_start=1204
+  _globals['_GETMEDIAREQUEST']._serialized_end=1342
+  _globals['_GETMEDIARESPONSE']._serialized_start=1344
+  _globals['_GETMEDIARESPONSE']._serialized_end=1438
+  _globals['_LISTMEDIAREQUEST']._serialized_start=1441
+  _globals['_LISTMEDIAREQUEST']._serialized_end=1582
+  _globals['_LISTMEDIARESPONSE']._serialized_start=1585
+  _globals['_LISTMEDIARESPONSE']._serialized_end=1766
+  _globals['_ADOPTMEDIASTOREREQUEST']._serialized_start=1768
+  _globals['_ADOPTMEDIASTOREREQUEST']._serialized_end=1816
+  _globals['_ADOPTMEDIASTORERESPONSE']._serialized_start=1818
+  _globals['_ADOPTMEDIASTORERESPONSE']._serialized_end=1909
+  _globals['_MEDIASERVICE']._serialized_start=1912
+  _globals['_MEDIASERVICE']._serialized_end=2542
 # @@protoc_insertion_point(module_scope)

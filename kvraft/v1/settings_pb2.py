@@ -18,7 +18,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 from kvraft.v1.common_pb2 import *
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings2\xf9\x01\n\x0fSettingsService\x12n\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\x90\x02\x01\xaa\xbb\x18\r\n\x07user_id\x18\x01(\x02\x12v\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n\x07user_id\x18\x02 \x02(\x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00\x62\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x18kvraft/v1/settings.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"l\n\x16GetUserSettingsRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"o\n\x17GetUserSettingsResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x08settings\x18\x02 \x01(\x0b\x32\x17.kvraft.v1.UserSettings2\xf5\x01\n\x0fSettingsService\x12l\n\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12t\n\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x11\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -27,13 +27,13 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
   _globals['_SETTINGSSERVICE'].methods_by_name['GetUserSettings']._loaded_options = None
-  _globals['_SETTINGSSERVICE'].methods_by_name['GetUserSettings']._serialized_options = b'\220\002\001\252\273\030\r\n\007user_id\030\001(\002'
+  _globals['_SETTINGSSERVICE'].methods_by_name['GetUserSettings']._serialized_options = b'\220\002\001\252\273\030\013\n\007user_id\030\001'
   _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._loaded_options = None
-  _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._serialized_options = b'\252\273\030\017\n\007user_id\030\002 \002(\002'
+  _globals['_SETTINGSSERVICE'].methods_by_name['UpdateUserSettings']._serialized_options = b'\252\273\030\r\n\007user_id\030\002 \002'
   _globals['_GETUSERSETTINGSREQUEST']._serialized_start=90
   _globals['_GETUSERSETTINGSREQUEST']._serialized_end=198
   _globals['_GETUSERSETTINGSRESPONSE']._serialized_start=200
   _globals['_GETUSERSETTINGSRESPONSE']._serialized_end=311
   _globals['_SETTINGSSERVICE']._serialized_start=314
-  _globals['_SETTINGSSERVICE']._serialized_end=563
+  _globals['_SETTINGSSERVICE']._serialized_end=559
 # @@protoc_insertion_point(module_scope)

@@ -2732,27 +2732,27 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
 	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\x12(\n" +
 	"\x10user_daily_bytes\x18\x04 \x01(\x04R\x0euserDailyBytes\"\x12\n" +
-	"\x10GetQuotasRequest\"\x93\x02\n" +
+	"\x10GetQuotasRequest\"\x87\x02\n" +
 	"\x11GetQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
-	"\bdefaults\x18\x03 \x01(\v2\x11.kvraft.v1.QuotasR\bdefaults\x12-\n" +
-	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05R\x0eevictReactions\x12B\n" +
-	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfter\"\xbe\x02\n" +
+	"\bdefaults\x18\x03 \x01(\v2\x11.kvraft.v1.QuotasR\bdefaults\x12'\n" +
+	"\x0fevict_reactions\x18\x04 \x01(\bR\x0eevictReactions\x12<\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\"\xb2\x02\n" +
 	"\x13UpdateQuotasRequest\x12)\n" +
 	"\x06quotas\x18\x01 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
 	"updateMask\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
-	"\x0fevict_reactions\x18\x04 \x01(\bB\x04л\x18\x05H\x00R\x0eevictReactions\x88\x01\x01\x12B\n" +
-	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfterB\x12\n" +
-	"\x10_evict_reactions\"\xe7\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
+	"\x0fevict_reactions\x18\x04 \x01(\bH\x00R\x0eevictReactions\x88\x01\x01\x12<\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfterB\x12\n" +
+	"\x10_evict_reactions\"\xdb\x01\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
-	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
-	"\x0fevict_reactions\x18\x03 \x01(\bB\x04л\x18\x05R\x0eevictReactions\x12B\n" +
-	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x06R\vabsentAfter\"\x1a\n" +
+	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12'\n" +
+	"\x0fevict_reactions\x18\x03 \x01(\bR\x0eevictReactions\x12<\n" +
+	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\"\x1a\n" +
 	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
 	"\x19GetLifetimePolicyResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
@@ -2811,7 +2811,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x05muted\x18\a \x01(\bR\x05muted\x129\n" +
 	"\n" +
 	"since_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tsinceTime\x122\n" +
-	"\adevices\x18\t \x03(\v2\x18.kvraft.v1.DeviceOutcomeR\adevices\"\x9a\x02\n" +
+	"\adevices\x18\t \x03(\v2\x18.kvraft.v1.DeviceOutcomeR\adevices\"\x94\x02\n" +
 	"\rDeviceOutcome\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x123\n" +
 	"\aoutcome\x18\x02 \x01(\x0e2\x19.kvraft.v1.MessageOutcomeR\aoutcome\x12.\n" +
@@ -2820,8 +2820,8 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\battempts\x18\x05 \x01(\rR\battempts\x12\x1c\n" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\a \x01(\bR\tqueueFull\x12\x1c\n" +
-	"\x06absent\x18\b \x01(\bB\x04л\x18\x06R\x06absent\"8\n" +
+	"queue_full\x18\a \x01(\bR\tqueueFull\x12\x16\n" +
+	"\x06absent\x18\b \x01(\bR\x06absent\"8\n" +
 	"\x1dGetUndeliveredMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\"\x89\x01\n" +
 	"\x1eGetUndeliveredMessagesResponse\x121\n" +
@@ -2837,14 +2837,14 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\x04note\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\x02R\x04note\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xe5\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xdf\x01\n" +
 	"\x11EraseUserResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aexisted\x18\x02 \x01(\bR\aexisted\x12\x1d\n" +
 	"\n" +
 	"erasure_id\x18\x03 \x01(\x04R\terasureId\x12!\n" +
-	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\x12A\n" +
-	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\x03R\n" +
+	"\fremoved_rows\x18\x04 \x01(\rR\vremovedRows\x12;\n" +
+	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"revokeTime\"z\n" +
 	"\x11GetErasureRequest\x12\x1d\n" +
 	"\n" +
@@ -2869,10 +2869,10 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x14replaced_directories\x18\v \x03(\tR\x13replacedDirectories\"\x15\n" +
 	"\x13ForceRewriteRequest\"I\n" +
 	"\x14ForceRewriteResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"a\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"[\n" +
 	"\x11CheckStateRequest\x12!\n" +
-	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\x12)\n" +
-	"\rcompare_cells\x18\x02 \x01(\bB\x04ػ\x18\x03R\fcompareCells\"\xaf\x02\n" +
+	"\fmax_findings\x18\x01 \x01(\rR\vmaxFindings\x12#\n" +
+	"\rcompare_cells\x18\x02 \x01(\bR\fcompareCells\"\xaf\x02\n" +
 	"\x12CheckStateResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12A\n" +
 	"\bfindings\x18\x02 \x03(\v2%.kvraft.v1.CheckStateResponse.FindingR\bfindings\x12!\n" +
@@ -2948,7 +2948,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x17MESSAGE_OUTCOME_CLEARED\x10\x11\x12\x1e\n" +
 	"\x1aMESSAGE_OUTCOME_NOT_MEMBER\x10\x12\x12$\n" +
 	" MESSAGE_OUTCOME_REGISTERED_LATER\x10\x13\x12\"\n" +
-	"\x1eMESSAGE_OUTCOME_DEVICE_REMOVED\x10\x142\x9c\f\n" +
+	"\x1eMESSAGE_OUTCOME_DEVICE_REMOVED\x10\x142\x8c\f\n" +
 	"\fAdminService\x12a\n" +
 	"\n" +
 	"ExportUser\x12\x1c.kvraft.v1.ExportUserRequest\x1a\x1d.kvraft.v1.ExportUserResponse\"\x14\xaa\xbb\x18\r\n" +
@@ -2956,21 +2956,23 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\tEraseUser\x12\x1b.kvraft.v1.EraseUserRequest\x1a\x1c.kvraft.v1.EraseUserResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x03 \x02\x12V\n" +
 	"\n" +
-	"GetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12`\n" +
-	"\fForceRewrite\x12\x1e.kvraft.v1.ForceRewriteRequest\x1a\x1f.kvraft.v1.ForceRewriteResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x90\x02\x02\x12a\n" +
-	"\vSuspendUser\x12\x1d.kvraft.v1.SuspendUserRequest\x1a\x1e.kvraft.v1.SuspendUserResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x03 \x02(\x03\x12h\n" +
-	"\rGetUserStatus\x12\x1f.kvraft.v1.GetUserStatusRequest\x1a .kvraft.v1.GetUserStatusResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x03\x90\x02\x01\x12j\n" +
-	"\rLookupMessage\x12\x1f.kvraft.v1.LookupMessageRequest\x1a .kvraft.v1.LookupMessageResponse\"\x16\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x03 \x02(\x04\x90\x02\x02\x12\x83\x01\n" +
-	"\x16GetUndeliveredMessages\x12(.kvraft.v1.GetUndeliveredMessagesRequest\x1a).kvraft.v1.GetUndeliveredMessagesResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x03(\x04\x90\x02\x01\x12U\n" +
-	"\tGetQuotas\x12\x1b.kvraft.v1.GetQuotasRequest\x1a\x1c.kvraft.v1.GetQuotasResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x01(\x03\x90\x02\x01\x12]\n" +
-	"\fUpdateQuotas\x12\x1e.kvraft.v1.UpdateQuotasRequest\x1a\x1f.kvraft.v1.UpdateQuotasResponse\"\f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x03\x12k\n" +
+	"GetErasure\x12\x1c.kvraft.v1.GetErasureRequest\x1a\x1d.kvraft.v1.GetErasureResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12^\n" +
+	"\fForceRewrite\x12\x1e.kvraft.v1.ForceRewriteRequest\x1a\x1f.kvraft.v1.ForceRewriteResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02\x12_\n" +
+	"\vSuspendUser\x12\x1d.kvraft.v1.SuspendUserRequest\x1a\x1e.kvraft.v1.SuspendUserResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x03 \x02\x12f\n" +
+	"\rGetUserStatus\x12\x1f.kvraft.v1.GetUserStatusRequest\x1a .kvraft.v1.GetUserStatusResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12h\n" +
+	"\rLookupMessage\x12\x1f.kvraft.v1.LookupMessageRequest\x1a .kvraft.v1.LookupMessageResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x03 \x02\x90\x02\x02\x12\x81\x01\n" +
+	"\x16GetUndeliveredMessages\x12(.kvraft.v1.GetUndeliveredMessagesRequest\x1a).kvraft.v1.GetUndeliveredMessagesResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x03\x90\x02\x01\x12S\n" +
+	"\tGetQuotas\x12\x1b.kvraft.v1.GetQuotasRequest\x1a\x1c.kvraft.v1.GetQuotasResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x01\x90\x02\x01\x12[\n" +
+	"\fUpdateQuotas\x12\x1e.kvraft.v1.UpdateQuotasRequest\x1a\x1f.kvraft.v1.UpdateQuotasResponse\"\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12k\n" +
 	"\x11GetLifetimePolicy\x12#.kvraft.v1.GetLifetimePolicyRequest\x1a$.kvraft.v1.GetLifetimePolicyResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x01\x90\x02\x01\x12w\n" +
-	"\x15PreviewLifetimePolicy\x12'.kvraft.v1.PreviewLifetimePolicyRequest\x1a(.kvraft.v1.PreviewLifetimePolicyResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12u\n" +
-	"\x14UpdateLifetimePolicy\x12&.kvraft.v1.UpdateLifetimePolicyRequest\x1a'.kvraft.v1.UpdateLifetimePolicyResponse\"\f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x04\x12X\n" +
+	"\x15PreviewLifetimePolicy\x12'.kvraft.v1.PreviewLifetimePolicyRequest\x1a(.kvraft.v1.PreviewLifetimePolicyResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01\x12s\n" +
+	"\x14UpdateLifetimePolicy\x12&.kvraft.v1.UpdateLifetimePolicyRequest\x1a'.kvraft.v1.UpdateLifetimePolicyResponse\"\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x12X\n" +
 	"\n" +
 	"CheckState\x12\x1c.kvraft.v1.CheckStateRequest\x1a\x1d.kvraft.v1.CheckStateResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x010\x01\x12h\n" +
 	"\x10ListAuditEntries\x12\".kvraft.v1.ListAuditEntriesRequest\x1a#.kvraft.v1.ListAuditEntriesResponse\"\v\xaa\xbb\x18\x04\x10\x01\x18\x03\x90\x02\x01B3\n" +

@@ -1893,21 +1893,21 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\tPrincipal\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x122\n" +
-	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xe6\x03\n" +
+	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xb6\x03\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\baudience\x18\x02 \x01(\tR\baudience\x12\x12\n" +
 	"\x04jwks\x18\x03 \x01(\tR\x04jwks\x122\n" +
-	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x1f\n" +
-	"\bjwks_url\x18\x05 \x01(\tB\x04л\x18\x02R\ajwksUrl\x12+\n" +
-	"\x0eaudience_claim\x18\x06 \x01(\tB\x04л\x18\x02R\raudienceClaim\x127\n" +
-	"\x14additional_audiences\x18\a \x03(\tB\x04л\x18\x03R\x13additionalAudiences\x12)\n" +
-	"\rsubject_claim\x18\b \x01(\tB\x04л\x18\x04R\fsubjectClaim\x12*\n" +
-	"\x0euser_id_prefix\x18\t \x01(\tB\x04л\x18\x04R\fuserIdPrefix\x12'\n" +
+	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x19\n" +
+	"\bjwks_url\x18\x05 \x01(\tR\ajwksUrl\x12%\n" +
+	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\x121\n" +
+	"\x14additional_audiences\x18\a \x03(\tR\x13additionalAudiences\x12#\n" +
+	"\rsubject_claim\x18\b \x01(\tR\fsubjectClaim\x12$\n" +
+	"\x0euser_id_prefix\x18\t \x01(\tR\fuserIdPrefix\x12!\n" +
 	"\fshared_users\x18\n" +
-	" \x01(\bB\x04л\x18\x04R\vsharedUsers\x12.\n" +
-	"\x10login_time_claim\x18\v \x01(\tB\x04л\x18\x04R\x0eloginTimeClaim\x12-\n" +
-	"\x0frequired_claims\x18\f \x03(\tB\x04л\x18\x05R\x0erequiredClaims\"\xce\x01\n" +
+	" \x01(\bR\vsharedUsers\x12(\n" +
+	"\x10login_time_claim\x18\v \x01(\tR\x0eloginTimeClaim\x12'\n" +
+	"\x0frequired_claims\x18\f \x03(\tR\x0erequiredClaims\"\xce\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n" +
@@ -1989,14 +1989,14 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"H\n" +
 	"\x13DeleteTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x8d\x02\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x81\x02\n" +
 	"\x13UpdateIssuerRequest\x12)\n" +
 	"\x06issuer\x18\x01 \x01(\v2\x11.kvraft.v1.IssuerR\x06issuer\x123\n" +
 	"\n" +
-	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
-	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerB\x04л\x18\x02R\bexpected\x12'\n" +
-	"\x0fsecure_defaults\x18\x04 \x01(\bR\x0esecureDefaults\x128\n" +
-	"\x15clear_required_claims\x18\x05 \x01(\bB\x04л\x18\x05R\x13clearRequiredClaims\"I\n" +
+	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12-\n" +
+	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerR\bexpected\x12'\n" +
+	"\x0fsecure_defaults\x18\x04 \x01(\bR\x0esecureDefaults\x122\n" +
+	"\x15clear_required_claims\x18\x05 \x01(\bR\x13clearRequiredClaims\"I\n" +
 	"\x14UpdateIssuerResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"i\n" +
 	"\x13DeleteIssuerRequest\x12\x1d\n" +

@@ -587,13 +587,13 @@ const file_kvraft_v1_change_proto_rawDesc = "" +
 	"\x0fsilent_messages\x18\x05 \x01(\bR\x0esilentMessages\"{\n" +
 	"\x14LeaseChangesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\abatches\x18\x02 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches2\xbc\x04\n" +
-	"\rChangeService\x12r\n" +
-	"\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x90\x02\x02\x12r\n" +
-	"\x12DeleteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x03 \x02(\x03\x90\x02\x02\x12m\n" +
-	"\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x01(\x03\x90\x02\x01\x12`\n" +
-	"\fLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x02 \x02(\x03\x90\x02\x02\x12r\n" +
-	"\x12AcknowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\x0f\xaa\xbb\x18\b\x10\a\x18\x02 \x02(\x03\x90\x02\x02B3\n" +
+	"\abatches\x18\x02 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches2\xb2\x04\n" +
+	"\rChangeService\x12p\n" +
+	"\x12UpdateSubscription\x12$.kvraft.v1.UpdateSubscriptionRequest\x1a%.kvraft.v1.UpdateSubscriptionResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x03 \x02\x90\x02\x02\x12p\n" +
+	"\x12DeleteSubscription\x12$.kvraft.v1.DeleteSubscriptionRequest\x1a%.kvraft.v1.DeleteSubscriptionResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x03 \x02\x90\x02\x02\x12k\n" +
+	"\x11ListSubscriptions\x12#.kvraft.v1.ListSubscriptionsRequest\x1a$.kvraft.v1.ListSubscriptionsResponse\"\v\xaa\xbb\x18\x04\x10\a\x18\x01\x90\x02\x01\x12^\n" +
+	"\fLeaseChanges\x12\x1e.kvraft.v1.LeaseChangesRequest\x1a\x1f.kvraft.v1.LeaseChangesResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x02 \x02\x90\x02\x02\x12p\n" +
+	"\x12AcknowledgeChanges\x12$.kvraft.v1.AcknowledgeChangesRequest\x1a%.kvraft.v1.AcknowledgeChangesResponse\"\r\xaa\xbb\x18\x06\x10\a\x18\x02 \x02\x90\x02\x02B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (

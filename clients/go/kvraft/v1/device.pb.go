@@ -997,7 +997,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xd9\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xaf\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
@@ -1008,7 +1008,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xd8\x06\n" +
+	"background\x88\x01\x01\x1a\xae\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1017,22 +1017,22 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04info\x18\x05 \x01(\fR\x04info\x122\n" +
 	"\x15processed_through_seq\x18\x06 \x01(\x04R\x13processedThroughSeq\x12'\n" +
 	"\x0fdevice_revision\x18\a \x01(\x04R\x0edeviceRevision\x12'\n" +
-	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x12<\n" +
-	"\x17ephemeral_read_receipts\x18\t \x01(\bB\x04ػ\x18\x04R\x15ephemeralReadReceipts\x12*\n" +
+	"\x0fwindow_messages\x18\b \x01(\rR\x0ewindowMessages\x126\n" +
+	"\x17ephemeral_read_receipts\x18\t \x01(\bR\x15ephemeralReadReceipts\x12*\n" +
 	"\x0eprevious_epoch\x18\n" +
-	" \x01(\x04H\x00R\rpreviousEpoch\x88\x01\x01\x124\n" +
-	"\x13replace_idle_device\x18\v \x01(\bB\x04ػ\x18\x04R\x11replaceIdleDevice\x128\n" +
-	"\x15push_when_unreachable\x18\f \x01(\bB\x04ػ\x18\x04R\x13pushWhenUnreachable\x12\x1e\n" +
+	" \x01(\x04H\x00R\rpreviousEpoch\x88\x01\x01\x12.\n" +
+	"\x13replace_idle_device\x18\v \x01(\bR\x11replaceIdleDevice\x122\n" +
+	"\x15push_when_unreachable\x18\f \x01(\bR\x13pushWhenUnreachable\x12\x1e\n" +
 	"\n" +
 	"background\x18\r \x01(\bR\n" +
 	"background\x12!\n" +
 	"\fsplit_frames\x18\x0e \x01(\bR\vsplitFrames\x12'\n" +
 	"\x0fsilent_messages\x18\x0f \x01(\bR\x0esilentMessages\x12'\n" +
-	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12-\n" +
-	"\x0freceipt_markers\x18\x11 \x01(\bB\x04ػ\x18\aR\x0ereceiptMarkers\x12)\n" +
-	"\rreceipt_times\x18\x12 \x01(\bB\x04ػ\x18\aR\freceiptTimes\x12+\n" +
-	"\x0eadvance_cursor\x18\x13 \x01(\bB\x04ػ\x18\aR\radvanceCursor\x12'\n" +
-	"\fstay_removed\x18\x14 \x01(\bB\x04ػ\x18\aR\vstayRemoved\x12!\n" +
+	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12'\n" +
+	"\x0freceipt_markers\x18\x11 \x01(\bR\x0ereceiptMarkers\x12#\n" +
+	"\rreceipt_times\x18\x12 \x01(\bR\freceiptTimes\x12%\n" +
+	"\x0eadvance_cursor\x18\x13 \x01(\bR\radvanceCursor\x12!\n" +
+	"\fstay_removed\x18\x14 \x01(\bR\vstayRemoved\x12!\n" +
 	"\fearlier_seqs\x18\x15 \x03(\x04R\vearlierSeqsB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +

@@ -1708,7 +1708,7 @@ var File_kvraft_v1_group_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xd0\x03\n" +
+	"\x15kvraft/v1/group.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xb8\x03\n" +
 	"\x05Group\x12\x19\n" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x12\x12\n" +
@@ -1717,13 +1717,13 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\vcreate_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12\x12\n" +
 	"\x04etag\x18\x06 \x01(\tR\x04etag\x12!\n" +
-	"\fmod_revision\x18\a \x01(\x04R\vmodRevision\x121\n" +
-	"\x11membership_events\x18\b \x01(\bB\x04л\x18\x02R\x10membershipEvents\x12G\n" +
-	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionB\x04л\x18\x02R\x10historyRetention\x12%\n" +
+	"\fmod_revision\x18\a \x01(\x04R\vmodRevision\x12+\n" +
+	"\x11membership_events\x18\b \x01(\bR\x10membershipEvents\x12A\n" +
+	"\x11history_retention\x18\t \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\x12\x1f\n" +
 	"\vadmins_only\x18\n" +
-	" \x01(\bB\x04л\x18\x03R\n" +
-	"adminsOnly\x12H\n" +
-	"\x0fdisappear_after\x18\v \x01(\v2\x19.google.protobuf.DurationB\x04л\x18\x03R\x0edisappearAfter\"u\n" +
+	" \x01(\bR\n" +
+	"adminsOnly\x12B\n" +
+	"\x0fdisappear_after\x18\v \x01(\v2\x19.google.protobuf.DurationR\x0edisappearAfter\"u\n" +
 	"\vGroupMember\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
@@ -1819,14 +1819,14 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
 	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\x12 \n" +
-	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xec\x01\n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xe0\x01\n" +
 	"\x12ImportGroupRequest\x12&\n" +
 	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x120\n" +
 	"\amembers\x18\x02 \x03(\v2\x16.kvraft.v1.GroupMemberR\amembers\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
-	"\x06update\x18\x04 \x01(\bB\x04л\x18\bR\x06update\x12)\n" +
-	"\rvalidate_only\x18\x05 \x01(\bB\x04л\x18\bR\fvalidateOnly\"p\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
+	"\x06update\x18\x04 \x01(\bR\x06update\x12#\n" +
+	"\rvalidate_only\x18\x05 \x01(\bR\fvalidateOnly\"p\n" +
 	"\x13ImportGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12&\n" +
 	"\x05group\x18\x02 \x01(\v2\x10.kvraft.v1.GroupR\x05group*j\n" +
@@ -1834,7 +1834,7 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\x16GROUP_ROLE_UNSPECIFIED\x10\x00\x12\x15\n" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +
 	"\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n" +
-	"\x10GROUP_ROLE_OWNER\x10\x032\xfc\b\n" +
+	"\x10GROUP_ROLE_OWNER\x10\x032\xfa\b\n" +
 	"\fGroupService\x12p\n" +
 	"\vCreateGroup\x12\x1d.kvraft.v1.CreateGroupRequest\x1a\x1e.kvraft.v1.CreateGroupResponse\"\"\xaa\xbb\x18\x1e\n" +
 	"\x0egroup.group_id\x18\x02 \x012\bowner_id\x12X\n" +
@@ -1849,9 +1849,9 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\x12RemoveGroupMembers\x12$.kvraft.v1.RemoveGroupMembersRequest\x1a%.kvraft.v1.RemoveGroupMembersResponse\"\x1c\xaa\xbb\x18\x18\n" +
 	"\bgroup_id\x18\x02 \x022\bactor_id\x12\x7f\n" +
 	"\x12SetGroupMemberRole\x12$.kvraft.v1.SetGroupMemberRoleRequest\x1a%.kvraft.v1.SetGroupMemberRoleResponse\"\x1c\xaa\xbb\x18\x18\n" +
-	"\bgroup_id\x18\x02 \x032\bactor_id\x12k\n" +
-	"\vImportGroup\x12\x1d.kvraft.v1.ImportGroupRequest\x1a\x1e.kvraft.v1.ImportGroupResponse\"\x1d\xaa\xbb\x18\x16\n" +
-	"\x0egroup.group_id\x18\x02 \x01(\a\x90\x02\x02\x12p\n" +
+	"\bgroup_id\x18\x02 \x032\bactor_id\x12i\n" +
+	"\vImportGroup\x12\x1d.kvraft.v1.ImportGroupRequest\x1a\x1e.kvraft.v1.ImportGroupResponse\"\x1b\xaa\xbb\x18\x14\n" +
+	"\x0egroup.group_id\x18\x02 \x01\x90\x02\x02\x12p\n" +
 	"\x10ListGroupMembers\x12\".kvraft.v1.ListGroupMembersRequest\x1a#.kvraft.v1.ListGroupMembersResponse\"\x13\xaa\xbb\x18\f\n" +
 	"\bgroup_id\x18\x01\x90\x02\x01\x12i\n" +
 	"\x0eListUserGroups\x12 .kvraft.v1.ListUserGroupsRequest\x1a!.kvraft.v1.ListUserGroupsResponse\"\x12\xaa\xbb\x18\v\n" +

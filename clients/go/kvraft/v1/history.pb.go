@@ -2136,7 +2136,7 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\vaccept_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"acceptTime\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x122\n" +
-	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xea\x02\n" +
+	"\treactions\x18\x05 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\"\xe4\x02\n" +
 	"\fConversation\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x126\n" +
@@ -2145,8 +2145,8 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\funread_count\x18\x04 \x01(\x04R\vunreadCount\x12#\n" +
 	"\rread_revision\x18\x05 \x01(\x04R\freadRevision\x12 \n" +
 	"\vunavailable\x18\x06 \x01(\bR\vunavailable\x12;\n" +
-	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x123\n" +
-	"\x12delivered_revision\x18\b \x01(\x04B\x04ػ\x18\aR\x11deliveredRevisionB\x0e\n" +
+	"\bsettings\x18\a \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettings\x12-\n" +
+	"\x12delivered_revision\x18\b \x01(\x04R\x11deliveredRevisionB\x0e\n" +
 	"\fconversation\"J\n" +
 	"\n" +
 	"ReadMarker\x12\x17\n" +
@@ -2240,13 +2240,13 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12;\n" +
 	"\bsettings\x18\x03 \x01(\v2\x1f.kvraft.v1.ConversationSettingsR\bsettingsB\x0e\n" +
-	"\fconversation\"\xf9\x01\n" +
+	"\fconversation\"\xf3\x01\n" +
 	"\x12SynchronizeRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
 	"\x06cursor\x18\x02 \x01(\tB\x05\xb0\xbb\x18\x80\bR\x06cursor\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1a\n" +
-	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\"\n" +
-	"\treactions\x18\x05 \x01(\bB\x04ػ\x18\x04R\treactions\x12\x1a\n" +
+	"\bsnapshot\x18\x04 \x01(\bR\bsnapshot\x12\x1c\n" +
+	"\treactions\x18\x05 \x01(\bR\treactions\x12\x1a\n" +
 	"\bperiodic\x18\x06 \x01(\bR\bperiodic\x122\n" +
 	"\x12watching_device_id\x18\a \x01(\tB\x04\xb0\xbb\x18@R\x10watchingDeviceId\"\xc0\x02\n" +
 	"\x13SynchronizeResponse\x121\n" +
@@ -2288,34 +2288,35 @@ const file_kvraft_v1_history_proto_rawDesc = "" +
 	"\x10HistoryDirection\x12!\n" +
 	"\x1dHISTORY_DIRECTION_UNSPECIFIED\x10\x00\x12\x1e\n" +
 	"\x1aHISTORY_DIRECTION_BACKWARD\x10\x01\x12\x1d\n" +
-	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\x90\v\n" +
-	"\x0eHistoryService\x12t\n" +
-	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12n\n" +
-	"\x0fGetConversation\x12!.kvraft.v1.GetConversationRequest\x1a\".kvraft.v1.GetConversationResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12k\n" +
-	"\x0eGetUnreadTotal\x12 .kvraft.v1.GetUnreadTotalRequest\x1a!.kvraft.v1.GetUnreadTotalResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x03\x90\x02\x01\x12b\n" +
-	"\vListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12[\n" +
-	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x16\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02\x12\x80\x01\n" +
-	"\vSetReaction\x12\x1d.kvraft.v1.SetReactionRequest\x1a\x1e.kvraft.v1.SetReactionResponse\"2\xaa\xbb\x18+\n" +
+	"\x19HISTORY_DIRECTION_FORWARD\x10\x022\xf7\n" +
+	"\n" +
+	"\x0eHistoryService\x12r\n" +
+	"\x11ListConversations\x12#.kvraft.v1.ListConversationsRequest\x1a$.kvraft.v1.ListConversationsResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12l\n" +
+	"\x0fGetConversation\x12!.kvraft.v1.GetConversationRequest\x1a\".kvraft.v1.GetConversationResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12i\n" +
+	"\x0eGetUnreadTotal\x12 .kvraft.v1.GetUnreadTotalRequest\x1a!.kvraft.v1.GetUnreadTotalResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12`\n" +
+	"\vListHistory\x12\x1d.kvraft.v1.ListHistoryRequest\x1a\x1e.kvraft.v1.ListHistoryResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12Y\n" +
+	"\bMarkRead\x12\x1a.kvraft.v1.MarkReadRequest\x1a\x1b.kvraft.v1.MarkReadResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x01\x90\x02\x02\x12~\n" +
+	"\vSetReaction\x12\x1d.kvraft.v1.SetReactionRequest\x1a\x1e.kvraft.v1.SetReactionResponse\"0\xaa\xbb\x18)\n" +
 	"\bgroup_id\n" +
-	"\auser_id\x18\x02 \x01(\x042\auser_id:\apeer_id\x90\x02\x02\x12{\n" +
-	"\rListReactions\x12\x1f.kvraft.v1.ListReactionsRequest\x1a .kvraft.v1.ListReactionsResponse\"'\xaa\xbb\x18 \n" +
-	"\auser_id\x18\x01(\x04:\apeer_id:\bgroup_id\x90\x02\x01\x12s\n" +
-	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x03(\x03\x12t\n" +
-	"\rImportHistory\x12\x1f.kvraft.v1.ImportHistoryRequest\x1a .kvraft.v1.ImportHistoryResponse\" \xaa\xbb\x18\x19\n" +
+	"\auser_id\x18\x02 \x012\auser_id:\apeer_id\x90\x02\x02\x12y\n" +
+	"\rListReactions\x12\x1f.kvraft.v1.ListReactionsRequest\x1a .kvraft.v1.ListReactionsResponse\"%\xaa\xbb\x18\x1e\n" +
+	"\auser_id\x18\x01:\apeer_id:\bgroup_id\x90\x02\x01\x12q\n" +
+	"\x11ClearConversation\x12#.kvraft.v1.ClearConversationRequest\x1a$.kvraft.v1.ClearConversationResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x03\x12r\n" +
+	"\rImportHistory\x12\x1f.kvraft.v1.ImportHistoryRequest\x1a .kvraft.v1.ImportHistoryResponse\"\x1e\xaa\xbb\x18\x17\n" +
 	"\bgroup_id\n" +
-	"\auser_id\x18\x02 \x01(\a\x90\x02\x02\x12\x8e\x01\n" +
-	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x03(\x03\x12\x89\x01\n" +
-	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x03\x90\x02\x01\x12b\n" +
-	"\vSynchronize\x12\x1d.kvraft.v1.SynchronizeRequest\x1a\x1e.kvraft.v1.SynchronizeResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x03\x90\x02\x01B3\n" +
+	"\auser_id\x18\x02 \x01\x90\x02\x02\x12\x8c\x01\n" +
+	"\x1aUpdateConversationSettings\x12,.kvraft.v1.UpdateConversationSettingsRequest\x1a-.kvraft.v1.UpdateConversationSettingsResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x03\x12\x87\x01\n" +
+	"\x18ListConversationSettings\x12*.kvraft.v1.ListConversationSettingsRequest\x1a+.kvraft.v1.ListConversationSettingsResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12`\n" +
+	"\vSynchronize\x12\x1d.kvraft.v1.SynchronizeRequest\x1a\x1e.kvraft.v1.SynchronizeResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03b\x06proto3"
 
 var (

@@ -3032,11 +3032,11 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\areverse\x18\x03 \x01(\bR\areverse\x12\x1b\n" +
 	"\tkeys_only\x18\x04 \x01(\bR\bkeysOnly\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"\xa0\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\"\x9a\x01\n" +
 	"\x13StreamRangeResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12%\n" +
-	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12/\n" +
-	"\x10compact_revision\x18\x03 \x01(\x04B\x04ػ\x18\aR\x0fcompactRevision\"\xe1\x01\n" +
+	"\x03kvs\x18\x02 \x03(\v2\x13.kvraft.v1.KeyValueR\x03kvs\x12)\n" +
+	"\x10compact_revision\x18\x03 \x01(\x04R\x0fcompactRevision\"\xe1\x01\n" +
 	"\x14CompareAndSetRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x16\n" +
@@ -3153,7 +3153,7 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\tEventKind\x12\x1a\n" +
 	"\x16EVENT_KIND_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eEVENT_KIND_PUT\x10\x01\x12\x15\n" +
-	"\x11EVENT_KIND_DELETE\x10\x022\x9f\a\n" +
+	"\x11EVENT_KIND_DELETE\x10\x022\x9d\a\n" +
 	"\tKvService\x12C\n" +
 	"\x03Put\x12\x15.kvraft.v1.PutRequest\x1a\x16.kvraft.v1.PutResponse\"\r\xaa\xbb\x18\t\n" +
 	"\x03key\x18\x02 \x01\x12D\n" +
@@ -3171,9 +3171,9 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01\x12O\n" +
 	"\n" +
 	"BatchWrite\x12\x1c.kvraft.v1.BatchWriteRequest\x1a\x1d.kvraft.v1.BatchWriteResponse\"\x04\xaa\xbb\x18\x00\x12:\n" +
-	"\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12q\n" +
-	"\x10CompactRevisions\x12\".kvraft.v1.CompactRevisionsRequest\x1a#.kvraft.v1.CompactRevisionsResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\x05range\x18\x02 \x02(\a\x90\x02\x02\x12G\n" +
+	"\x03Txn\x12\x15.kvraft.v1.TxnRequest\x1a\x16.kvraft.v1.TxnResponse\"\x04\xaa\xbb\x18\x00\x12o\n" +
+	"\x10CompactRevisions\x12\".kvraft.v1.CompactRevisionsRequest\x1a#.kvraft.v1.CompactRevisionsResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\x05range\x18\x02 \x02\x90\x02\x02\x12G\n" +
 	"\x05Watch\x12\x17.kvraft.v1.WatchRequest\x1a\x18.kvraft.v1.WatchResponse\"\a\xaa\xbb\x18\x00\x90\x02\x01(\x010\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 

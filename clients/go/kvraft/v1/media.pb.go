@@ -988,7 +988,7 @@ var File_kvraft_v1_media_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\n" +
-	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xeb\x03\n" +
+	"\x15kvraft/v1/media.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\"\xd9\x03\n" +
 	"\x12UploadMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1b\n" +
@@ -997,12 +997,12 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"size_bytes\x18\x04 \x01(\x04R\tsizeBytes\x12\x16\n" +
 	"\x06sha256\x18\x05 \x01(\fR\x06sha256\x12+\n" +
 	"\x03ttl\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x12\n" +
-	"\x04data\x18\a \x01(\fR\x04data\x12!\n" +
-	"\tfile_name\x18\b \x01(\tB\x04л\x18\x03R\bfileName\x12B\n" +
-	"\x06action\x18\t \x01(\x0e2$.kvraft.v1.UploadMediaRequest.ActionB\x04л\x18\x04R\x06action\x12\x16\n" +
+	"\x04data\x18\a \x01(\fR\x04data\x12\x1b\n" +
+	"\tfile_name\x18\b \x01(\tR\bfileName\x12<\n" +
+	"\x06action\x18\t \x01(\x0e2$.kvraft.v1.UploadMediaRequest.ActionR\x06action\x12\x16\n" +
 	"\x06offset\x18\n" +
-	" \x01(\x04R\x06offset\x12 \n" +
-	"\bmetadata\x18\v \x01(\tB\x04ػ\x18\x05R\bmetadata\"k\n" +
+	" \x01(\x04R\x06offset\x12\x1a\n" +
+	"\bmetadata\x18\v \x01(\tR\bmetadata\"k\n" +
 	"\x06Action\x12\x16\n" +
 	"\x12ACTION_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rACTION_CREATE\x10\x01\x12\x10\n" +
@@ -1066,19 +1066,19 @@ const file_kvraft_v1_media_proto_rawDesc = "" +
 	"\x0edelete_unknown\x18\x01 \x01(\bR\rdeleteUnknown\"q\n" +
 	"\x17AdoptMediaStoreResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
-	"\rdeleted_files\x18\x02 \x01(\x04R\fdeletedFiles2\x82\x05\n" +
-	"\fMediaService\x12f\n" +
-	"\vUploadMedia\x12\x1d.kvraft.v1.UploadMediaRequest\x1a\x1e.kvraft.v1.UploadMediaResponse\"\x16\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x02\x90\x02\x02(\x01\x12u\n" +
-	"\rDownloadMedia\x12\x1f.kvraft.v1.DownloadMediaRequest\x1a .kvraft.v1.DownloadMediaResponse\"\x1f\xaa\xbb\x18\x18\n" +
-	"\auser_id\x18\x01(\x022\tviewer_id\x90\x02\x010\x01\x12d\n" +
-	"\bGetMedia\x12\x1a.kvraft.v1.GetMediaRequest\x1a\x1b.kvraft.v1.GetMediaResponse\"\x1f\xaa\xbb\x18\x18\n" +
-	"\auser_id\x18\x01(\x022\tviewer_id\x90\x02\x01\x12\\\n" +
-	"\tListMedia\x12\x1b.kvraft.v1.ListMediaRequest\x1a\x1c.kvraft.v1.ListMediaResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12d\n" +
-	"\vDeleteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x16\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x02(\x02\x90\x02\x02\x12i\n" +
-	"\x0fAdoptMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\x0f\xaa\xbb\x18\b\x10\x01\x18\x03 \x02(\x02\x90\x02\x02BD\n" +
+	"\rdeleted_files\x18\x02 \x01(\x04R\fdeletedFiles2\xf6\x04\n" +
+	"\fMediaService\x12d\n" +
+	"\vUploadMedia\x12\x1d.kvraft.v1.UploadMediaRequest\x1a\x1e.kvraft.v1.UploadMediaResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x01\x90\x02\x02(\x01\x12s\n" +
+	"\rDownloadMedia\x12\x1f.kvraft.v1.DownloadMediaRequest\x1a .kvraft.v1.DownloadMediaResponse\"\x1d\xaa\xbb\x18\x16\n" +
+	"\auser_id\x18\x012\tviewer_id\x90\x02\x010\x01\x12b\n" +
+	"\bGetMedia\x12\x1a.kvraft.v1.GetMediaRequest\x1a\x1b.kvraft.v1.GetMediaResponse\"\x1d\xaa\xbb\x18\x16\n" +
+	"\auser_id\x18\x012\tviewer_id\x90\x02\x01\x12Z\n" +
+	"\tListMedia\x12\x1b.kvraft.v1.ListMediaRequest\x1a\x1c.kvraft.v1.ListMediaResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12b\n" +
+	"\vDeleteMedia\x12\x1d.kvraft.v1.DeleteMediaRequest\x1a\x1e.kvraft.v1.DeleteMediaResponse\"\x14\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x02\x90\x02\x02\x12g\n" +
+	"\x0fAdoptMediaStore\x12!.kvraft.v1.AdoptMediaStoreRequest\x1a\".kvraft.v1.AdoptMediaStoreResponse\"\r\xaa\xbb\x18\x06\x10\x01\x18\x03 \x02\x90\x02\x02BD\n" +
 	"\rdev.kvraft.v1B\x0fMediaOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x03b\x06proto3"
 
 var (

@@ -9898,14 +9898,14 @@ var File_kvraft_v1_message_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x93\x01\n" +
+	"\x17kvraft/v1/message.proto\x12\tkvraft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x8d\x01\n" +
 	"\bMediaRef\x12\x10\n" +
 	"\x03uri\x18\x01 \x01(\tR\x03uri\x12\x1d\n" +
 	"\n" +
 	"size_bytes\x18\x02 \x01(\x04R\tsizeBytes\x12\x1b\n" +
 	"\tmime_type\x18\x03 \x01(\tR\bmimeType\x12\x16\n" +
-	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12!\n" +
-	"\tfile_name\x18\x05 \x01(\tB\x04л\x18\x04R\bfileName\"\xd3\a\n" +
+	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x1b\n" +
+	"\tfile_name\x18\x05 \x01(\tR\bfileName\"\xa9\a\n" +
 	"\aMessage\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -9923,14 +9923,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0frequest_receipt\x18\v \x01(\bR\x0erequestReceipt\x12-\n" +
 	"\x05event\x18\f \x01(\v2\x17.kvraft.v1.MessageEventR\x05event\x127\n" +
 	"\tedit_time\x18\r \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\x12A\n" +
-	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTime\x122\n" +
-	"\areceipt\x18\x0f \x01(\v2\x12.kvraft.v1.ReceiptB\x04ػ\x18\x03R\areceipt\x120\n" +
-	"\x11reply_to_revision\x18\x10 \x01(\x04B\x04л\x18\x04R\x0freplyToRevision\x12\x1c\n" +
-	"\x06silent\x18\x11 \x01(\bB\x04л\x18\x04R\x06silent\x12*\n" +
-	"\x0escope_group_id\x18\x12 \x01(\tB\x04л\x18\x04R\fscopeGroupId\x12\x1c\n" +
-	"\x06system\x18\x13 \x01(\bB\x04л\x18\x04R\x06system\x12L\n" +
-	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\x0flastReceiptTime\x12E\n" +
-	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\foriginalTimeB\r\n" +
+	"\x0edisappear_time\x18\x0e \x01(\v2\x1a.google.protobuf.TimestampR\rdisappearTime\x12,\n" +
+	"\areceipt\x18\x0f \x01(\v2\x12.kvraft.v1.ReceiptR\areceipt\x12*\n" +
+	"\x11reply_to_revision\x18\x10 \x01(\x04R\x0freplyToRevision\x12\x16\n" +
+	"\x06silent\x18\x11 \x01(\bR\x06silent\x12$\n" +
+	"\x0escope_group_id\x18\x12 \x01(\tR\fscopeGroupId\x12\x16\n" +
+	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
+	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
+	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
 	"\vdestination\"\xdd\r\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
@@ -10045,7 +10045,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\xa1\x05\n" +
+	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\x83\x05\n" +
 	"\x12SendMessageRequest\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12=\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\n" +
@@ -10056,13 +10056,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tephemeral\x18\x06 \x01(\bR\tephemeral\x12'\n" +
 	"\x04view\x18\a \x01(\x0e2\x13.kvraft.v1.SendViewR\x04view\x123\n" +
 	"\n" +
-	"request_id\x18\b \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12'\n" +
-	"\fkeep_history\x18\t \x01(\bB\x04л\x18\x02R\vkeepHistory\x12*\n" +
+	"request_id\x18\b \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12!\n" +
+	"\fkeep_history\x18\t \x01(\bR\vkeepHistory\x12$\n" +
 	"\x0ecopy_to_sender\x18\n" +
-	" \x01(\bB\x04л\x18\x02R\fcopyToSender\x12G\n" +
-	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadB\x04л\x18\x02R\x0edevicePayloads\x121\n" +
-	"\x11directory_version\x18\f \x01(\tB\x04л\x18\x04R\x10directoryVersion\x122\n" +
-	"\x12first_receipt_only\x18\r \x01(\bB\x04л\x18\aR\x10firstReceiptOnlyB\f\n" +
+	" \x01(\bR\fcopyToSender\x12A\n" +
+	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadR\x0edevicePayloads\x12+\n" +
+	"\x11directory_version\x18\f \x01(\tR\x10directoryVersion\x12,\n" +
+	"\x12first_receipt_only\x18\r \x01(\bR\x10firstReceiptOnlyB\f\n" +
 	"\n" +
 	"expiration\"\xe5\x02\n" +
 	"\x13SendMessageResponse\x121\n" +
@@ -10111,7 +10111,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vdestination\"\x81\x01\n" +
 	"\x13EditMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x127\n" +
-	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\xb2\x02\n" +
+	"\tedit_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\beditTime\"\xae\x02\n" +
 	"\x14DeleteMessageRequest\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -10121,8 +10121,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bgroup_id\x18\x05 \x01(\tH\x00R\agroupId\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x123\n" +
 	"\n" +
-	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
-	"\bactor_id\x18\b \x01(\tB\b\xb8\xbb\x18\x01л\x18\x03R\aactorIdB\r\n" +
+	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1f\n" +
+	"\bactor_id\x18\b \x01(\tB\x04\xb8\xbb\x18\x01R\aactorIdB\r\n" +
 	"\vdestination\"d\n" +
 	"\x15DeleteMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
@@ -10155,12 +10155,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06Detach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1a\n" +
 	"\bgraceful\x18\x02 \x01(\bR\bgracefulB\t\n" +
-	"\acommand\"\x8a\x01\n" +
+	"\acommand\"\x84\x01\n" +
 	"\x04Nack\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\x12'\n" +
-	"\falways_count\x18\x04 \x01(\bB\x04л\x18\bR\valwaysCount\"J\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12!\n" +
+	"\falways_count\x18\x04 \x01(\bR\valwaysCount\"J\n" +
 	"\x17ReceiveMessagesResponse\x12/\n" +
 	"\x06events\x18\x01 \x03(\v2\x17.kvraft.v1.ReceiveEventR\x06events\"\xaa\a\n" +
 	"\fReceiveEvent\x12#\n" +
@@ -10235,7 +10235,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\rR\facknowledged\x12\x1b\n" +
 	"\tack_floor\x18\x03 \x01(\x04R\backFloor\x12\x12\n" +
-	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb9\x03\n" +
+	"\x04dead\x18\x04 \x01(\rR\x04dead\"\xb3\x03\n" +
 	"\x05Queue\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
@@ -10253,8 +10253,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tscheduled\x18\f \x01(\x04R\tscheduled\x12!\n" +
 	"\fdead_letters\x18\r \x01(\x04R\vdeadLetters\x12\x1a\n" +
 	"\battempts\x18\x0e \x01(\rR\battempts\x12\x18\n" +
-	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x1e\n" +
-	"\adropped\x18\x10 \x01(\x04B\x04ػ\x18\x03R\adropped\"\xa4\x01\n" +
+	"\askipped\x18\x0f \x01(\x04R\askipped\x12\x18\n" +
+	"\adropped\x18\x10 \x01(\x04R\adropped\"\xa4\x01\n" +
 	"\x0fGetQueueRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x128\n" +
@@ -10338,7 +10338,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xf4\a\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xc4\a\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
@@ -10347,16 +10347,16 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeR\treadTimes\x123\n" +
 	"\n" +
-	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
-	"\x06update\x18\a \x01(\bB\x04л\x18\bR\x06update\x12/\n" +
-	"\x10prevent_eviction\x18\b \x01(\bB\x04л\x18\bR\x0fpreventEviction\x12)\n" +
-	"\rvalidate_only\x18\t \x01(\bB\x04л\x18\bR\fvalidateOnly\x124\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
+	"\x06update\x18\a \x01(\bR\x06update\x12)\n" +
+	"\x10prevent_eviction\x18\b \x01(\bR\x0fpreventEviction\x12#\n" +
+	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\x12.\n" +
 	"\x13deleted_message_ids\x18\n" +
-	" \x03(\tB\x04л\x18\bR\x11deletedMessageIds\x129\n" +
-	"\x13list_after_revision\x18\v \x01(\x04B\x04л\x18\bH\x00R\x11listAfterRevision\x88\x01\x01\x12'\n" +
-	"\fupdate_views\x18\f \x01(\bB\x04ػ\x18\bR\vupdateViews\x12/\n" +
-	"\x10follows_conflict\x18\r \x01(\bB\x04ػ\x18\bR\x0ffollowsConflict\x124\n" +
-	"\x13keep_user_reactions\x18\x0e \x01(\bB\x04ػ\x18\bR\x11keepUserReactions\x1a\xab\x01\n" +
+	" \x03(\tR\x11deletedMessageIds\x123\n" +
+	"\x13list_after_revision\x18\v \x01(\x04H\x00R\x11listAfterRevision\x88\x01\x01\x12!\n" +
+	"\fupdate_views\x18\f \x01(\bR\vupdateViews\x12)\n" +
+	"\x10follows_conflict\x18\r \x01(\bR\x0ffollowsConflict\x12.\n" +
+	"\x13keep_user_reactions\x18\x0e \x01(\bR\x11keepUserReactions\x1a\xab\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
 	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +
@@ -10367,16 +10367,16 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bReadTime\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04timeB\x16\n" +
-	"\x14_list_after_revision\"\xc9\a\n" +
+	"\x14_list_after_revision\"\xbd\a\n" +
 	"\x15ImportHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
 	"\bimported\x18\x02 \x01(\rR\bimported\x126\n" +
 	"\x18out_of_order_message_ids\x18\x03 \x03(\tR\x14outOfOrderMessageIds\x12)\n" +
 	"\x10unlinked_replies\x18\x04 \x01(\rR\x0funlinkedReplies\x12\x18\n" +
-	"\aevicted\x18\x05 \x01(\rR\aevicted\x12J\n" +
-	"\boutcomes\x18\x06 \x03(\x0e2(.kvraft.v1.ImportHistoryResponse.OutcomeB\x04ػ\x18\bR\boutcomes\x12#\n" +
+	"\aevicted\x18\x05 \x01(\rR\aevicted\x12D\n" +
+	"\boutcomes\x18\x06 \x03(\x0e2(.kvraft.v1.ImportHistoryResponse.OutcomeR\boutcomes\x12\x1d\n" +
 	"\n" +
-	"is_sharded\x18\a \x01(\bB\x04ػ\x18\bR\tisSharded\x12>\n" +
+	"is_sharded\x18\a \x01(\bR\tisSharded\x12>\n" +
 	"\x06limits\x18\b \x03(\v2&.kvraft.v1.ImportHistoryResponse.LimitR\x06limits\x12,\n" +
 	"\x12listed_message_ids\x18\t \x03(\tR\x10listedMessageIds\x12#\n" +
 	"\rnext_revision\x18\n" +
@@ -10413,27 +10413,27 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\fconversation\"y\n" +
 	"\x19ClearConversationResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
-	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"d\n" +
+	"\x10through_revision\x18\x02 \x01(\x04R\x0fthroughRevision\"^\n" +
 	"\tPushToken\x12\x1a\n" +
 	"\bprovider\x18\x01 \x01(\tR\bprovider\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\tR\x05token\x12%\n" +
-	"\valerts_only\x18\x03 \x01(\bB\x04ػ\x18\x04R\n" +
-	"alertsOnly\"\xe0\x01\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12\x1f\n" +
+	"\valerts_only\x18\x03 \x01(\bR\n" +
+	"alertsOnly\"\xda\x01\n" +
 	"\x13SetPushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12*\n" +
 	"\x05token\x18\x03 \x01(\v2\x14.kvraft.v1.PushTokenR\x05token\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
-	"\x04kind\x18\x05 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\x04kind\"I\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
+	"\x04kind\x18\x05 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"I\n" +
 	"\x14SetPushTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb7\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xb1\x01\n" +
 	"\x16DeletePushTokenRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x122\n" +
-	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\x04kind\"f\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
+	"\x04kind\x18\x04 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\x04kind\"f\n" +
 	"\x17DeletePushTokenResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xb2\x05\n" +
@@ -10460,19 +10460,19 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1a\n" +
-	"\bunlisted\x18\x06 \x01(\bR\bunlisted\"\xc9\x02\n" +
+	"\bunlisted\x18\x06 \x01(\bR\bunlisted\"\xbd\x02\n" +
 	"\x17LeasePushEntriesRequest\x12\x1f\n" +
 	"\vmax_entries\x18\x01 \x01(\rR\n" +
 	"maxEntries\x12@\n" +
 	"\x0elease_duration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12/\n" +
-	"\x10per_conversation\x18\x05 \x01(\bB\x04ػ\x18\x06R\x0fperConversation\x126\n" +
-	"\x14badge_excludes_muted\x18\x06 \x01(\bB\x04ػ\x18\x06R\x12badgeExcludesMuted\"}\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12)\n" +
+	"\x10per_conversation\x18\x05 \x01(\bR\x0fperConversation\x120\n" +
+	"\x14badge_excludes_muted\x18\x06 \x01(\bR\x12badgeExcludesMuted\"}\n" +
 	"\x18LeasePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
-	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xb6\x02\n" +
+	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xaa\x02\n" +
 	"\n" +
 	"PushResult\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -10480,10 +10480,10 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0elease_revision\x18\x03 \x01(\x04R\rleaseRevision\x120\n" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.PushOutcomeR\aoutcome\x12:\n" +
 	"\vretry_delay\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryDelay\x12=\n" +
+	"retryDelay\x127\n" +
 	"\n" +
-	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindB\x04л\x18\x03R\ttokenKind\x12\x1e\n" +
-	"\adropped\x18\a \x01(\bB\x04ػ\x18\x04R\adropped\"\x85\x01\n" +
+	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\ttokenKind\x12\x18\n" +
+	"\adropped\x18\a \x01(\bR\adropped\"\x85\x01\n" +
 	"\x1dAcknowledgePushEntriesRequest\x12/\n" +
 	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultR\aresults\x123\n" +
 	"\n" +
@@ -10502,17 +10502,17 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"references\x18\x06 \x01(\rR\n" +
 	"references\x12\x1b\n" +
-	"\tfile_name\x18\a \x01(\tR\bfileName\"\xa2\x01\n" +
+	"\tfile_name\x18\a \x01(\tR\bfileName\"\x9c\x01\n" +
 	"\x12DeleteMediaRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1d\n" +
 	"\n" +
-	"whole_file\x18\x04 \x01(\bB\x04л\x18\x04R\twholeFile\"b\n" +
+	"whole_file\x18\x04 \x01(\bR\twholeFile\"b\n" +
 	"\x13DeleteMediaResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xba\x03\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xa8\x03\n" +
 	"\x13ReserveMediaCommand\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x19\n" +
 	"\bmedia_id\x18\x02 \x01(\tR\amediaId\x12\x1f\n" +
@@ -10526,13 +10526,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"quotaBytes\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\b \x01(\x04R\ttimeoutMs\x12\x1b\n" +
-	"\tfile_name\x18\t \x01(\tR\bfileName\x12\"\n" +
+	"\tfile_name\x18\t \x01(\tR\bfileName\x12\x1c\n" +
 	"\tresumable\x18\n" +
-	" \x01(\bB\x04л\x18\x04R\tresumable\x12\x1f\n" +
+	" \x01(\bR\tresumable\x12\x1f\n" +
 	"\vlifetime_ms\x18\v \x01(\x04R\n" +
-	"lifetimeMs\x12 \n" +
-	"\bmetadata\x18\f \x01(\tB\x04ػ\x18\x05R\bmetadata\x126\n" +
-	"\x14expires_with_message\x18\r \x01(\bB\x04ػ\x18\bR\x12expiresWithMessage\">\n" +
+	"lifetimeMs\x12\x1a\n" +
+	"\bmetadata\x18\f \x01(\tR\bmetadata\x120\n" +
+	"\x14expires_with_message\x18\r \x01(\bR\x12expiresWithMessage\">\n" +
 	"\x14ReserveMediaResponse\x12&\n" +
 	"\x05media\x18\x01 \x01(\v2\x10.kvraft.v1.MediaR\x05media\"\xf1\x03\n" +
 	"\x13UpdateUploadCommand\x12\x17\n" +
@@ -10674,18 +10674,18 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x11CHANGE_KIND_GROUP\x10\x04\x12\x17\n" +
 	"\x13CHANGE_KIND_ERASURE\x10\x05\x12\x13\n" +
 	"\x0fCHANGE_KIND_GAP\x10\x06\x12\x18\n" +
-	"\x14CHANGE_KIND_REACTION\x10\a2\xd6\v\n" +
+	"\x14CHANGE_KIND_REACTION\x10\a2\xd2\v\n" +
 	"\x0eMessageService\x12\xa7\x01\n" +
 	"\vSendMessage\x12\x1d.kvraft.v1.SendMessageRequest\x1a\x1e.kvraft.v1.SendMessageResponse\"Y\xaa\xbb\x18R\n" +
 	"\x0fmessage.user_id\n" +
 	"\x10message.group_id\x18\x02 \x012\x11message.sender_id:\x16message.scope_group_id\x90\x02\x02\x12g\n" +
-	"\x11BatchSendMessages\x12#.kvraft.v1.BatchSendMessagesRequest\x1a$.kvraft.v1.BatchSendMessagesResponse\"\a\xaa\xbb\x18\x00\x90\x02\x02\x12v\n" +
-	"\vEditMessage\x12\x1d.kvraft.v1.EditMessageRequest\x1a\x1e.kvraft.v1.EditMessageResponse\"(\xaa\xbb\x18$\n" +
+	"\x11BatchSendMessages\x12#.kvraft.v1.BatchSendMessagesRequest\x1a$.kvraft.v1.BatchSendMessagesResponse\"\a\xaa\xbb\x18\x00\x90\x02\x02\x12t\n" +
+	"\vEditMessage\x12\x1d.kvraft.v1.EditMessageRequest\x1a\x1e.kvraft.v1.EditMessageResponse\"&\xaa\xbb\x18\"\n" +
 	"\auser_id\n" +
-	"\bgroup_id\x18\x02 \x01(\x022\tsender_id\x12\x89\x01\n" +
-	"\rDeleteMessage\x12\x1f.kvraft.v1.DeleteMessageRequest\x1a .kvraft.v1.DeleteMessageResponse\"5\xaa\xbb\x18.\n" +
+	"\bgroup_id\x18\x02 \x012\tsender_id\x12\x87\x01\n" +
+	"\rDeleteMessage\x12\x1f.kvraft.v1.DeleteMessageRequest\x1a .kvraft.v1.DeleteMessageResponse\"3\xaa\xbb\x18,\n" +
 	"\auser_id\n" +
-	"\bgroup_id\x18\x02 \x03(\x022\tsender_id2\bactor_id\x90\x02\x02\x12b\n" +
+	"\bgroup_id\x18\x02 \x032\tsender_id2\bactor_id\x90\x02\x02\x12b\n" +
 	"\x0fReceiveMessages\x12!.kvraft.v1.ReceiveMessagesRequest\x1a\".kvraft.v1.ReceiveMessagesResponse\"\x04\xaa\xbb\x18\x00(\x010\x01\x12c\n" +
 	"\fPullMessages\x12\x1e.kvraft.v1.PullMessagesRequest\x1a\x1f.kvraft.v1.PullMessagesResponse\"\x12\xaa\xbb\x18\v\n" +
 	"\auser_id\x18\x01\x90\x02\x01\x12w\n" +

@@ -1179,7 +1179,7 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x0fhas_last_resort\x18\x04 \x01(\bR\rhasLastResort\"E\n" +
 	"\x0ePrekeyConflict\x12\x1c\n" +
 	"\talgorithm\x18\x01 \x01(\tR\talgorithm\x12\x15\n" +
-	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xdc\x02\n" +
+	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xd6\x02\n" +
 	"\x14UploadPrekeysRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
@@ -1187,8 +1187,8 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\rsigned_prekey\x18\x04 \x01(\v2\x11.kvraft.v1.PrekeyR\fsignedPrekey\x12(\n" +
 	"\x04sets\x18\x05 \x03(\v2\x14.kvraft.v1.PrekeySetR\x04sets\x123\n" +
 	"\n" +
-	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12;\n" +
-	"\x14low_prekey_threshold\x18\a \x01(\rB\x04л\x18\x04H\x00R\x12lowPrekeyThreshold\x88\x01\x01B\x17\n" +
+	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x125\n" +
+	"\x14low_prekey_threshold\x18\a \x01(\rH\x00R\x12lowPrekeyThreshold\x88\x01\x01B\x17\n" +
 	"\x15_low_prekey_threshold\"\xb3\x01\n" +
 	"\x15UploadPrekeysResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
@@ -1242,16 +1242,16 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x0eDirectoryEntry\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
-	"\fidentity_key\x18\x03 \x01(\fR\videntityKey2\xd6\x03\n" +
+	"\fidentity_key\x18\x03 \x01(\fR\videntityKey2\xd4\x03\n" +
 	"\rPrekeyService\x12h\n" +
 	"\rUploadPrekeys\x12\x1f.kvraft.v1.UploadPrekeysRequest\x1a .kvraft.v1.UploadPrekeysResponse\"\x14\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x01\x90\x02\x02\x12i\n" +
 	"\vTakePrekeys\x12\x1d.kvraft.v1.TakePrekeysRequest\x1a\x1e.kvraft.v1.TakePrekeysResponse\"\x1b\xaa\xbb\x18\x17\n" +
 	"\auser_id\x18\x02 \x022\bactor_id\x12c\n" +
 	"\fCountPrekeys\x12\x1e.kvraft.v1.CountPrekeysRequest\x1a\x1f.kvraft.v1.CountPrekeysResponse\"\x12\xaa\xbb\x18\v\n" +
-	"\auser_id\x18\x01\x90\x02\x01\x12\x8a\x01\n" +
-	"\x12GetDeviceDirectory\x12$.kvraft.v1.GetDeviceDirectoryRequest\x1a%.kvraft.v1.GetDeviceDirectoryResponse\"'\xaa\xbb\x18 \n" +
-	"\auser_id\x18\x01(\x04:\apeer_id:\bgroup_id\x90\x02\x01B3\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12\x88\x01\n" +
+	"\x12GetDeviceDirectory\x12$.kvraft.v1.GetDeviceDirectoryRequest\x1a%.kvraft.v1.GetDeviceDirectoryResponse\"%\xaa\xbb\x18\x1e\n" +
+	"\auser_id\x18\x01:\apeer_id:\bgroup_id\x90\x02\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (

@@ -548,16 +548,18 @@ const file_kvraft_v1_push_proto_rawDesc = "" +
 	"\rPushTokenLoss\x12\x1f\n" +
 	"\x1bPUSH_TOKEN_LOSS_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18PUSH_TOKEN_LOSS_REJECTED\x10\x01\x12\x1e\n" +
-	"\x1aPUSH_TOKEN_LOSS_TAKEN_OVER\x10\x022\xb7\x04\n" +
-	"\vPushService\x12d\n" +
-	"\fSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x01(\x02\x12m\n" +
-	"\x0fDeletePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x02(\x02\x12k\n" +
-	"\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12i\n" +
-	"\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02\x12{\n" +
-	"\x16AcknowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\f\xaa\xbb\x18\b\x10\x06\x18\x02 \x02(\x02B3\n" +
+	"\x1aPUSH_TOKEN_LOSS_TAKEN_OVER\x10\x022\xad\x04\n" +
+	"\vPushService\x12b\n" +
+	"\fSetPushToken\x12\x1e.kvraft.v1.SetPushTokenRequest\x1a\x1f.kvraft.v1.SetPushTokenResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x01\x12k\n" +
+	"\x0fDeletePushToken\x12!.kvraft.v1.DeletePushTokenRequest\x1a\".kvraft.v1.DeletePushTokenResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x02\x12i\n" +
+	"\x0eListPushTokens\x12 .kvraft.v1.ListPushTokensRequest\x1a!.kvraft.v1.ListPushTokensResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12g\n" +
+	"\x10LeasePushEntries\x12\".kvraft.v1.LeasePushEntriesRequest\x1a#.kvraft.v1.LeasePushEntriesResponse\"\n" +
+	"\xaa\xbb\x18\x06\x10\x06\x18\x02 \x02\x12y\n" +
+	"\x16AcknowledgePushEntries\x12(.kvraft.v1.AcknowledgePushEntriesRequest\x1a).kvraft.v1.AcknowledgePushEntriesResponse\"\n" +
+	"\xaa\xbb\x18\x06\x10\x06\x18\x02 \x02B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x02b\x06proto3"
 
 var (

@@ -2082,7 +2082,7 @@ var File_kvraft_v1_session_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\x85\x03\n" +
+	"\x17kvraft/v1/session.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"\xf9\x02\n" +
 	"\x06Device\x12\x1b\n" +
 	"\tdevice_id\x18\x01 \x01(\tR\bdeviceId\x12\x14\n" +
 	"\x05label\x18\x02 \x01(\tR\x05label\x12'\n" +
@@ -2090,11 +2090,11 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\vcreate_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"createTime\x12;\n" +
 	"\vrevoke_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\x12F\n" +
-	"\x0elast_seen_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\x04R\flastSeenTime\x12\x1c\n" +
-	"\tconnected\x18\a \x01(\bR\tconnected\x12?\n" +
+	"revokeTime\x12@\n" +
+	"\x0elast_seen_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\flastSeenTime\x12\x1c\n" +
+	"\tconnected\x18\a \x01(\bR\tconnected\x129\n" +
 	"\n" +
-	"login_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampB\x04ػ\x18\aR\tloginTime\"\xe6\x01\n" +
+	"login_time\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tloginTime\"\xe6\x01\n" +
 	"\aSession\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
@@ -2123,14 +2123,14 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\adevices\x18\x02 \x03(\v2\x11.kvraft.v1.DeviceR\adevices\x12.\n" +
 	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\x12;\n" +
 	"\vrevoke_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\"\xa5\x01\n" +
+	"revokeTime\"\x9f\x01\n" +
 	"\x13RemoveDeviceRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1d\n" +
 	"\n" +
-	"may_return\x18\x04 \x01(\bB\x04ػ\x18\aR\tmayReturn\"\xa2\x01\n" +
+	"may_return\x18\x04 \x01(\bR\tmayReturn\"\xa2\x01\n" +
 	"\x14RemoveDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n" +
@@ -2156,19 +2156,19 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
 	"\x14CloseSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa6\x01\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa0\x01\n" +
 	"\x15RevokeSessionsRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12!\n" +
 	"\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1c\n" +
-	"\x06stolen\x18\x04 \x01(\bB\x04л\x18\aR\x06stolen\"\xf3\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
+	"\x06stolen\x18\x04 \x01(\bR\x06stolen\"\xed\x01\n" +
 	"\x16RevokeSessionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fclosed_sessions\x18\x02 \x01(\rR\x0eclosedSessions\x12;\n" +
 	"\vrevoke_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\x12.\n" +
-	"\rlogin_unknown\x18\x04 \x01(\bB\x04ػ\x18\aH\x00R\floginUnknown\x88\x01\x01B\x10\n" +
+	"revokeTime\x12(\n" +
+	"\rlogin_unknown\x18\x04 \x01(\bH\x00R\floginUnknown\x88\x01\x01B\x10\n" +
 	"\x0e_login_unknown\"\xa6\x01\n" +
 	"\x11GetSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
@@ -2235,7 +2235,7 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\bOpenMode\x12\x19\n" +
 	"\x15OPEN_MODE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OPEN_MODE_TAKE_OVER\x10\x01\x12\x1a\n" +
-	"\x16OPEN_MODE_FAIL_IF_OPEN\x10\x022\x98\t\n" +
+	"\x16OPEN_MODE_FAIL_IF_OPEN\x10\x022\x96\t\n" +
 	"\x0eSessionService\x12h\n" +
 	"\x0eRegisterDevice\x12 .kvraft.v1.RegisterDeviceRequest\x1a!.kvraft.v1.RegisterDeviceResponse\"\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x01\x12`\n" +
@@ -2259,9 +2259,9 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\buser_ids\n" +
 	"\blease_id\x18\x01\x90\x02\x010\x01\x12l\n" +
 	"\vGetPresence\x12\x1d.kvraft.v1.GetPresenceRequest\x1a\x1e.kvraft.v1.GetPresenceResponse\"\x1e\xaa\xbb\x18\x17\n" +
-	"\buser_ids\x18\x012\tviewer_id\x90\x02\x01\x12v\n" +
-	"\rWatchPresence\x12\x1f.kvraft.v1.WatchPresenceRequest\x1a .kvraft.v1.WatchPresenceResponse\" \xaa\xbb\x18\x19\n" +
-	"\buser_ids\x18\x01(\x022\tviewer_id\x90\x02\x010\x01B3\n" +
+	"\buser_ids\x18\x012\tviewer_id\x90\x02\x01\x12t\n" +
+	"\rWatchPresence\x12\x1f.kvraft.v1.WatchPresenceRequest\x1a .kvraft.v1.WatchPresenceResponse\"\x1e\xaa\xbb\x18\x17\n" +
+	"\buser_ids\x18\x012\tviewer_id\x90\x02\x010\x01B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (

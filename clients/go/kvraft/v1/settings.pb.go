@@ -153,12 +153,12 @@ const file_kvraft_v1_settings_proto_rawDesc = "" +
 	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\x81\x01\n" +
 	"\x17GetUserSettingsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
-	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings2\xf9\x01\n" +
-	"\x0fSettingsService\x12n\n" +
-	"\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x14\xaa\xbb\x18\r\n" +
-	"\auser_id\x18\x01(\x02\x90\x02\x01\x12v\n" +
-	"\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x02 \x02(\x02B3\n" +
+	"\bsettings\x18\x02 \x01(\v2\x17.kvraft.v1.UserSettingsR\bsettings2\xf5\x01\n" +
+	"\x0fSettingsService\x12l\n" +
+	"\x0fGetUserSettings\x12!.kvraft.v1.GetUserSettingsRequest\x1a\".kvraft.v1.GetUserSettingsResponse\"\x12\xaa\xbb\x18\v\n" +
+	"\auser_id\x18\x01\x90\x02\x01\x12t\n" +
+	"\x12UpdateUserSettings\x12$.kvraft.v1.UpdateUserSettingsRequest\x1a%.kvraft.v1.UpdateUserSettingsResponse\"\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x02 \x02B3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1P\x00b\x06proto3"
 
 var (

@@ -3176,7 +3176,7 @@ var File_kvraft_v1_user_data_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\n" +
-	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x9a)\n" +
+	"\x19kvraft/v1/user_data.proto\x12\tkvraft.v1\x1a\x15kvraft/v1/admin.proto\x1a\x14kvraft/v1/auth.proto\x1a\x16kvraft/v1/common.proto\x1a\x17kvraft/v1/contact.proto\x1a\x15kvraft/v1/group.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x16kvraft/v1/prekey.proto\x1a\x17kvraft/v1/session.proto\"\x84)\n" +
 	"\x0fUserDataCommand\x12K\n" +
 	"\x0fregister_device\x18\x01 \x01(\v2 .kvraft.v1.RegisterDeviceRequestH\x00R\x0eregisterDevice\x12E\n" +
 	"\rremove_device\x18\x02 \x01(\v2\x1e.kvraft.v1.RemoveDeviceRequestH\x00R\fremoveDevice\x12B\n" +
@@ -3184,12 +3184,13 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\rclose_session\x18\x04 \x01(\v2\x1e.kvraft.v1.CloseSessionRequestH\x00R\fcloseSession\x12K\n" +
 	"\x0frevoke_sessions\x18\x05 \x01(\v2 .kvraft.v1.RevokeSessionsRequestH\x00R\x0erevokeSessions\x12H\n" +
 	"\x0eupload_prekeys\x18\x06 \x01(\v2\x1f.kvraft.v1.UploadPrekeysRequestH\x00R\ruploadPrekeys\x12B\n" +
-	"\ftake_prekeys\x18\a \x01(\v2\x1d.kvraft.v1.TakePrekeysRequestH\x00R\vtakePrekeys\x12]\n" +
-	"\x0econnect_device\x18\b \x01(\v2\x1f.kvraft.v1.ConnectDeviceCommandB\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x04 \x03(\x03H\x00R\rconnectDevice\x12c\n" +
-	"\x13renew_gateway_lease\x18\t \x01(\v2#.kvraft.v1.RenewGatewayLeaseCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\x11renewGatewayLease\x12c\n" +
-	"\x10set_reachability\x18x \x01(\v2!.kvraft.v1.SetReachabilityCommandB\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x04 \x02(\x04H\x00R\x0fsetReachability\x12H\n" +
+	"\ftake_prekeys\x18\a \x01(\v2\x1d.kvraft.v1.TakePrekeysRequestH\x00R\vtakePrekeys\x12[\n" +
+	"\x0econnect_device\x18\b \x01(\v2\x1f.kvraft.v1.ConnectDeviceCommandB\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x04 \x03H\x00R\rconnectDevice\x12a\n" +
+	"\x13renew_gateway_lease\x18\t \x01(\v2#.kvraft.v1.RenewGatewayLeaseCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x11renewGatewayLease\x12a\n" +
+	"\x10set_reachability\x18x \x01(\v2!.kvraft.v1.SetReachabilityCommandB\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x04 \x02H\x00R\x0fsetReachability\x12H\n" +
 	"\x0eupdate_contact\x18\n" +
 	" \x01(\v2\x1f.kvraft.v1.UpdateContactRequestH\x00R\rupdateContact\x12[\n" +
 	"\x15batch_update_contacts\x18\v \x01(\v2%.kvraft.v1.BatchUpdateContactsRequestH\x00R\x13batchUpdateContacts\x12H\n" +
@@ -3219,8 +3220,9 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0frecordOperation\x12B\n" +
 	"\fsuspend_user\x18+ \x01(\v2\x1d.kvraft.v1.SuspendUserRequestH\x00R\vsuspendUser\x12E\n" +
 	"\rupdate_quotas\x18, \x01(\v2\x1e.kvraft.v1.UpdateQuotasRequestH\x00R\fupdateQuotas\x12^\n" +
-	"\x16update_lifetime_policy\x18n \x01(\v2&.kvraft.v1.UpdateLifetimePolicyRequestH\x00R\x14updateLifetimePolicy\x12S\n" +
-	"\rforce_rewrite\x18- \x01(\v2\x1e.kvraft.v1.ForceRewriteCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x03H\x00R\fforceRewrite\x12?\n" +
+	"\x16update_lifetime_policy\x18n \x01(\v2&.kvraft.v1.UpdateLifetimePolicyRequestH\x00R\x14updateLifetimePolicy\x12Q\n" +
+	"\rforce_rewrite\x18- \x01(\v2\x1e.kvraft.v1.ForceRewriteCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\fforceRewrite\x12?\n" +
 	"\vupdate_role\x182 \x01(\v2\x1c.kvraft.v1.UpdateRoleRequestH\x00R\n" +
 	"updateRole\x12?\n" +
 	"\vdelete_role\x183 \x01(\v2\x1c.kvraft.v1.DeleteRoleRequestH\x00R\n" +
@@ -3247,16 +3249,21 @@ const file_kvraft_v1_user_data_proto_rawDesc = "" +
 	"\fset_reaction\x18\x82\x01 \x01(\v2\x1d.kvraft.v1.SetReactionRequestH\x00R\vsetReaction\x12I\n" +
 	"\x0eimport_history\x18\x8c\x01 \x01(\v2\x1f.kvraft.v1.ImportHistoryRequestH\x00R\rimportHistory\x12C\n" +
 	"\fimport_group\x18\x8d\x01 \x01(\v2\x1d.kvraft.v1.ImportGroupRequestH\x00R\vimportGroup\x12B\n" +
-	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12Z\n" +
-	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x04 \x01(\x02H\x00R\freserveMedia\x12Z\n" +
-	"\rupdate_upload\x18H \x01(\v2\x1e.kvraft.v1.UpdateUploadCommandB\x13\xaa\xbb\x18\x0f\n" +
-	"\auser_id\x18\x04 \x02(\x02H\x00R\fupdateUpload\x12Z\n" +
-	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\x0ebindMediaStore\x12P\n" +
-	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\f\xaa\xbb\x18\b\x10\x01\x18\x04 \x02(\x02H\x00R\vforgetMedia\x12e\n" +
-	"\x13update_subscription\x18d \x01(\v2$.kvraft.v1.UpdateSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12updateSubscription\x12e\n" +
-	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\x12deleteSubscription\x12S\n" +
-	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\f\xaa\xbb\x18\b\x10\a\x18\x04 \x02(\x03H\x00R\fleaseChanges\x12W\n" +
+	"\fdelete_media\x18F \x01(\v2\x1d.kvraft.v1.DeleteMediaRequestH\x00R\vdeleteMedia\x12X\n" +
+	"\rreserve_media\x18G \x01(\v2\x1e.kvraft.v1.ReserveMediaCommandB\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x04 \x01H\x00R\freserveMedia\x12X\n" +
+	"\rupdate_upload\x18H \x01(\v2\x1e.kvraft.v1.UpdateUploadCommandB\x11\xaa\xbb\x18\r\n" +
+	"\auser_id\x18\x04 \x02H\x00R\fupdateUpload\x12X\n" +
+	"\x10bind_media_store\x18I \x01(\v2 .kvraft.v1.BindMediaStoreCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\x0ebindMediaStore\x12N\n" +
+	"\fforget_media\x18J \x01(\v2\x1d.kvraft.v1.ForgetMediaCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\x01\x18\x04 \x02H\x00R\vforgetMedia\x12c\n" +
+	"\x13update_subscription\x18d \x01(\v2$.kvraft.v1.UpdateSubscriptionCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\a\x18\x04 \x02H\x00R\x12updateSubscription\x12c\n" +
+	"\x13delete_subscription\x18e \x01(\v2$.kvraft.v1.DeleteSubscriptionCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\a\x18\x04 \x02H\x00R\x12deleteSubscription\x12Q\n" +
+	"\rlease_changes\x18f \x01(\v2\x1e.kvraft.v1.LeaseChangesCommandB\n" +
+	"\xaa\xbb\x18\x06\x10\a\x18\x04 \x02H\x00R\fleaseChanges\x12W\n" +
 	"\x13acknowledge_changes\x18g \x01(\v2$.kvraft.v1.AcknowledgeChangesRequestH\x00R\x12acknowledgeChangesB\t\n" +
 	"\acommand\"\xdb\x05\n" +
 	"\x14ConnectDeviceCommand\x12\x17\n" +
