@@ -113,7 +113,7 @@ class PartialBackups:
 
     async def _may_be_due(self) -> bool:
         node, now = self._node, self._now()
-        if not (node.leads and node.cells.is_sharded and node.feature_level >= features.CELL_RESTORE):
+        if not (node.leads and node.cells.is_sharded and node.feature_level >= features.SERVED):
             return False
         if self._not_before is not None and now < self._not_before:
             return False

@@ -34,14 +34,12 @@ from kvraft.machine import features, shards
 from kvraft.machine.caller import Caller
 from kvraft.machine.machine import BATCH_VERSION, Machine
 from kvraft.machine.results import Failed, ListResult
-from kvraft.machine.users.auth.issuers import has_identity_options
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.machine.users.core import calendar_time, keys
 from kvraft.machine.users.core.rows import users_after
 from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
-from kvraft.rpc.auth import jwks
 from kvraft.rpc.users.user_requests import check_command
 from kvraft.storage.data_directory import has_format
 from kvraft.v1.user_data_pb2 import UserDataCommand
@@ -256,32 +254,17 @@ def _entry(commands: list[UserDataCommand]) -> bytes:
     return Command(list={"commands": [Command(user_data=each) for each in commands]}).SerializeToString()
 
 
-def _level_of(commands: list[UserDataCommand]) -> int:
-    """Returns the feature level that the commands need. `_ANONYMOUS` relies on the lower one."""
-    issuers = [each.update_issuer.issuer for each in commands if each.HasField("update_issuer")]
-    if any(each.required_claims for each in issuers):
-        return features.REQUIRED_CLAIMS
-    if any(map(has_identity_options, issuers)):
-        return features.ISSUER_USERS
-    if any(each.additional_audiences or jwks.is_large(jwks.stored_keys(each.jwks)) for each in issuers):
-        return features.LARGE_KEY_SETS
-    return features.DURABLE_REVOCATION
-
-
 def _applicable(commands: list[UserDataCommand], node: Serving) -> list[UserDataCommand]:
-    """Omits the policy for absent devices if it would delay auth, or delete existing users' data."""
+    """Omits the policy for absent devices if it would delete existing users' data."""
     kept = [each for each in commands if not each.HasField("update_quotas")]
-    if node.members.level < features.ABSENT_DEVICES:
-        problem = f"it needs feature level {features.ABSENT_DEVICES}. Run `kvctl upgrade finalize`, and then"
-    elif shards.cell(node.state) is not None or any(users_after(node.state, "")):
-        problem = "the cluster is not new, and the policy deletes queued messages. To enable it, run"
-    else:
+    is_new = shards.cell(node.state) is None and not any(users_after(node.state, ""))
+    if is_new or len(kept) == len(commands):
         return commands
-    if len(kept) < len(commands):
-        _log.warning(
-            "absent_after in initial_auth_file is ignored",
-            error=f"{problem} `kvctl quota set --absent-after`",
-        )
+    _log.warning(
+        "absent_after in initial_auth_file is ignored",
+        error="the cluster is not new, and the policy deletes queued messages. To enable it, run "
+        "`kvctl quota set --absent-after`",
+    )
     return kept
 
 
@@ -289,18 +272,11 @@ async def apply(node: Serving, commands: list[UserDataCommand], *, has_joined: b
     """Returns once auth has been configured, by any node or administrator, or the commands have failed. A
     node that has joined proposes them only as the leader: adding a member must not lock out the clients."""
     CALLER.set(_ANONYMOUS)
-    level, has_warned, followed_s = _level_of(commands), False, 0.0
+    followed_s = 0.0
     while node.state.get(keys.AUTH) is None:
-        if 0 < node.members.level < level and not has_warned:
-            has_warned = True
-            _log.warning(
-                "initial_auth_file is not applied yet",
-                error=f"it needs feature level {level}, and the cluster is at {node.members.level}. "
-                "Clients are refused until you run `kvctl upgrade finalize` over local_socket, or restart "
-                "without initial_auth_file and require_auth",
-            )
         followed_s = 0 if node.leader_id is None or has_joined else followed_s + POLL_S
-        if (node.knows_all_committed or followed_s >= LEADER_FIRST_S) and node.members.level >= level:
+        may_propose = node.knows_all_committed or followed_s >= LEADER_FIRST_S
+        if may_propose and node.feature_level >= features.SERVED:
             try:
                 await _propose(node, commands)
             except RequestError as error:

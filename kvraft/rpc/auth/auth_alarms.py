@@ -9,7 +9,6 @@ from typing import NamedTuple
 import structlog
 
 from kvraft.api.limits import DAY_MS
-from kvraft.machine import features
 from kvraft.machine.users.auth import issuers, rbac, revocations
 from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
@@ -74,8 +73,7 @@ class AuthAlarms:
         self._refresh()
         if (message := self._disabled()) is not None:
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED, message=message)
-        # Below that level nothing can clear it, and it would fail the checks of a rolling upgrade.
-        if self._overlapping and self._node.feature_level >= features.ISSUER_USERS:
+        if self._overlapping:
             yield cluster_pb2.Alarm(
                 kind=cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP,
                 message=f"the issuers {', '.join(self._overlapping)} sign for the same user IDs, so two "

@@ -14,15 +14,12 @@ from kvraft.api.limits import (
     USER_ID_BYTES_MAX,
     USER_ID_PREFIX_BYTES_MAX,
 )
-from kvraft.machine import features
 from kvraft.machine.caller import END_USER
-from kvraft.machine.users.auth.issuers import has_identity_options
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.rpc.admission.old_clients import resolve_placeholder
 from kvraft.rpc.auth import jwks, jwks_download, required_claims
 from kvraft.rpc.core.rules import check_count, invalid, within
 from kvraft.rpc.kv.kv_requests import check_range
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_id, check_new_id
 from kvraft.rpc.validation.edit_checks import check_different, check_timestamp
 from kvraft.rpc.validation.field_rules import validator
@@ -33,8 +30,6 @@ DIGEST_BYTES = 32
 ISSUER_BYTES_MAX = 256
 URL_BYTES_MAX = 2_048
 REQUIREMENT_BYTES_MAX = 512
-ISSUER_OPTIONS_LEVEL = 2
-"""The feature level of `jwks_url`, `audience_claim` and `expected`."""
 _ACCESSES = (operation_pb2.ACCESS_READ, operation_pb2.ACCESS_WRITE, operation_pb2.ACCESS_ADMIN)
 _RESOURCES = (
     operation_pb2.RESOURCE_CLUSTER,
@@ -55,10 +50,6 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
         resolve_placeholder(grant)
-        if grant.resource == operation_pb2.RESOURCE_PUSH_FEED:
-            feature_level.require(features.MESSENGER_OPTIONS, "a grant on the push feed")
-        if grant.resource == operation_pb2.RESOURCE_CHANGE_FEED:
-            feature_level.require(features.CHANGE_FEED, "a grant on the change feed")
         try:
             _check_grant(grant)
         except RequestError as error:
@@ -93,7 +84,6 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
     check_new_id("issuer.name", issuer.name)
     check_id("issuer.audience", issuer.audience, ISSUER_BYTES_MAX)
     if issuer.additional_audiences:
-        feature_level.require(features.LARGE_KEY_SETS, "more than one audience")
         check_count("issuer.additional_audiences", issuer.additional_audiences, ISSUER_AUDIENCES_MAX - 1)
         for audience in issuer.additional_audiences:
             check_id("issuer.additional_audiences", audience, ISSUER_BYTES_MAX)
@@ -102,8 +92,6 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
         check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
     _check_identity_options(issuer)
     _check_required_claims(issuer)
-    if issuer.jwks_url or issuer.audience_claim or request.HasField("expected"):
-        feature_level.require(ISSUER_OPTIONS_LEVEL)
     if issuer.jwks_url:
         try:
             jwks_download.check_url(issuer.jwks_url)
@@ -116,13 +104,9 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
             issuer.jwks = jwks.normalize(issuer.jwks)
         except ValueError as error:
             raise invalid("issuer.jwks", str(error)) from None
-        if jwks.is_large(jwks.stored_keys(issuer.jwks)):
-            feature_level.require(features.LARGE_KEY_SETS, f"a key set with {jwks.LARGE}")
 
 
 def _check_identity_options(issuer: auth_pb2.Issuer) -> None:
-    if has_identity_options(issuer):
-        feature_level.require(features.ISSUER_USERS, "an issuer's user ID and login time options")
     if issuer.login_time_claim:
         check_id("issuer.login_time_claim", issuer.login_time_claim, ISSUER_BYTES_MAX)
     if issuer.subject_claim:
@@ -142,7 +126,6 @@ def _check_required_claims(issuer: auth_pb2.Issuer) -> None:
     field = "issuer.required_claims"
     check_count(field, issuer.required_claims, REQUIRED_CLAIMS_MAX, least=0)
     for text in issuer.required_claims:
-        feature_level.require(features.REQUIRED_CLAIMS, "a required claim")
         check_id(field, text, REQUIREMENT_BYTES_MAX)
         try:
             required_claims.parse(text)

@@ -10,11 +10,9 @@ applies the same rule to idle calls. A write admitted by a lagging node is rejec
 
 from __future__ import annotations
 
-import heapq
 import time
 from collections import Counter
 from collections.abc import Iterable
-from operator import attrgetter
 from weakref import WeakValueDictionary
 
 from kvraft.api.authorization import CLIENT_HEADER
@@ -22,7 +20,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
-from kvraft.machine import features
 from kvraft.machine.caller import Caller
 from kvraft.machine.users.auth import rbac, revocations
 from kvraft.machine.users.core import keys
@@ -49,8 +46,6 @@ from kvraft.wire.rate_limit import Pace
 
 FAILURES_MAX = 20
 """Failed authentications per second with one token. Further attempts are throttled without verification."""
-POLLED_CALLS_MAX = 200
-"""How many idle end-user calls one `poll` rechecks while the feature level has no revocation records."""
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
 _ADMINISTER_AUTH = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
 _JWKS_UNAVAILABLE = Refused(Reason.JWKS_UNAVAILABLE)
@@ -160,15 +155,13 @@ class Authority:
         call.checked_revision, call.checked_version = self._node.revision, self._version()
         if call.permissions is not None:
             call.caller = call.permissions.caller
-        elif self._node.feature_level >= features.DURABLE_REVOCATION:
+        else:
             # It carries the auth revision, so that the write is rejected if auth is enabled before it is
             # applied.
             call.caller = self._anonymous
 
     def _version(self) -> int:
         """Returns a number that changes whenever credentials may have become invalid, except by expiry."""
-        if self._node.feature_level < features.DURABLE_REVOCATION:
-            return -1 - self._node.revision  # revocations are only in the users' rows
         return self._auth_changes + self._node.watches.revocations
 
     def validity(self) -> tuple[int, int]:
@@ -312,7 +305,7 @@ class Authority:
             if self._jwts and revision != node.revision
             else set()
         )
-        affected, other_users = [], []
+        affected = []
         for call in calls:
             permissions = call.permissions
             if call.lapse is not None or (permissions is not None and 0 < permissions.expire_ms <= now_ms):
@@ -320,13 +313,8 @@ class Authority:
             elif isinstance(permissions, EndUser) and self.is_enabled:
                 if permissions.digest in revoked or not permissions.is_trusted:
                     affected.append(call)
-                else:
-                    other_users.append(call)
             elif call.checked_revision < self._revision:
                 affected.append(call)
-        # Without revocation records, the calls that were checked longest ago are polled in turn.
-        if node.feature_level < features.DURABLE_REVOCATION:
-            affected += heapq.nsmallest(POLLED_CALLS_MAX, other_users, key=attrgetter("checked_revision"))
         return affected
 
     async def _catch_up(self, call: Call, operation: Operation) -> None:

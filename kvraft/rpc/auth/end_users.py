@@ -14,7 +14,6 @@ from google.protobuf.message import Message
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import group_rows
@@ -136,14 +135,12 @@ class EndUser:
     def _check_deletion(self, request: message_pb2.DeleteMessageRequest) -> None:
         """Fills in and checks the sender and actor of a deletion. In a group, the state machine decides
         whether the actor may delete another member's message."""
-        has_actor = self._node.feature_level >= features.CONVERSATION_CONTROLS
         request.sender_id = request.sender_id or self.user_id
         if request.actor_id not in ("", self.user_id):
             raise _forbidden("actor_id", "must be the token's user ID, or omitted")
-        if request.sender_id != self.user_id and not (has_actor and request.group_id):
+        if request.sender_id != self.user_id and not request.group_id:
             raise _forbidden("sender_id", "must be the token's user ID, or omitted")
-        if has_actor:
-            request.actor_id = self.user_id
+        request.actor_id = self.user_id
 
     def _check_actors(self, operation: Operation, request: Message) -> None:
         """Requires each actor field to be the token's user, and fills in those that are omitted."""

@@ -14,9 +14,7 @@ from kvraft.api.limits import ISSUER_KEYS_MAX, JWKS_BYTES_MAX, KEYS_PER_KID_MAX
 RSA_BITS_MIN = 2_048
 ALGORITHMS = ("ES256", "EdDSA", "RS256")
 KEY_BYTES_MAX = 4 << 10
-SMALL_KEYS_MAX, SMALL_BYTES_MAX = 10, 16 << 10
-"""The limits below `features.LARGE_KEY_SETS`."""
-LARGE = f"more than {SMALL_KEYS_MAX} signing keys, or two with the same kid"
+_VERBATIM_BYTES_MAX = 16 << 10
 _MEMBERS = ("kid", "kty", "alg", "crv", "x", "y", "n", "e")
 """The members of a key that verification needs."""
 
@@ -98,12 +96,6 @@ def check(entries: Sequence[Any], keys: Sequence[Jwk]) -> None:
         raise ValueError(f"has more than {KEYS_PER_KID_MAX} keys with the same kid")
 
 
-def is_large(keys: Sequence[Jwk]) -> bool:
-    """Returns whether storing these keys needs `features.LARGE_KEY_SETS`."""
-    shares_kid = len({key["kid"] for key in keys}) < len(keys)
-    return shares_kid or len(keys) > SMALL_KEYS_MAX or len(encode(keys)) > SMALL_BYTES_MAX
-
-
 def normalize(jwks: str) -> str:
     """Returns the form in which an administrator's set is stored: only its usable signing keys.
 
@@ -114,7 +106,7 @@ def normalize(jwks: str) -> str:
     keys = usable(entries)
     check(entries, keys)
     # A small set without unusable entries is stored verbatim.
-    is_kept = len(keys) == len(entries) and len(jwks.encode()) <= SMALL_BYTES_MAX
+    is_kept = len(keys) == len(entries) and len(jwks.encode()) <= _VERBATIM_BYTES_MAX
     return jwks.removeprefix("\ufeff") if is_kept else encode(keys)
 
 

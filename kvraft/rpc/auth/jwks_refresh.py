@@ -22,7 +22,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import ISSUERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import features
 from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
@@ -134,8 +133,6 @@ class JwksRefresher:
         entries, published = await loop.run_in_executor(_threads, jwks_download.download, issuer.jwks_url)
         try:
             jwks.check(entries, published)
-            if jwks.is_large(published) and self._node.feature_level < features.LARGE_KEY_SETS:
-                raise ValueError(f"has {jwks.LARGE}, which needs `kvctl upgrade finalize`")
             await self._store(issuer, published)
         except (ValueError, RequestError) as error:
             if isinstance(error, RequestError) and error.reason is not Reason.TOO_MANY_RIGHTS:

@@ -8,7 +8,6 @@ from hashlib import sha256
 from weakref import WeakValueDictionary
 
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.caller import Caller
 from kvraft.machine.users.auth import rbac, revocations
 from kvraft.machine.users.core import calendar_time, keys
@@ -55,10 +54,7 @@ class JwtCache:
             return Refused(Reason.CREDENTIALS_INVALID, str(error))
         if user.expire_ms <= self._clock.expiry_time_ms():
             return Refused(Reason.CREDENTIALS_INVALID, EXPIRED)
-        is_corrected = node.feature_level >= features.CALENDAR_TIME
-        cutoff_ms, revision = revocations.cutoff(
-            node.state, user.user_id, user.device_id, now_ms if is_corrected else 0
-        )
+        cutoff_ms, revision = revocations.cutoff(node.state, user.user_id, user.device_id, now_ms)
         if min(user.login_ms or user.issue_ms, user.issue_ms) <= cutoff_ms:
             return Refused(Reason.SESSION_REVOKED)
         if revision and (record := revocations.find(node.state, user.user_id)).refresh_time_ms:

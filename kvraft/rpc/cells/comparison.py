@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator
 
-from kvraft.machine import features
 from kvraft.machine.users.core.invariants import Finding
 from kvraft.node.cells import references
 from kvraft.node.cells.cells import Cells
@@ -16,7 +15,7 @@ WAIT_S = 0.25
 async def compare_cells(cells: Cells, is_wanted: bool) -> AsyncGenerator[list[Finding], None]:
     """Yields the findings, and an empty list every `WAIT_S` so that the caller can report progress. Raises
     RequestError."""
-    if not is_wanted or cells.feature_level < features.CELL_RESTORE:
+    if not is_wanted:
         return
     findings = references.check(cells)
     while True:

@@ -37,7 +37,6 @@ from kvraft.rpc.devices.host import DeviceHost
 from kvraft.rpc.devices.output import Event, Output
 from kvraft.rpc.devices.reachability import Reachability
 from kvraft.rpc.users.messages.receive_requests import WINDOW_MESSAGES_DEFAULT
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_device_id, check_user_id
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2, session_pb2
@@ -193,7 +192,6 @@ class Device:
             self.user_id, self.device_id = await self.call.authenticate(hello.user_id, hello.device_id)
             check_user_id("hello.user_id", self.user_id)
             check_device_id("hello.device_id", self.device_id)
-            feature_level.require_for_device(self.device_id)
             check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
             check_count("hello.earlier_seqs", hello.earlier_seqs, _EARLIER_SEQS_MAX, least=0)
             _check_options(hello)

@@ -16,7 +16,6 @@ from contextvars import Context
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.row_pb2 import PushRow
-from kvraft.machine import features
 from kvraft.machine.users.queues import push_feed
 from kvraft.node.serving import Serving
 from kvraft.rpc.devices import sessions
@@ -101,7 +100,7 @@ class Reachability:
         """Returns the device's push row; None if it has none, or if this cell cannot store its
         reachability."""
         node = self._node
-        if node.feature_level < features.DEVICE_ACTIVITY or not node.cells.serves(self._user_id):
+        if not node.cells.serves(self._user_id):
             return None
         return push_feed.find(node.state, self._user_id, self._device_id)
 

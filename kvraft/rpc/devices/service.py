@@ -68,7 +68,6 @@ class GatewayServicer:
             raise invalid("gateway_key", f"must have {KEY_BYTES} bytes in the first request")
         if node.is_stopping or not node.knows_all_committed:
             raise RequestError.of(Reason.NOT_LEADER)
-        sessions.check_level(node)
         lease_id = sessions.lease_of(first.gateway_key)
         gateway = self._gateways.setdefault(lease_id, Gateway(node, lease_id))
         gateway.streams += 1

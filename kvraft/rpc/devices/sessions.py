@@ -9,12 +9,10 @@ from kvraft.api.errors import RequestError
 from kvraft.api.limits import GATEWAY_LEASE_TTL_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features
 from kvraft.machine.caller import NOBODY
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users.auth.revocations import UNKNOWN_LOGIN_MS
 from kvraft.node.connection_limits import CALLER
-from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.core.rules import within
@@ -25,12 +23,6 @@ from kvraft.v1 import session_pb2, user_data_pb2
 
 LEASE_TTL_MS = GATEWAY_LEASE_TTL_MS
 _ID_BITS = 52
-
-
-def check_level(node: Serving) -> None:
-    """Raises RequestError unless the cluster's feature level has gateway leases."""
-    if node.feature_level < features.GATEWAY_LEASES:
-        raise levels.too_low(features.GATEWAY_LEASES, node.members.level)
 
 
 def lease_of(gateway_key: bytes) -> int:
@@ -66,23 +58,17 @@ async def connect(
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
     The caller has checked the permissions. A registered device can connect even if the disk is full."""
-    check_level(node)
     command = Command()
     request = command.user_data.connect_device
     request.user_id, request.device_id, request.label, request.info = user_id, device_id, label, info
     request.lease_id, request.gateway_address, request.take_over = lease_id, gateway_address, take_over
     request.continued_epoch = continued_epoch
-    # Options that the cluster's feature level lacks are dropped, so that the device can still connect.
-    request.ephemeral_read_receipts = (
-        ephemeral_read_receipts and node.feature_level >= features.EPHEMERAL_RECEIPTS
-    )
-    if node.feature_level >= features.RECEIPT_MARKERS:
-        request.receipt_markers, request.receipt_times = receipt_markers, receipt_times
-    if node.feature_level >= features.DEVICE_ACTIVITY:
-        request.may_replace, request.is_unreachable = may_replace, is_unreachable
-        if previous_epoch is not None:
-            request.previous_epoch = previous_epoch
-    if user is not None and node.feature_level >= features.REMOVED_DEVICES:
+    request.ephemeral_read_receipts = ephemeral_read_receipts
+    request.receipt_markers, request.receipt_times = receipt_markers, receipt_times
+    request.may_replace, request.is_unreachable = may_replace, is_unreachable
+    if previous_epoch is not None:
+        request.previous_epoch = previous_epoch
+    if user is not None:
         add_login(request, user, kept_out_id, admits_later_tokens=admits_later_tokens)
     try:
         check_fields(request)
@@ -162,7 +148,6 @@ async def set_reachability(node: Serving, command: user_data_pb2.SetReachability
 
 async def renew(node: Serving, lease_id: int) -> bool:
     """Renews a gateway lease in this node's cell. Returns False if it has none. Raises RequestError."""
-    check_level(node)
     command = Command(user_data={"renew_gateway_lease": {"lease_id": lease_id}})
     caller = CALLER.set(NOBODY)  # revoking one user must not fail the renewal
     try:

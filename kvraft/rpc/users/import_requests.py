@@ -5,11 +5,9 @@ from __future__ import annotations
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import IMPORT_BYTES_MAX, IMPORT_MESSAGES_MAX, MEMBERS_MAX, REACTION_BYTES_MAX
 from kvraft.api.media_uris import is_ours
-from kvraft.machine import features
 from kvraft.rpc.core.rules import check_count, invalid, within
 from kvraft.rpc.users.groups.group_requests import check_group, check_user_ids
 from kvraft.rpc.users.messages.message_requests import check_message
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_group_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import check_different, check_timestamp
 from kvraft.rpc.validation.field_rules import check_fields, validator
@@ -20,8 +18,6 @@ from kvraft.v1.message_pb2 import ImportHistoryRequest
 @validator(ImportGroupRequest)
 def check_import_group(request: ImportGroupRequest) -> None:
     """Checks an ImportGroup."""
-    if request.update or request.validate_only:
-        feature_level.require(features.COMPARED_IMPORTS, "`update` or `validate_only`")
     check_group(request.group)
     check_new_id("group.group_id", request.group.group_id)
     check_user_ids("members", [each.user_id for each in request.members], 1, MEMBERS_MAX)
@@ -57,8 +53,6 @@ def check_import_history(request: ImportHistoryRequest) -> None:
 
 
 def _check_options(request: ImportHistoryRequest) -> None:
-    if request.update or request.prevent_eviction or request.validate_only:
-        feature_level.require(features.COMPARED_IMPORTS, "`update`, `prevent_eviction` or `validate_only`")
     if request.HasField("list_after_revision") and not request.validate_only:
         raise invalid("list_after_revision", "needs `validate_only`")
     if deleted := request.deleted_message_ids[:]:

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from kvraft.api.limits import DEVICES_MAX, PREKEY_ALGORITHMS_MAX, PREKEYS_MAX
-from kvraft.machine import features
 from kvraft.rpc.core.rules import check_count, invalid
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import check_different
 from kvraft.rpc.validation.field_rules import validator
@@ -27,10 +25,8 @@ def check_upload_prekeys(request: prekey_pb2.UploadPrekeysRequest) -> None:
     for position, each in enumerate(request.sets):
         _check_set(f"sets[{position}]", each)
     check_different("sets", [each.algorithm for each in request.sets])
-    if request.HasField("low_prekey_threshold"):
-        feature_level.require(features.DEVICE_DIRECTORY, "low_prekey_threshold")
-        if (threshold := request.low_prekey_threshold) > PREKEYS_MAX:
-            raise invalid("low_prekey_threshold", f"is {threshold:,}; 0 to {PREKEYS_MAX} are allowed")
+    if (threshold := request.low_prekey_threshold) > PREKEYS_MAX:
+        raise invalid("low_prekey_threshold", f"is {threshold:,}; 0 to {PREKEYS_MAX} are allowed")
 
 
 @validator(prekey_pb2.TakePrekeysRequest)

@@ -20,7 +20,7 @@ from kvraft.machine import shards
 from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import keys, quotas, rewrites
+from kvraft.machine.users.core import keys, policy, quotas, rewrites
 from kvraft.machine.users.history import sizes
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
@@ -36,7 +36,6 @@ from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.users.admin import admin_requests, message_lookup, policy_preview
 from kvraft.rpc.users.admin.export import Part, Step, export_across_cells
 from kvraft.rpc.users.user_service import UserService, user_of
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.field_rules import check_fields
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, common_pb2
@@ -236,7 +235,7 @@ class AdminServicer(UserService):
         self, _request: admin_pb2.GetLifetimePolicyRequest, _context: Context
     ) -> admin_pb2.GetLifetimePolicyResponse:
         await self._node.fresh()
-        current = feature_level.lifetime_policy(self._node)
+        current = policy.of(self._node.state, self._node.feature_level)
         return admin_pb2.GetLifetimePolicyResponse(header=self._header(), policy=current)
 
     async def PreviewLifetimePolicy(

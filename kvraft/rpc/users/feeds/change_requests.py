@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX, NAME_BYTES_MAX
 from kvraft.api.shards import SHARDS
-from kvraft.machine import features
 from kvraft.machine.users.changes.subscriptions import SELECTABLE_KINDS
 from kvraft.rpc.core.rules import check_count, check_most, invalid
 from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_id, check_new_id
 from kvraft.rpc.validation.edit_checks import check_duration
 from kvraft.rpc.validation.field_rules import validator
@@ -27,8 +25,6 @@ def check_update(request: message_pb2.UpdateSubscriptionCommand) -> None:
         if kind not in SELECTABLE_KINDS:
             kinds = "SEND, EDIT, DELETION, REACTION, GROUP or ERASURE"
             raise invalid(f"subscription.kinds[{position}]", f"must be {kinds}")
-        if kind == message_pb2.CHANGE_KIND_REACTION:
-            feature_level.require(features.REACTIONS, "the kind REACTION")
     if subscription.HasField("max_age"):
         check_duration("subscription.max_age", subscription.max_age, 1, CHANGE_AGE_MS_MAX // 1_000)
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX, PUSH_TOKEN_BYTES_MAX
-from kvraft.machine import features
 from kvraft.rpc.core.rules import check_count, check_most, invalid
 from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_user_id
 from kvraft.rpc.validation.edit_checks import check_duration
 from kvraft.rpc.validation.field_rules import check_fields, validator
@@ -25,8 +23,6 @@ def check_set_token(request: push_pb2.SetPushTokenRequest) -> None:
         raise invalid("token.token", "is empty; use DeletePushToken to delete a token")
     check_bytes("token.token", request.token.token, PUSH_TOKEN_BYTES_MAX)
     _check_kind("kind", request.kind)
-    if request.token.alerts_only and not feature_level.has(features.DROPPED_PUSH_ENTRIES):
-        request.token.alerts_only = False
 
 
 @validator(push_pb2.DeletePushTokenRequest)
@@ -39,8 +35,6 @@ def check_delete_token(request: push_pb2.DeletePushTokenRequest) -> None:
 def _check_kind(field: str, kind: int) -> None:
     if kind not in push_pb2.PushTokenKind.values():
         raise invalid(field, f"has unknown value {kind}")
-    if kind:
-        feature_level.require(features.PUSH_OWNERSHIP, field)
 
 
 @validator(push_pb2.LeasePushEntriesRequest)
@@ -50,8 +44,6 @@ def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
     if request.HasField("lease_duration"):
         check_duration("lease_duration", request.lease_duration, 1, PUSH_LEASE_S_MAX)
     check_duration("wait", request.wait, 0, PULL_WAIT_S_MAX)
-    if not feature_level.has(features.PUSH_PER_CONVERSATION):
-        request.per_conversation = request.badge_excludes_muted = False
 
 
 @validator(push_pb2.AcknowledgePushEntriesRequest)

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvraft.api.limits import AHEAD_MS_MAX, MEMBERS_MAX, TITLE_BYTES_MAX
-from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
 from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.users.accounts.settings_requests import check_retention
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_group_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import (
     check_different,
@@ -40,10 +38,6 @@ def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     check_group(request.group)
     check_replacing_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
-    if any(path in group_rows.CONTROLS for path in request.update_mask.paths):
-        feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
-    if any(path in group_rows.OPTIONS for path in request.update_mask.paths):
-        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
     check_etag("etag", request.etag)
     check_fields(request)
 
@@ -62,12 +56,9 @@ def check_group(group: group_pb2.Group) -> None:
     check_group_id("group.group_id", group.group_id)
     check_bytes("group.title", group.title, TITLE_BYTES_MAX)
     check_bytes("group.data", group.data, DATA_BYTES_MAX)
-    if group.admins_only or group.HasField("disappear_after"):
-        feature_level.require(features.CONVERSATION_CONTROLS, "admins_only or disappear_after")
     if group.HasField("disappear_after"):
         check_duration("group.disappear_after", group.disappear_after, 1, AHEAD_MS_MAX // 1_000)
-    if group.membership_events or group.HasField("history_retention"):
-        feature_level.require(features.MESSENGER_OPTIONS, "membership events or a history retention")
+    if group.HasField("history_retention"):
         check_retention("group.history_retention", group.history_retention)
 
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DAY_MS, MEMBERS_MAX, PAGE_SIZE_MAX, USER_ID_BYTES_MAX
 from kvraft.api.reasons import Reason
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.machine import read_memory
 from kvraft.machine.users.core import group_rows, keys, pending_effects
 from kvraft.machine.users.history import (
@@ -228,7 +228,7 @@ class HistoryServicer(UserService):
         # Always linearizable: a cursor that is ahead of a lagging node would force the device to reload.
         start = sync_cursor.Position(*read_memory(await self._fresh(common_pb2.CONSISTENCY_LINEARIZABLE, 0)))
         query = synchronization.Query(user_id, cursor, size, start, self._node.time_ms(), request.snapshot)
-        query.wants_reactions = request.reactions and self._node.feature_level >= features.REACTIONS
+        query.wants_reactions = request.reactions
         if (
             request.periodic
             and cursor is not None
@@ -258,10 +258,7 @@ class HistoryServicer(UserService):
     ) -> Attachment | None:
         """Returns the attachment of a periodic call's device, if its deliveries show every change."""
         is_between_passes = cursor == sync_cursor.Cursor(cursor.since, deferred_since=cursor.deferred_since)
-        if (
-            not (request.periodic and is_between_passes)
-            or self._node.feature_level < features.ADVANCING_CURSORS
-        ):
+        if not (request.periodic and is_between_passes):
             return None
         device = request.user_id, request.watching_device_id
         return self._node.deliveries.watched_since(device, cursor.since.revision)

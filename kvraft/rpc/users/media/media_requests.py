@@ -15,11 +15,9 @@ from kvraft.api.limits import (
     MIME_TYPE_BYTES_MAX,
 )
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.users.media import media, media_rows
 from kvraft.rpc.core.rules import check_count, check_most, invalid
 from kvraft.rpc.users.messages.message_requests import SHA256_BYTES, check_file_name
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_user_id
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import media_pb2
@@ -41,8 +39,6 @@ def check_read(request: media_pb2.GetMediaRequest | media_pb2.DownloadMediaReque
 
 def check_upload(request: media_pb2.UploadMediaRequest, file_bytes_max: int) -> None:
     """Checks the first request of an upload, whose defaults are filled in."""
-    if request.action:
-        feature_level.require(features.RESUMABLE_UPLOADS, "a resumable upload")
     if request.offset and request.action != _Request.ACTION_APPEND:
         raise invalid("offset", "is only for ACTION_APPEND")
     if request.metadata and request.action != _Request.ACTION_CREATE:
@@ -72,14 +68,11 @@ def _check_content(request: _Request | media_pb2.ReserveMediaCommand, *, is_resu
     check_bytes("mime_type", request.mime_type, MIME_TYPE_BYTES_MAX)
     if not _MIME_TYPE.fullmatch(request.mime_type):
         raise invalid("mime_type", "must be a MIME type in printable ASCII, such as image/png")
-    if not request.size_bytes:
-        if request.sha256 != _EMPTY_SHA256 and (request.sha256 or not is_resumable):
-            raise invalid("size_bytes", "is 0, but `sha256` is not that of an empty file; give the size")
-        feature_level.require(features.RESUMABLE_UPLOADS, "an empty file")
+    if not request.size_bytes and request.sha256 != _EMPTY_SHA256 and (request.sha256 or not is_resumable):
+        raise invalid("size_bytes", "is 0, but `sha256` is not that of an empty file; give the size")
     if request.sha256 or not is_resumable:
         _check_length("sha256", request.sha256, SHA256_BYTES)
     if request.file_name:
-        feature_level.require(features.MESSAGE_LIFETIME, "file_name")
         check_file_name("file_name", request.file_name)
     check_bytes("metadata", request.metadata, MEDIA_METADATA_BYTES_MAX)
     if not (request.metadata.isascii() and request.metadata.isprintable()):
@@ -120,11 +113,3 @@ def _check_forget(command: media_pb2.ForgetMediaCommand) -> None:
     check_count("entries", command.entries, media.FORGET_MAX)
     for entry in command.entries:
         _check_length("entries", entry, media_rows.GARBAGE_ENTRY_BYTES)
-
-
-@validator(media_pb2.DeleteMediaRequest)
-def check_delete(request: media_pb2.DeleteMediaRequest) -> None:
-    """Checks a DeleteMedia."""
-    check_fields(request)
-    if request.whole_file:
-        feature_level.require(features.FORWARDED_FILE_DELETION, "whole_file")

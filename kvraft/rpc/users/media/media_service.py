@@ -16,6 +16,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.media_row_pb2 import MediaRow
+from kvraft.machine.users.core import policy
 from kvraft.machine.users.media import media_grants, media_rows
 from kvraft.media.settings import MediaSettings
 from kvraft.node.serving import Serving
@@ -33,7 +34,6 @@ from kvraft.rpc.users.media.media_slots import Slots
 from kvraft.rpc.users.media.media_upload import Upload
 from kvraft.rpc.users.user_service import UserService, user_of
 from kvraft.rpc.validation.checks import check_user_id
-from kvraft.rpc.validation.feature_level import lifetime_policy
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import media_pb2
 from kvraft.v1.admin_pb2 import LIFETIME_POLICY_LEGACY
@@ -217,7 +217,8 @@ class MediaServicer(UserService):
     async def _readable(self, user_id: str, media_id: str, viewer_id: str) -> Found | None:
         """Returns a file if the viewer may read it. One grant is enough, even if the file was also sent to a
         group whose cell is unavailable. Otherwise the read is repeated and must reach all cells."""
-        may_have_ended = not viewer_id and lifetime_policy(self._node) == LIFETIME_POLICY_LEGACY
+        node = self._node
+        may_have_ended = not viewer_id and policy.of(node.state, node.feature_level) == LIFETIME_POLICY_LEGACY
 
         def read(state: StateReader) -> Found | None:
             return media_grants.resolve(state, user_id, media_id, viewer_id, may_have_ended=may_have_ended)

@@ -14,7 +14,6 @@ import time
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.users.media import media_rows
 from kvraft.media.store import PART_BYTES, StoreError
 from kvraft.node.cells.retry import Retries
@@ -22,7 +21,6 @@ from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.users.media.media_content import Content
 from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from kvraft.rpc.users.media.media_requests import check_chunk
-from kvraft.rpc.validation import feature_level
 from kvraft.v1 import media_pb2
 
 _RETRIES_S = 10.0
@@ -153,7 +151,7 @@ async def reserve(
     keeper: MediaKeeper, request: media_pb2.UploadMediaRequest, **fields: object
 ) -> tuple[int, media_pb2.ReserveMediaResponse]:
     """Proposes the reservation of a request's file. Raises RequestError."""
-    is_expiring = keeper.settings.expires_with_message and feature_level.has(features.MEDIA_DEFAULT_TTL)
+    is_expiring = keeper.settings.expires_with_message
     return await keeper.write(
         "reserve_media",
         grows=True,

@@ -1,7 +1,6 @@
 from kvraft.api.protowire cimport Writer, field_size
 from kvraft.machine cimport fields
 from kvraft.machine.plain cimport Outgoing, of_send_request
-from kvraft.rpc.validation cimport feature_level
 from kvraft.rpc.validation.checks cimport (
     check_bytes, check_device_id, check_group_id, check_message_id, check_new_id, check_user_id
 )

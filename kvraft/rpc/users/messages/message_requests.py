@@ -21,12 +21,11 @@ from kvraft.api.limits import (
 )
 from kvraft.api.media_uris import NOT_IN_FILE_NAME
 from kvraft.api.protowire import Writer, field_size
-from kvraft.machine import features, fields
+from kvraft.machine import fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid
 from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, check_nack
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import (
     check_bytes,
     check_device_id,
@@ -79,17 +78,15 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
         check_bytes("collapse_key", request.collapse_key, COLLAPSE_KEY_BYTES_MAX)
     if request.view not in _VIEWS:
         raise invalid("view", f"has unknown value {request.view}")
-    if request.keep_history or request.copy_to_sender or request.device_payloads:
+    if request.keep_history or request.device_payloads:
         _check_options(request)
     if request.directory_version:
-        _check_version(request.directory_version)
+        check_bytes("directory_version", request.directory_version, DIRECTORY_VERSION_BYTES_MAX)
     message = request.message
-    if message.reply_to_revision or message.silent or message.scope_group_id or message.system:
+    if message.silent or message.scope_group_id or message.system:
         _check_role(request)
-    if request.first_receipt_only:
-        feature_level.require(features.RECEIPT_MARKERS, "first_receipt_only")
-        if not (message.group_id and message.request_receipt):
-            raise invalid("first_receipt_only", "needs a group message with `request_receipt`")
+    if request.first_receipt_only and not (message.group_id and message.request_receipt):
+        raise invalid("first_receipt_only", "needs a group message with `request_receipt`")
     if not request.ephemeral:
         return
     # These options need a stored message.
@@ -107,24 +104,15 @@ def check_send(request: message_pb2.SendMessageRequest) -> None:
 
 
 def _check_options(request: message_pb2.SendMessageRequest) -> None:
-    """Checks the options for history, sender copies and per-device payloads."""
-    feature_level.require(features.MESSENGER_OPTIONS, "history, sender copies or device payloads")
+    """Checks the options for history and per-device payloads."""
     if request.keep_history and request.HasField("deliver_time"):
         raise invalid("keep_history", "must not be set for a scheduled message")
     _check_device_payloads(request.device_payloads, request.message.group_id)
 
 
-def _check_version(version: str) -> None:
-    feature_level.require(features.DEVICE_DIRECTORY, "directory_version")
-    check_bytes("directory_version", version, DIRECTORY_VERSION_BYTES_MAX)
-
-
 def _check_role(request: message_pb2.SendMessageRequest) -> None:
-    """Checks the fields that make a message a reply, a silent message or a system message."""
+    """Checks the fields that make a message a silent message or a system message."""
     message = request.message
-    for name in ("reply_to_revision", "silent", "scope_group_id", "system"):
-        if getattr(message, name):
-            feature_level.require(features.MESSAGE_ROLES, f"message.{name}")
     if message.silent and request.keep_history:
         raise invalid("keep_history", "must not be set for a silent message")
     if message.system and not message.group_id:
@@ -157,15 +145,7 @@ def check_edit(request: message_pb2.EditMessageRequest) -> None:
     check_bytes("payload", request.payload, PAYLOAD_BYTES_MAX)
     _check_device_payloads(request.device_payloads, request.group_id)
     if request.directory_version:
-        _check_version(request.directory_version)
-
-
-@validator(message_pb2.DeleteMessageRequest)
-def check_delete(request: message_pb2.DeleteMessageRequest) -> None:
-    """Checks a DeleteMessage."""
-    check_fields(request)
-    if request.actor_id:
-        feature_level.require(features.CONVERSATION_CONTROLS, "actor_id")
+        check_bytes("directory_version", request.directory_version, DIRECTORY_VERSION_BYTES_MAX)
 
 
 def is_valid_plain(message: Outgoing) -> bool:
@@ -179,12 +159,6 @@ def is_valid_plain(message: Outgoing) -> bool:
             check_user_id("message.user_id", message.user_id)
         _check_content(message.content_type, message.payload)
         check_bytes("message.conversation_id", message.conversation_id, CONVERSATION_ID_BYTES_MAX)
-        if message.keep_history or message.copy_to_sender:
-            feature_level.require(features.MESSENGER_OPTIONS)
-        if message.reply_to_revision:
-            feature_level.require(features.MESSAGE_ROLES)
-        if message.first_receipt_only:
-            feature_level.require(features.RECEIPT_MARKERS)
     except RequestError:
         return False
     return True
@@ -292,7 +266,6 @@ def _check_media(media: message_pb2.MediaRef) -> None:
             "message.media.sha256", f"has {len(media.sha256)} bytes; {SHA256_BYTES} or none are allowed"
         )
     if media.file_name:
-        feature_level.require(features.RESUMABLE_UPLOADS, "message.media.file_name")
         check_file_name("message.media.file_name", media.file_name)
 
 

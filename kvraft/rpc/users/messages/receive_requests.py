@@ -5,11 +5,10 @@ from __future__ import annotations
 from google.protobuf.duration_pb2 import Duration
 
 from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BYTES_MAX, WINDOW_MESSAGES_MAX
-from kvraft.machine import features
+from kvraft.machine.users.core import policy
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.rules import check_count, check_most, invalid
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_user_id
 from kvraft.v1 import admin_pb2, message_pb2
 
@@ -35,7 +34,7 @@ def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> At
         window_messages=attach.window_messages or WINDOW_MESSAGES_DEFAULT,
         window_bytes=attach.window_bytes or WINDOW_BYTES_MAX,
         fail_on_disconnect=attach.fail_on_disconnect
-        or feature_level.lifetime_policy(node) == admin_pb2.LIFETIME_POLICY_LEGACY,
+        or policy.of(node.state, node.feature_level) == admin_pb2.LIFETIME_POLICY_LEGACY,
         fail_on_detach=attach.fail_on_disconnect,
         wants_reactions=attach.reaction_events,
         wants_silent=attach.silent_messages,
@@ -62,8 +61,6 @@ def check_nack(field: str, nack: message_pb2.Nack) -> None:
     """Checks a negative acknowledgement, apart from its sequence number."""
     seconds(f"{field}.delay", nack.delay, NACK_DELAY_S_MAX)
     check_bytes(f"{field}.reason", nack.reason, NACK_REASON_BYTES_MAX)
-    if nack.always_count:
-        feature_level.require(features.COUNTED_FAILURES, "always_count")
 
 
 def pull_size(request: message_pb2.PullMessagesRequest) -> int:

@@ -13,21 +13,12 @@ from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import Page, last_id
 from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.kv.lease_requests import check_lease_id
-from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.checks import check_user_id
-from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import session_pb2
 
 WATCHED_USERS_MAX = 1_000
 PRESENCES_MAX = 100
 WATCHED_PRESENCES_MAX = 500
-
-
-@validator(session_pb2.RegisterDeviceRequest)
-def check_register_device(request: session_pb2.RegisterDeviceRequest) -> None:
-    """Checks a RegisterDevice."""
-    check_fields(request)
-    feature_level.require_for_device(request.device_id)
 
 
 def check_presence(request: session_pb2.GetPresenceRequest) -> None:
