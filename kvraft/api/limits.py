@@ -242,8 +242,8 @@ GATEWAY_IN_FLIGHT_MAX = 4_096
 GATEWAY_QUEUED_MAX = 8_192
 """Maximum requests in each of the four queues."""
 GATEWAY_QUEUE_S_MAX = 2
-"""Maximum wait in a queue, without `--queue-by-timeout`. It is longer than a leader election, and shorter
-than most clients' timeouts."""
+"""Maximum wait in a queue, unless half of the request's timeout is longer. It is longer than a leader
+election, and shorter than most clients' timeouts."""
 GATEWAY_RETRY_AFTER_S_MAX = 30
 """Maximum retry delay of a refusal."""
 GATEWAY_HOLD_S_MAX = 25

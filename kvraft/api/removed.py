@@ -22,6 +22,7 @@ NODE = (
     "strict_import",
     "strict_update_mask",
 )
+GATEWAY = ("hook_confirm_outage", "queue_by_timeout", "require_leader", "strict_settings")
 
 
 def notice(source: str) -> str:

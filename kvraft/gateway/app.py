@@ -30,11 +30,11 @@ from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.open_streams import OpenStreams
 from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
-from kvraft.gateway.slots import Slots
 from kvraft.gateway.streaming import sockets
 from kvraft.gateway.tickets import Tickets
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.budget import Budget
+from kvraft.proxy.policy import read_policy
 from kvraft.proxy.problems import TYPE, Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
 
@@ -63,10 +63,8 @@ class Gateway:
             backend,
             self._streams,
             budget=Budget(on_refusal=self.note_refusal),
-            slots=Slots(queues_by_timeout=settings.queue_by_timeout),
             memory=MemoryLimit(settings.memory_max, self.note_refusal),
             hook=self._hook,
-            requires_leader=settings.require_leader,
             keeps_removed_out=settings.keep_removed_out,
         )
         self._devices = Devices(self._shared, self._meters, Total())
@@ -115,7 +113,7 @@ class Gateway:
         if self._hook is not None:
             self._hook.reload()
         try:
-            self._backend.follow(self._settings.read_policy())
+            self._backend.follow(read_policy(self._settings.policy_file))
         except ValueError as error:
             _log.error("not reloaded", error=str(error))
         else:
@@ -124,7 +122,7 @@ class Gateway:
     def reload_problem(self) -> str | None:
         """Returns why a reload cannot apply all files as they are now, if so."""
         try:
-            self._settings.read_policy()
+            read_policy(self._settings.policy_file)
             if self._hook is not None:
                 self._hook.webhook.check_secrets()
             self.check_config()
@@ -225,7 +223,7 @@ def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None
 
 def application(settings: GatewaySettings) -> Gateway:
     """Returns what serves HTTP. Raises ValueError, TlsError."""
-    policy = settings.read_policy()
+    policy = read_policy(settings.policy_file)
     cached = [prefix.encode() for prefix in settings.cached]
     backend = Backend(
         settings.endpoints, settings.tls, settings.timeout_s, policy, cached, insecure=settings.insecure

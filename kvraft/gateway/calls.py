@@ -62,15 +62,13 @@ class Shared:
     slots: Slots = field(default_factory=Slots)
     memory: MemoryLimit = field(default_factory=MemoryLimit)
     hook: Authorizer | None = None
-    requires_leader: bool = False
     keeps_removed_out: bool = False
     cells: Multiplexer = field(init=False)
     readiness: Readiness = field(init=False)
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "cells", Multiplexer(self.backend, self.streams, self.slots))
-        readiness = Readiness(self.backend, self.streams, requires_leader=self.requires_leader)
-        object.__setattr__(self, "readiness", readiness)
+        object.__setattr__(self, "readiness", Readiness(self.backend, self.streams))
 
     def memory_refusal(self) -> Overloaded | None:
         """Returns the refusal of a new stream, if there is no memory for it."""

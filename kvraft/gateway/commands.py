@@ -5,16 +5,17 @@ from __future__ import annotations
 import math
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 import structlog
 
-from kvraft.api import advice, origins, recommended
+from kvraft.api import origins
 from kvraft.api.addresses import AddressError, listen, parse_address
 from kvraft.api.units import parse_size
+from kvraft.gateway import former_settings
 from kvraft.gateway.config_file import check_unchanged, config_option
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import EXISTING_FILE, refuse, refuse_missing_extra
@@ -25,18 +26,12 @@ if TYPE_CHECKING:
     from kvraft.gateway.settings import GatewaySettings
 
 
-def allowed_origins(texts: Sequence[str], *, is_strict: bool = False) -> tuple[str, ...]:
-    """Returns the origins as browsers send them. An invalid one raises ValueError if `is_strict`, and is
-    otherwise logged, because earlier releases started with it."""
-    allowed = []
-    for text in origins.split(texts):
-        try:
-            allowed.append(origins.normalize(text))
-        except ValueError as error:
-            if is_strict:
-                raise ValueError(f"--allow-origin: {error}") from None
-            structlog.get_logger(__name__).error("--allow-origin is ignored", problem=str(error))
-    return tuple(allowed)
+def allowed_origins(texts: Sequence[str]) -> tuple[str, ...]:
+    """Returns the origins as browsers send them. Raises ValueError."""
+    try:
+        return tuple(map(origins.normalize, origins.split(texts)))
+    except ValueError as error:
+        raise ValueError(f"--allow-origin: {error}") from None
 
 
 def _memory_size(text: str) -> int:
@@ -46,40 +41,22 @@ def _memory_size(text: str) -> int:
     return size_bytes
 
 
-def _given(flags: dict[str, Any]) -> dict[str, Any]:
-    """Returns the flags that the user or `--defaults` has set."""
-    source_of = click.get_current_context().get_parameter_source
-    selected = recommended.values("gateway", flags["defaults"])
-    return {key: value for key, value in selected.items() if key in flags} | {
-        key: value for key, value in flags.items() if source_of(key) is not click.core.ParameterSource.DEFAULT
-    }
-
-
-def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
+def _check(settings: GatewaySettings) -> None:
     """Prints the result of `--check` for settings with which the application was built. Raises ValueError."""
     if settings.metrics_address is not None:
         parse_address(settings.metrics_address)
-    given = given | asdict(settings.read_policy()) | ({"require_auth": True} if settings.has_hook else {})
-    if not (settings.hook_fail_open or settings.hook_fail_open_on_outage):
-        given["hook_confirm_outage"] = True  # it would change nothing
-    for line in advice.lines("gateway", advice.states("gateway", given), settings.defaults):
-        click.echo(line, err=True)
+    for notice in former_settings.notices():
+        click.echo(notice, err=True)
     click.echo(f"good: gateway on {settings.listen}, nodes at {settings.endpoints}")
 
 
 @click.command()
 @config_option
-@click.option(
-    "--defaults",
-    type=recommended.parse_release,
-    metavar="RELEASE",
-    envvar="KVRAFT_DEFAULTS",
-    help=advice.DEFAULTS_HELP,
-)
+@former_settings.accept
 @click.option(
     "--check",
     is_flag=True,
-    help="Validate the settings, name the recommended ones that they lack, and exit without connecting.",
+    help="Validate the settings, name those that are ignored, and exit without connecting.",
 )
 @web_flags(listen="127.0.0.1:8080")
 @click.option(
@@ -97,26 +74,10 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "every second. Default: $KVRAFT_REQUIRE_AUTH, or false.",
 )
 @click.option(
-    "--require-leader/--no-require-leader",
-    envvar="KVRAFT_REQUIRE_LEADER",
-    help="Report not ready until a node with a leader has been reached once, so that a rollout with wrong "
-    "settings keeps the working gateways. Default: $KVRAFT_REQUIRE_LEADER, or false.",
-)
-@click.option(
     "--keep-removed-out/--no-keep-removed-out",
     help="Refuse a removed device until its user logs in again, even if it has refreshed its token or its "
     "hello lacks stay_removed. If tokens have no login time, the app must log out before that login. "
     "Default: false.",
-)
-@click.option(
-    "--queue-by-timeout/--no-queue-by-timeout",
-    help="Let a request with a timeout wait for admission for half of it, instead of at most 2 s. "
-    "Default: false.",
-)
-@click.option(
-    "--strict-settings/--no-strict-settings",
-    help="Refuse an invalid --allow-origin, and a policy that lists Pipeline without any of its methods, "
-    "instead of logging them. Default: false.",
 )
 @click.option(
     "--memory-max",
@@ -130,7 +91,7 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
     "--policy-file",
     type=EXISTING_FILE,
     help="TOML file that limits methods, request rate, streams and request size (see "
-    "docs/operating/gateway.md). Reloaded on SIGHUP. Default: no policy.",
+    "docs/operating/gateway.md). Reloaded on SIGHUP. Default: 100 streams per token, and no other limit.",
 )
 @click.option(
     "--hook-url",
@@ -154,19 +115,10 @@ def _check(settings: GatewaySettings, given: dict[str, Any]) -> None:
 )
 @click.option("--hook-content", is_flag=True, help="Also send each request's content to the hook.")
 @click.option(
-    "--hook-fail-open",
-    is_flag=True,
-    help="Allow a request if the hook fails or times out. Default: return a retryable error.",
-)
-@click.option(
     "--hook-fail-open-on-outage",
     is_flag=True,
-    help="Allow a request only if the hook does not respond, or responds with 5xx or 429.",
-)
-@click.option(
-    "--hook-confirm-outage/--no-hook-confirm-outage",
-    help="In both fail-open modes, allow a request only if a probe without its content fails too. "
-    "Default: false.",
+    help="Allow a request if the hook does not respond or responds with 5xx, and a probe without the "
+    "request's content fails too. Default: return a retryable error.",
 )
 @click.option(
     "--cache",
@@ -219,16 +171,14 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
         signals.stop_at_eof()
     for limit in ("connections_max", "memory_max"):
         flags[limit] = math.ceil(flags[limit] / workers)
-    given = _given(flags)
-    settings = GatewaySettings(**flags | given)
+    settings = GatewaySettings(**flags | former_settings.implied_flags())
     begin(settings)
     try:
-        allowed = allowed_origins(settings.origins, is_strict=settings.strict_settings)
-        settings = replace(settings, origins=allowed)
+        settings = replace(settings, origins=allowed_origins(settings.origins))
         WatchedFiles(settings.server_tls)  # the parent checks everything, so that an error is printed once
         app = application(settings)
         if check:
-            _check(settings, given)
+            _check(settings)
             return
         address = settings.metrics_address
         sockets = inherited or Sockets(listen(settings.listen), None if address is None else listen(address))
@@ -238,6 +188,9 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
         refuse_missing_extra(error, "gateway")
     except AddressError as error:
         refuse(str(error), exit_codes.ADDRESS_IN_USE)
+    if inherited is None:
+        for notice in former_settings.notices():
+            structlog.get_logger(__name__).warning(notice)
     app.check_config = partial(check_unchanged, click.get_current_context())
     if workers > 1 and inherited is None:
         sys.exit(supervise(workers, sockets, app.reload_problem))

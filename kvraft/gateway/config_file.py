@@ -8,7 +8,7 @@ from typing import Any
 
 import click
 
-from kvraft.api import text_files
+from kvraft.api import removed, text_files
 from kvraft.process.usage import EXISTING_FILE
 
 _LOADED = "gateway.config"
@@ -28,8 +28,15 @@ def check_unchanged(context: click.Context) -> None:
         return
     path, before = context.meta[_LOADED]
     now = _read(path)
-    if changed := sorted(key for key in before | now if before.get(key) != now.get(key)):
+    keys = (before | now).keys() - set(removed.GATEWAY)
+    if changed := sorted(key for key in keys if before.get(key) != now.get(key)):
         raise ValueError(f"{path}: {', '.join(changed)} changed, which needs a restart")
+
+
+def ignored_keys() -> list[str]:
+    """Returns the file's removed keys, each with the file's path."""
+    path, table = click.get_current_context().meta.get(_LOADED, ("", {}))
+    return [f"{path}: {key}" for key in table if key in removed.GATEWAY]
 
 
 def _load(context: click.Context, own: click.Parameter, path: Path | None) -> None:
@@ -48,8 +55,11 @@ def _load(context: click.Context, own: click.Parameter, path: Path | None) -> No
     }
     context.default_map = {}
     for key, value in table.items():
+        if key in removed.GATEWAY:
+            continue
         if (option := options.get(key)) is None:
-            raise click.BadParameter(f"{path}: unknown key {key!r}; valid keys are {', '.join(options)}")
+            valid = ", ".join(name for name, each in options.items() if each.expose_value)
+            raise click.BadParameter(f"{path}: unknown key {key!r}; valid keys are {valid}")
         values = value if isinstance(value, list) and (option.multiple or key == "endpoints") else [value]
         if not all(isinstance(each, (str, int, float)) for each in values):
             raise click.BadParameter(f"{path}: {key} cannot be {value!r}")

@@ -180,8 +180,8 @@ METRICS: tuple[Metric[GatewaySample], ...] = (
     Metric(
         Kind.COUNTER,
         "kvraft_gateway_hook_decisions_total",
-        "Decisions of the authorization hook: `allowed`, `cached`, `refused`, `failed` (also with "
-        "`--hook-fail-open`), or `throttled` by a limit of the user.",
+        "Decisions of the authorization hook: `allowed`, `cached`, `refused`, `failed` (also if it "
+        "fails open), or `throttled` by a limit of the user.",
         lambda seen: {(result,): count for result, count in seen.hook.results.items()} if seen.hook else {},
         ("result",),
     ),

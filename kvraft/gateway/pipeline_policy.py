@@ -27,9 +27,8 @@ async def refusal(allowance: Allowance, batch: bytes) -> bytes | None:
     tag, methods = _scan(batch) if len(batch) <= TRIVIAL_BYTES_MAX else await off_loop(_scan, batch)
     field = ""
     try:
-        if allowance.filters_pipeline:
-            for field, method in methods:  # noqa: B007 - the error names the field
-                allowance.check_method(method)
+        for field, method in methods:  # noqa: B007 - the error names the field
+            allowance.check_method(method)
         field = ""
         allowance.count(max(1, len(methods)))
     except KvraftError as error:

@@ -1,9 +1,9 @@
 """Whether the gateway should receive traffic (`/readyz`), and log messages that say why not.
 
-With `--require-leader`, a new gateway is not ready until it has reached a node that has a leader. With the
-wrong TLS mode, CA, certificate or endpoints, it may reach only a node that is isolated by the same mistake,
-and a rollout would replace the working gateways with it. Afterwards any response suffices: all gateways would
-notice quorum loss together, and removing them would end stale reads and disconnect every device.
+A new gateway is not ready until it has reached a node that has a leader. With the wrong TLS mode, CA,
+certificate or endpoints, it may reach only a node that is isolated by the same mistake, and a rollout would
+replace the working gateways with it. Afterwards any response suffices: all gateways would notice quorum loss
+together, and removing them would end stale reads and disconnect every device.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ _log = structlog.get_logger(__name__)
 class Readiness:
     """The readiness of one process."""
 
-    def __init__(self, backend: Backend, streams: OpenStreams, *, requires_leader: bool) -> None:
+    def __init__(self, backend: Backend, streams: OpenStreams) -> None:
         self._backend = backend
         self._streams = streams
-        self._has_reached_leader = not requires_leader
+        self._has_reached_leader = False
         self._has_warned = False
 
     async def check(self) -> None:

@@ -61,8 +61,7 @@ def kind_of(method: str) -> Kind:
 class Slots:
     """Those of one gateway process."""
 
-    def __init__(self, admission: Admission | None = None, *, queues_by_timeout: bool = False) -> None:
-        self._queues_by_timeout = queues_by_timeout
+    def __init__(self, admission: Admission | None = None) -> None:
         self.admission = admission or Admission()
         self.refused = 0
         self.held = OrderedDict[asyncio.Future[None], None]()
@@ -93,7 +92,7 @@ class Slots:
 
     def wait_s(self, timeout_s: float | None) -> float:
         """Returns how long a request may wait, or 0 for the default of `admission`."""
-        return timeout_s / 2 if self._queues_by_timeout and timeout_s else 0.0
+        return timeout_s / 2 if timeout_s else 0.0
 
     def refuse(self, token: str, request: Hashable, kind: Kind, timeout_s: float | None) -> Awaitable[int]:
         """Refuses a request whose queue is full, and returns its retry delay in milliseconds."""

@@ -5,17 +5,15 @@
     streams_max = 5                # of one token, at a time; 0: unlimited
     request_bytes_max = "64KiB"    # or a number of bytes
 
-What is left out is not limited, unless `defaults` has a value for it. Callers without a token count as one.
+What is left out is not limited, except for the streams. Callers without a token count as one.
 """
 
 from __future__ import annotations
 
 import tomllib
-from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import structlog
 
@@ -28,6 +26,8 @@ from kvraft.client.errors import PermissionDenied, ResourceExhausted
 from kvraft.v1.pipeline_pb2 import WriteCommand
 from kvraft.v1.user_data_pb2 import UserDataCommand
 from kvraft.wire.rate_limit import Pace
+
+DEFAULT_STREAMS_MAX = 100
 
 _log = structlog.get_logger(__name__)
 
@@ -48,17 +48,6 @@ class Policy:
     streams_max: int | None = None
     request_bytes_max: int | None = None
 
-    @property
-    def filters_pipeline(self) -> bool:
-        """Whether `methods` applies inside a Pipeline.
-
-        A list with `Pipeline` but none of its methods would allow only useless streams. It keeps the meaning
-        it has in 0.2.0, where a Pipeline may carry anything.
-        """
-        return self.methods is not None and (
-            "Pipeline" not in self.methods or not _pipeline_methods().isdisjoint(self.methods)
-        )
-
     def bytes_max(self, usual: int) -> int:
         """Returns the size limit of a request, given its limit without a policy."""
         return usual if self.request_bytes_max is None else min(self.request_bytes_max, usual)
@@ -71,12 +60,11 @@ class Policy:
 class Allowance:
     """One caller's remaining rate limits."""
 
-    __slots__ = ("_pace", "_policy", "filters_pipeline", "is_restricted")
+    __slots__ = ("_pace", "_policy", "is_restricted")
 
     def __init__(self, policy: Policy) -> None:
         self._policy = policy
         self._pace = None if policy.requests_per_second is None else Pace(policy.requests_per_second)
-        self.filters_pipeline = policy.filters_pipeline
         self.is_restricted = policy.methods is not None or self._pace is not None
         """Whether methods or the request rate are limited."""
 
@@ -106,7 +94,8 @@ class Allowance:
         """Admits a stream in addition to `count` open ones. Raises ResourceExhausted."""
         if self._policy.streams_max and count >= self._policy.streams_max:
             raise _too_much(
-                Reason.OVERLOADED, f"the gateway's limit is reached: this caller has {count} streams open"
+                Reason.OVERLOADED,
+                f"this caller has {count} streams open, the gateway's streams_max",
             )
 
 
@@ -114,11 +103,8 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
     return ResourceExhausted(what, reason=reason.name, retry_after_s=reason.retry_after_ms / 1_000)
 
 
-def read_policy(
-    path: Path | None, defaults: Mapping[str, Any] | None = None, *, is_strict: bool = False
-) -> Policy:
-    """Reads a policy file, if there is one, and takes the omitted settings from `defaults`. Raises
-    ValueError, which names what is wrong."""
+def read_policy(path: Path | None) -> Policy:
+    """Reads a policy file, if there is one. Raises ValueError, which names what is wrong."""
     try:
         found = {} if path is None else tomllib.loads(text_files.read_text(path))
     except OSError as error:
@@ -128,7 +114,7 @@ def read_policy(
     keys = {field.name for field in fields(Policy)}
     if unknown := found.keys() - keys:
         raise ValueError(f"{path}: unknown setting {min(unknown)}")
-    found = {key: value for key, value in (defaults or {}).items() if key in keys} | found
+    found.setdefault("streams_max", DEFAULT_STREAMS_MAX)
     methods = found.pop("methods", None)
     if methods is not None:
         if not isinstance(methods, list):
@@ -144,23 +130,6 @@ def read_policy(
         may_be_off = name == "streams_max"
         if type(value) is not int or value < (0 if may_be_off else 1):
             raise ValueError(f"{path}: {name} must be a positive integer{' or 0' * may_be_off}")
-    policy = Policy(methods=None if methods is None else tuple(methods), **found)
-    if is_strict and policy.methods is not None and not policy.filters_pipeline:
-        raise ValueError(
-            f"{path}: methods lists Pipeline but none of the methods it carries; list those that clients need"
-        )
-    _warn_about_pipeline(policy)
-    return policy
-
-
-def _warn_about_pipeline(policy: Policy) -> None:
-    """Logs how the method list affects Pipelines, because the file may have been written for 0.2.0."""
-    if policy.methods is None or "Pipeline" not in policy.methods:
-        return
-    if not policy.filters_pipeline:
-        _log.warning(
-            "the policy lists Pipeline but none of the methods it carries, so all of them are allowed "
-            "inside a Pipeline; list the methods that clients need"
-        )
-    elif refused := _pipeline_methods().intersection(names_of_rpcs().values()).difference(policy.methods):
-        _log.warning("the policy refuses unlisted methods inside a Pipeline", methods=sorted(refused))
+    if methods is not None and "Pipeline" in methods and _pipeline_methods().isdisjoint(methods):
+        _log.warning("the policy lists Pipeline but none of its methods, so every call in it is refused")
+    return Policy(methods=None if methods is None else tuple(methods), **found)

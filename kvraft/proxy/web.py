@@ -202,11 +202,9 @@ def begin(settings: WebSettings) -> None:
             "in plaintext; set --tls-cert-file and --tls-key-file, or use --insecure behind a TLS "
             "proxy"
         )
-    configure_logs(level=settings.log_level, log_format=settings.log_format)
     if settings.ca_file is None and (settings.cert_file or settings.key_file):
-        logger.warning(
-            "--cert-file and --key-file are ignored without --ca-file, so nodes are called in plaintext"
-        )
+        refuse("--cert-file and --key-file need --ca-file; without it, nodes would be called in plaintext")
+    configure_logs(level=settings.log_level, log_format=settings.log_format)
     with suppress(TlsError):  # the command reports it
         expiry.log_warnings(links_of(settings))
 

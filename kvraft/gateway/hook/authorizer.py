@@ -79,10 +79,7 @@ class Authorizer:
     def __init__(self, settings: GatewaySettings) -> None:
         """Raises ValueError."""
         self.webhook = Webhook(settings)
-        if settings.hook_fail_open and settings.hook_fail_open_on_outage:
-            raise ValueError("use either --hook-fail-open or --hook-fail-open-on-outage")
-        self._settings = settings
-        self._has_last_call_failed = False
+        self._is_open_on_outage = settings.hook_fail_open_on_outage
         self._prober: asyncio.Task[None] | None = None
         self._probes = 0
         """The number of probes sent since the back end's last response. All but the last have timed out."""
@@ -193,9 +190,7 @@ class Authorizer:
             decision = await self._ask(user_id, action, request, place)
         except NoDecision as error:
             self.results["failed"] += 1
-            is_allowed = self._fails_open(error)
-            if is_allowed and self._settings.hook_confirm_outage:
-                is_allowed = await self._is_outage()
+            is_allowed = self._fails_open(error) and await self._is_outage()
             with suppress(RequestError):
                 self._log_pace.take(10)  # one line in 10 s
                 _log.warning("authorization hook failed", error=str(error), allowed=is_allowed)
@@ -212,10 +207,7 @@ class Authorizer:
         return None
 
     def _fails_open(self, error: NoDecision) -> bool:
-        if self._settings.hook_fail_open:
-            # A few accounts can fill all slots, which must not bypass a back end that works.
-            return self._has_last_call_failed
-        return self._settings.hook_fail_open_on_outage and isinstance(error, Unavailable)
+        return self._is_open_on_outage and isinstance(error, Unavailable)
 
     async def _is_outage(self) -> bool:
         """Returns whether a probe also fails. Concurrent callers share one."""
@@ -259,14 +251,13 @@ class Authorizer:
         try:
             decision = await self.webhook.ask(user_id, action, request, place)
         except NoDecision as error:
-            self._has_last_call_failed = True
             if not isinstance(error, TimedOut):
                 self._probes = 0
-            elif self._settings.hook_fail_open_on_outage:
+            elif self._is_open_on_outage:
                 self._start_probing()
             raise
         else:
-            self._has_last_call_failed, self._probes = False, 0
+            self._probes = 0
             return decision
         finally:
             self.seconds.note(time.perf_counter() - began_s)

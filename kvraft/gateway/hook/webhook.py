@@ -194,8 +194,7 @@ def _event(
 
 
 def _parse(body: bytes) -> Decision:
-    """Only `allow` decides, so that a mistake in `reason` cannot turn a refusal into a failure, which
-    --hook-fail-open would allow."""
+    """Only `allow` decides, so that a mistake in `reason` cannot turn a refusal into a failure."""
     with suppress(ValueError, RecursionError):
         match json.loads(body):
             case {"allow": False, "reason": str(reason)}:

@@ -84,7 +84,7 @@ def running(unit: str, directory: Path, *arguments: str, **variables: str) -> It
 @pytest.mark.parametrize("workers", [1, 2])
 def test_a_gateway_is_ready_without_a_cluster_and_reports_its_reloads(tmp_path: Path, workers: int) -> None:
     config, policy, (port, node) = tmp_path / "gateway.toml", tmp_path / "policy.toml", free_ports(2)
-    config.write_text('policy_file = "policy.toml"\nrequire_auth = true\nrequire_leader = true\n')
+    config.write_text('policy_file = "policy.toml"\nrequire_auth = true\n')
     policy.write_text("")
     flags = f"--listen=127.0.0.1:{port}", f"--endpoints=127.0.0.1:{node}", f"--workers={workers}"
     with running("kvraft-gateway.service", tmp_path, "gateway", f"--config={config}", *flags) as service:

@@ -256,7 +256,7 @@ def test_every_process_serves_metrics(tmp_path: Path, words: str, addresses: str
 def test_a_public_gateway_has_limits_and_listens_on_ipv6_too(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost", "--gateway=chat.example.org:8443", "--issuer=login")
     gateway = tomllib.loads((tmp_path / "chat/gateway/gateway.toml").read_text())
-    policy = read_policy(Path(gateway["policy_file"]), recommended.values("gateway", gateway["defaults"]))
+    policy = read_policy(Path(gateway["policy_file"]))
     assert (gateway["listen"], policy.streams_max) == ("[::]:8443", 100)
     absence, *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
     assert absence.update_quotas.absent_after.seconds == 7 * 86_400

@@ -7,10 +7,8 @@ import pytest
 from click.testing import CliRunner
 
 from kvraft.api import recommended
-from kvraft.client.errors import ResourceExhausted
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
-from kvraft.gateway import app
 from kvraft.proxy import web
 from kvraft.push import config as push_config
 from kvraft.push import keys
@@ -20,11 +18,10 @@ DEFAULTS = 'defaults = "0.8"\n'
 BASES = {
     "node": 'node_id = 1\ncluster_name = "chat"\ndata_dir = "/data"\n'
     'initial_members = [{id = 1, client_address = "127.0.0.1:1", peer_address = "127.0.0.1:2"}]\n',
-    "gateway": 'endpoints = "127.0.0.1:1"\n',
     "push": 'endpoints = "127.0.0.1:1"\n'
     'providers.webpush = {key_file = "vapid.pem", subject = "mailto:ops@example.org"}\n',
 }
-CHECKS = {"node": "config check", "gateway": "gateway --check", "push": "push check"}
+CHECKS = {"node": "config check", "push": "push check"}
 BACKUPS = 'backup_directory = "/backups"\nbackup_key_file = "vapid.pem"\n'
 NODE_KEYS = ("require_auth", "pace_writes", "avoid_slow_nodes", "flush_replay_ms")
 BACKUP_KEYS = ("backup_directory", "backup_key_file", "backup_archive_interval_ms")
@@ -71,11 +68,6 @@ def node(run, text, *flags, keys=NODE_KEYS, **variables):
     ("component", "selected", "manual"),
     [
         ("node", (*NODE_KEYS, *KEPT_POLICIES["0.8", "node"]), BACKUP_KEYS + LATER_KEYS),
-        (
-            "gateway",
-            ("require_auth", "require_leader", "streams_max", "keep_removed_out"),
-            ("queue_by_timeout", "strict_settings"),
-        ),
         ("push", PUSH_KEYS, ()),
     ],
 )
@@ -164,98 +156,6 @@ def test_a_fixed_memory_limit_is_an_opt_out(run, tmp_path):
     assert named(checked, "has a fixed value instead of auto$") == {"memory_bytes_max"}
     flags = load_config(file=tmp_path / "config.toml", environment={}, flags={})[0].join_flags
     assert node(run, "", *flags, keys=["memory_bytes_max"]) == [1 << 30]
-
-
-@pytest.fixture
-def gateway(run, monkeypatch):
-    """Returns the settings with which a gateway would start."""
-    built = []
-    monkeypatch.setattr(app, "application", built.append)
-
-    def gateway(text, *flags, **variables):
-        named(run("gateway", text, *flags, **variables))
-        return built.pop()
-
-    return gateway
-
-
-def test_a_gateway_requires_auth_unless_any_source_opts_out(gateway):
-    assert not gateway("").require_auth
-    assert gateway(DEFAULTS).require_auth
-    assert not gateway("require_auth = false", "--defaults=0.8").require_auth
-    assert not gateway(DEFAULTS, "--no-require-auth").require_auth
-    assert not gateway(DEFAULTS, KVRAFT_REQUIRE_AUTH="false").require_auth
-
-
-@pytest.mark.parametrize(
-    ("text", "policy", "limit"),
-    [
-        ("", None, None),
-        (DEFAULTS, None, 100),
-        (DEFAULTS, "requests_per_second = 5", 100),
-        (DEFAULTS, "streams_max = 500", 500),
-        (DEFAULTS, "streams_max = 0", None),
-    ],
-)
-def test_the_stream_limit_of_a_gateway(gateway, tmp_path, text, policy, limit):
-    if policy is not None:
-        (tmp_path / "policy.toml").write_text(policy)
-        text += 'policy_file = "policy.toml"'
-    allowance = gateway(text).read_policy().allowance()
-    allowance.check_streams((limit or 1_000_000) - 1)
-    if limit:
-        with pytest.raises(ResourceExhausted):
-            allowance.check_streams(limit)
-
-
-def test_a_hook_counts_as_require_auth(run, tmp_path):
-    (tmp_path / "secret").write_text("whsec_" + "A" * 44)
-    flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret"]
-    assert named(run("gateway", "", *flags)) == {
-        "streams_max",
-        "require_leader",
-        "keep_removed_out",
-        "queue_by_timeout",
-        "strict_settings",
-    }
-
-
-@pytest.mark.parametrize("mode", ["--hook-fail-open", "--hook-fail-open-on-outage"])
-def test_a_hook_that_fails_open_should_confirm_an_outage(run, gateway, tmp_path, mode):
-    (tmp_path / "secret").write_text("whsec_" + "A" * 44)
-    flags = ["--hook-url=http://127.0.0.1:1/hook", "--hook-secret-file=secret", mode]
-    assert "hook_confirm_outage" in named(run("gateway", DEFAULTS, *flags))
-    assert not gateway(DEFAULTS, *flags).hook_confirm_outage
-    assert gateway('defaults = "0.9"', *flags).hook_confirm_outage
-
-
-@pytest.mark.parametrize(
-    ("text", "problem"),
-    [
-        ('allow_origin = ["app.example.org"]', "--allow-origin"),
-        ('policy_file = "policy.toml"', "none of the methods"),
-    ],
-)
-def test_a_strict_gateway_refuses_a_setting_that_it_would_ignore(run, tmp_path, text, problem):
-    (tmp_path / "policy.toml").write_text('methods = ["Pipeline"]')
-    assert run("gateway", DEFAULTS + text).exit_code == 0
-    result = run("gateway", text, "--defaults=0.9")
-    assert (result.exit_code, result.stdout, problem in result.stderr) == (2, "", True), result.stderr
-
-
-@pytest.mark.parametrize(
-    ("text", "problem"),
-    [
-        ('listen = "0.0.0.0:8080"', "plaintext"),
-        ('metrics_address = "9601"', "host:port"),
-        ('policy_file = "config.toml"', "unknown setting"),
-        ("hook_content = true", "--hook-url"),
-        ("check = true", "unknown key 'check'"),
-    ],
-)
-def test_the_gateways_check_refuses_what_a_start_refuses(run, text, problem):
-    result = run("gateway", text)
-    assert (result.exit_code, result.stdout, problem in result.stderr) == (2, "", True), result.stderr
 
 
 def test_explicit_push_settings_win(run, tmp_path):

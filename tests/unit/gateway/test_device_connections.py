@@ -131,14 +131,9 @@ def test_pings_are_answered_while_calls_wait_which_then_run_in_order(monkeypatch
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(
-    ("option", "reason"), [("--queue-by-timeout", None), ("--no-queue-by-timeout", "OVERLOADED")]
-)
-def test_a_call_can_wait_for_admission_for_half_of_its_timeout(
-    monkeypatch: pytest.MonkeyPatch, option: str, reason: str | None
-) -> None:
+def test_a_call_can_wait_for_admission_for_half_of_its_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
-        async with phones(option, "--timeout=60s") as site:
+        async with phones("--timeout=60s") as site:
             phone = await site.connect()
             monkeypatch.setattr(admission, "GATEWAY_QUEUE_S_MAX", 0.01)
             (cell,) = site.gateway._shared.cells._cells.values()
@@ -150,8 +145,8 @@ def test_a_call_can_wait_for_admission_for_half_of_its_timeout(
             while cell.admission.queued:
                 cell.admission.release(is_completed=False)
             await until(lambda: phone.results)
-            assert phone.results[0].get("error", {}).get("reason") == reason
-            assert site.gateway._shared.slots.refused == (reason is not None)
+            assert "error" not in phone.results[0]
+            assert site.gateway._shared.slots.refused == 0
 
     asyncio.run(story())
 

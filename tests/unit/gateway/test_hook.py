@@ -108,7 +108,7 @@ def test_unknown_methods_are_not_relayed() -> None:
 
 
 def test_content_is_sent_only_on_request(back_end: BackEnd) -> None:
-    for flags in ((), ("--hook-content", "--hook-fail-open")):
+    for flags in ((), ("--hook-content", "--hook-fail-open-on-outage")):
         hook = Authorizer(settings(*back_end.flags, *flags))
         assert decide(hook, send(payload=b"hi")) == "OK"
     plain, full = back_end.events
@@ -119,18 +119,17 @@ def test_content_is_sent_only_on_request(back_end: BackEnd) -> None:
         decide(hook, send(client_time={"seconds": 1 << 60}))
 
 
-@pytest.mark.parametrize(("flags", "expected"), [((), "HOOK_UNAVAILABLE"), (("--hook-fail-open",), "OK")])
-def test_bad_response_or_timeout_is_a_failure(back_end: BackEnd, flags: Any, expected: str) -> None:
-    hook = Authorizer(settings(*back_end.flags, *flags))
+def test_bad_response_or_timeout_is_a_failure(back_end: BackEnd) -> None:
+    hook = Authorizer(settings(*back_end.flags))
     bad = (500, 403, 307, None, b"", b"\xff", b"[" * 9_000, [], {}, {"allow": "false"}, {"allow": 1})
     for count, result in enumerate((*bad, ALLOW | {"padding": "x" * 20_000}), 1):
         back_end.always(result)
-        assert (decide(hook), hook.results["failed"]) == (expected, count), result
+        assert (decide(hook), hook.results["failed"]) == ("HOOK_UNAVAILABLE", count), result
     for reason in (None, 7, "", "\ud800", "x" * 1_000):
         back_end.always({"allow": False, "reason": reason})
         assert 0 < len(str(asyncio.run(hook.authorize("ann", send()))[0]).encode()) <= 200
     with back_end.stalling("userId", "ann", REFUSE):
-        assert decide(Authorizer(settings(*back_end.flags, *flags, "--hook-timeout=20ms"))) == expected
+        assert decide(Authorizer(settings(*back_end.flags, "--hook-timeout=20ms"))) == "HOOK_UNAVAILABLE"
 
 
 def test_closed_connection_is_retried_once(back_end: BackEnd) -> None:
@@ -257,22 +256,14 @@ def test_refused_send_keeps_its_fingerprint_and_loses_its_content() -> None:
         assert b"secret" not in request.SerializeToString()
 
 
-def test_outage_mode_allows_only_without_a_response_or_with_5xx_or_429(back_end: BackEnd) -> None:
+def test_outage_mode_allows_only_without_a_response_or_with_5xx(back_end: BackEnd) -> None:
     hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage"))
-    for result in (None, 500, 502, 503, 429):
+    for result in (None, 500, 502, 503):
         back_end.always(result)
         assert decide(hook) == "OK", result
     for result in (400, 401, 403, 404, 413, 307, b"", b"<html>", {}, {"allow": "false"}):
         back_end.always(result)
         assert decide(hook) == "HOOK_UNAVAILABLE", result
-    back_end.decide = lambda event: 500 if event["messageId"] == "crash" else REFUSE
-    assert [decide(hook, send(message_id="crash"), f"eve{number}") for number in range(5)] == ["OK"] * 5
-    assert decide(hook, user="eve0") == decide(hook) == "HOOK_REFUSED"
-    hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage", "--hook-timeout=20ms"))
-    with back_end.stalling("userId", "ann", REFUSE):
-        assert decide(hook) == "OK"
-    with pytest.raises(ValueError, match="either"):
-        Authorizer(settings(*back_end.flags, "--hook-fail-open", "--hook-fail-open-on-outage"))
 
 
 def test_probe_is_signed_and_has_no_user_data(back_end: BackEnd) -> None:
@@ -282,7 +273,7 @@ def test_probe_is_signed_and_has_no_user_data(back_end: BackEnd) -> None:
         with back_end.stalling("userId", "ann"):
             async with asyncio.timeout(60):
                 while len({id_ for id_, each in received() if each["type"] == "probe"}) < 2:
-                    assert await outcome(hook, send(payload=b"secret")) == "OK"
+                    await outcome(hook, send(payload=b"secret"))
                     await asyncio.sleep(0.01)
 
     def received() -> Iterator[tuple[str, Any]]:
@@ -301,8 +292,8 @@ class Moderator:
 
     HANGS_S = 999
 
-    def __init__(self, back_end: BackEnd, flags: str) -> None:
-        self.hook = Authorizer(settings(*back_end.flags, *flags.split(), "--hook-timeout=2s"))
+    def __init__(self, back_end: BackEnd) -> None:
+        self.hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage", "--hook-timeout=2s"))
         self.hook.webhook.ask = self._ask
         self.delay_s, self.asked = 0.3, 0
 
@@ -325,13 +316,9 @@ class Moderator:
         return [each.reason.name for each in refusals.values()] == ["HOOK_REFUSED"] * 100
 
 
-def moderate(
-    back_end: BackEnd,
-    story: Callable[[Moderator], Awaitable[None]],
-    flags: str = "--hook-fail-open-on-outage",
-) -> None:
+def moderate(back_end: BackEnd, story: Callable[[Moderator], Awaitable[None]]) -> None:
     with asyncio.Runner(loop_factory=SkippingLoop) as runner:
-        runner.run(story(Moderator(back_end, flags)))
+        runner.run(story(Moderator(back_end)))
 
 
 def test_only_the_first_requests_and_scheduled_messages_wait_for_an_outage(back_end: BackEnd) -> None:
@@ -375,8 +362,8 @@ def test_recovered_back_end_is_obeyed_without_a_request_to_notice_it(
 def test_content_that_stalls_the_handler_lets_no_other_content_pass(back_end: BackEnd, users: Any) -> None:
     async def story(moderator: Moderator) -> None:
         for _ in range(3):
-            await asyncio.gather(*(moderator.wait_s(send(message_id="slow"), user) for user in users))
-        pending = asyncio.create_task(moderator.wait_s(send(message_id="slow"), "eve"))
+            await asyncio.gather(*(outcome(moderator.hook, send(message_id="slow"), user) for user in users))
+        pending = asyncio.create_task(outcome(moderator.hook, send(message_id="slow"), "eve"))
         await asyncio.sleep(0.01)
         assert await asyncio.gather(*map(moderator.refuses_all, ("eve", "ann"))) == [True, True]
         await pending
@@ -384,13 +371,9 @@ def test_content_that_stalls_the_handler_lets_no_other_content_pass(back_end: Ba
     moderate(back_end, story)
 
 
-FAIL_OPEN_MODES = pytest.mark.parametrize("mode", ["--hook-fail-open", "--hook-fail-open-on-outage"])
-
-
-@FAIL_OPEN_MODES
-def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: BackEnd, mode: str) -> None:
+def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: BackEnd) -> None:
     async def story() -> None:
-        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage"))
         for failure in (500, None):
             back_end.decide = lambda event, failure=failure: failure if event["userId"] == "eve" else REFUSE
             assert await outcome(hook, user="eve") == "HOOK_UNAVAILABLE", failure
@@ -401,8 +384,7 @@ def test_confirmed_outage_allows_no_content_that_crashes_the_handler(back_end: B
     asyncio.run(story())
 
 
-@FAIL_OPEN_MODES
-def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd, mode: str) -> None:
+def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd) -> None:
     """Like uvicorn, the back end responds to a crash with 500, and then drops that connection unannounced."""
     connection, together = threading.local(), threading.Barrier(4)
 
@@ -416,7 +398,7 @@ def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd, m
         return 500
 
     async def story() -> None:
-        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage"))
         results = await asyncio.gather(*(outcome(hook, user="eve") for _ in range(together.parties)))
         assert (set(results), await outcome(hook)) == ({"HOOK_UNAVAILABLE"}, "HOOK_REFUSED")
 
@@ -424,19 +406,17 @@ def test_connections_that_crashes_have_closed_are_no_outage(back_end: BackEnd, m
     asyncio.run(story())
 
 
-@FAIL_OPEN_MODES
 @pytest.mark.parametrize("failure", [500, 429, None])
-def test_a_throttled_probe_confirms_no_outage(back_end: BackEnd, mode: str, failure: int | None) -> None:
+def test_a_throttled_probe_confirms_no_outage(back_end: BackEnd, failure: int | None) -> None:
     async def story() -> None:
-        hook = Authorizer(settings(*back_end.flags, mode, "--hook-confirm-outage"))
+        hook = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage"))
         back_end.decide = lambda event: 429 if event["type"] == "probe" else failure
         assert await outcome(hook, user="eve") == "HOOK_UNAVAILABLE"
 
     asyncio.run(story())
 
 
-@FAIL_OPEN_MODES
-def test_confirmed_outage_allows_no_content_that_stalls_the_handler(back_end: BackEnd, mode: str) -> None:
+def test_confirmed_outage_allows_no_content_that_stalls_the_handler(back_end: BackEnd) -> None:
     async def story(moderator: Moderator) -> None:
         async def stall(user: str, after_s: float) -> str:
             await asyncio.sleep(after_s)
@@ -450,7 +430,7 @@ def test_confirmed_outage_allows_no_content_that_stalls_the_handler(back_end: Ba
             moderator.delay_s = 0.3
             await asyncio.sleep(3)
 
-    moderate(back_end, story, f"{mode} --hook-confirm-outage")
+    moderate(back_end, story)
 
 
 def test_requests_share_a_probe_even_if_one_is_cancelled(back_end: BackEnd) -> None:
@@ -462,20 +442,12 @@ def test_requests_share_a_probe_even_if_one_is_cancelled(back_end: BackEnd) -> N
         assert moderator.asked == 11
         assert await asyncio.gather(*others) == [4] * 9
 
-    moderate(back_end, story, "--hook-fail-open-on-outage --hook-confirm-outage")
-
-
-def test_released_fail_open_waits_for_every_timeout_and_sends_no_probe(back_end: BackEnd) -> None:
-    async def story(moderator: Moderator) -> None:
-        moderator.delay_s = Moderator.HANGS_S
-        assert ([await moderator.wait_s() for _ in range(5)], moderator.asked) == ([2] * 5, 5)
-
-    moderate(back_end, story, "--hook-fail-open")
+    moderate(back_end, story)
 
 
 def test_rate_limit_is_shared_by_a_users_tokens_and_never_fails_open(back_end: BackEnd) -> None:
     async def story() -> None:
-        hook, now_s = Authorizer(settings(*back_end.flags, "--hook-fail-open")), [0.0]
+        hook, now_s = Authorizer(settings(*back_end.flags, "--hook-fail-open-on-outage")), [0.0]
 
         async def log_in(user: str, token: str, rate: int = 5) -> None:
             verified = auth_pb2.WhoAmIResponse(user_id=user, operations_per_second=rate)
@@ -500,7 +472,8 @@ def test_rate_limit_is_shared_by_a_users_tokens_and_never_fails_open(back_end: B
         assert {position: each.reason.name for position, each in refusals.items()} == dict.fromkeys(
             range(5, 20), "RATE_LIMITED"
         )
-        assert (len(back_end.events), hook.webhook.ask.await_count) == (6, 5)
+        assert sum(each["type"] != "probe" for each in back_end.events) == 6
+        assert hook.webhook.ask.await_count == 5
         await log_in("ann", "third", rate=0)
         assert await hook.decide_all("ann", [send() for _ in range(20)]) == {}
 
@@ -536,7 +509,7 @@ def test_full_cache_evicts_its_oldest_approval(back_end: BackEnd, monkeypatch: p
     assert [hook.is_approved("ann", send(to)) for to in "abc"] == [False, True, True]
 
 
-@pytest.mark.parametrize("flags", [(), ("--hook-fail-open",)])
+@pytest.mark.parametrize("flags", [(), ("--hook-fail-open-on-outage",)])
 def test_pending_decisions_are_bounded_per_user_and_in_total(
     back_end: BackEnd, monkeypatch: pytest.MonkeyPatch, flags: Any
 ) -> None:
@@ -552,22 +525,6 @@ def test_pending_decisions_are_bounded_per_user_and_in_total(
         assert (await outcome(hook, user="eve"), hook.pending) == ("HOOK_REFUSED", 0)
         with pytest.raises(InvalidArgument):
             await hook.decide_all("eve", [send()] * 1_001)
-
-    asyncio.run(story())
-
-
-def test_full_gateway_fails_open_only_while_the_back_end_fails(back_end: BackEnd) -> None:
-    async def when_full(hook: Authorizer) -> str:
-        with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(authorizer, "PENDING_MAX", 0)
-            return await outcome(hook)
-
-    async def story() -> None:
-        hook = Authorizer(settings(*back_end.flags, "--hook-fail-open"))
-        back_end.always(500)
-        assert [await outcome(hook), await when_full(hook)] == ["OK", "OK"]
-        back_end.always(REFUSE)
-        assert [await outcome(hook), await when_full(hook)] == ["HOOK_REFUSED", "HOOK_UNAVAILABLE"]
 
     asyncio.run(story())
 

@@ -40,16 +40,17 @@ class Node:
 
 
 @asynccontextmanager
-async def gateway_of(nodes: list[Node], *flags: str):
-    """Yields a function that returns the status of /readyz."""
+async def gateway_of(nodes: list[Node], *flags: str, has_served: bool = False):
+    """Yields a function that returns the status of /readyz. `has_served`: a leader was reached earlier."""
     async with AsyncExitStack() as stack, asyncio.timeout(60):
         for node in nodes:
             await node.server.start()
             stack.push_async_callback(node.server.stop, None)
         endpoints = ",".join(node.address for node in nodes)
-        params = command.make_context("", [f"--endpoints={endpoints}", "--require-leader", *flags]).params
+        params = command.make_context("", [f"--endpoints={endpoints}", *flags]).params
         del params["stop_at_eof"], params["workers"], params["check"]
         gateway, events = application(GatewaySettings(**params)), asyncio.Queue()
+        gateway._shared.readiness._has_reached_leader = has_served
         events.put_nowait({"type": "lifespan.startup"})
         living = asyncio.create_task(gateway({"type": "lifespan"}, events.get, asyncio.Queue().put))
 
@@ -136,13 +137,13 @@ def busy(monkeypatch: pytest.MonkeyPatch) -> list[Node]:
     return nodes
 
 
-@pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
-def test_one_busy_node_among_hung_ones_makes_a_gateway_ready(busy: list[Node], flag: str) -> None:
+@pytest.mark.parametrize("has_served", [False, True])
+def test_one_busy_node_among_hung_ones_makes_a_gateway_ready(busy: list[Node], has_served: bool) -> None:
     """The probe waits for no hung node, however many there are, and moves users' calls away from them."""
 
     async def story() -> None:
         busy.append(Node())
-        async with gateway_of([*(Node() for _ in range(4)), *busy], flag) as probe:
+        async with gateway_of([*(Node() for _ in range(4)), *busy], has_served=has_served) as probe:
             assert await probe() == 200
             assert probe.cells.default.current.endpoint.address == busy[0].address
 
@@ -152,7 +153,7 @@ def test_one_busy_node_among_hung_ones_makes_a_gateway_ready(busy: list[Node], f
 def test_a_stream_is_assigned_to_a_busy_node_among_hung_ones(busy: list[Node]) -> None:
     async def story() -> None:
         busy.append(Node())
-        async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
+        async with gateway_of([Node(), Node(), *busy], has_served=True) as probe:
             nodes = probe.cells.default
             assert await NodeRoute(nodes, nodes.streams, ()).find_address(60) == busy[0].address
 
@@ -163,7 +164,7 @@ def test_a_probe_waits_for_no_hung_node_after_quorum_loss(busy: list[Node]) -> N
     async def story() -> None:
         busy.append(Node())
         await busy[0].set_leader(is_known=False)
-        async with gateway_of([Node(), Node(), *busy], "--no-require-leader") as probe:
+        async with gateway_of([Node(), Node(), *busy], has_served=True) as probe:
             assert await probe() == 200
 
     asyncio.run(story())
@@ -192,14 +193,14 @@ async def cells_of(*nodes: Node):
         yield cells
 
 
-@pytest.mark.parametrize("flag", ["--require-leader", "--no-require-leader"])
-def test_a_probe_does_not_wait_for_hung_cells_in_turn(busy: list[Node], flag: str) -> None:
+@pytest.mark.parametrize("has_served", [False, True])
+def test_a_probe_does_not_wait_for_hung_cells_in_turn(busy: list[Node], has_served: bool) -> None:
     """A load balancer's timeout allows for only one wait."""
 
     async def story() -> None:
         busy.append(Node())
         busy[0].delay_s = 0
-        async with cells_of(Node(), *busy) as others, gateway_of([Node()], flag) as probe:
+        async with cells_of(Node(), *busy) as others, gateway_of([Node()], has_served=has_served) as probe:
             probe.cells._others = lambda: others
             assert await probe() == 200
 
@@ -210,7 +211,7 @@ def test_a_gateway_is_ready_if_the_substitute_fails_and_a_home_node_responds() -
     async def story() -> None:
         home, other = Node(), Node()
         await home.set_leader(is_known=False)
-        async with cells_of(other) as cells, gateway_of([home], "--no-require-leader") as probe:
+        async with cells_of(other) as cells, gateway_of([home], has_served=True) as probe:
             probe.cells.default = cells[0]
             await other.server.stop(None)
             assert await probe() == 200
@@ -228,11 +229,10 @@ def test_a_gateway_starts_if_only_its_second_cell_has_a_leader() -> None:
     asyncio.run(story())
 
 
-def test_by_default_a_new_gateway_is_ready_without_a_leader() -> None:
+def test_a_new_gateway_is_not_ready_without_a_leader() -> None:
     async def story() -> None:
         await (node := Node()).set_leader(is_known=False)
-        async with gateway_of([node], "--no-require-leader") as probe:
-            assert await probe() == 200
+        async with gateway_of([node]) as probe:
+            assert await probe() == 503
 
-    assert not command.make_context("", ["--endpoints=127.0.0.1:1"]).params["require_leader"]
     asyncio.run(story())

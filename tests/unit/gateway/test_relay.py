@@ -145,12 +145,10 @@ def test_each_operation_counts_against_the_rate(batch: dict[str, Any]) -> None:
     assert (first, PipelineResponse.FromString(second).error.reason) == (None, "RATE_LIMITED")
 
 
-def test_a_policy_that_lists_only_the_pipeline_allows_its_operations() -> None:
+def test_a_policy_that_lists_only_the_pipeline_allows_none_of_its_operations() -> None:
     async def story() -> None:
-        async with opened("Pipeline", Policy(methods=("Pipeline", "Watch"))) as stream:
-            assert (await stream.call(writes={"commands": [PUT]})).results
-            assert (await stream.call(reads={"keys": [b"a"]})).values
-            stream.shared.backend.follow(Policy(methods=("Watch",)))
+        async with opened("Pipeline", Policy(methods=("Pipeline", "PullMessages"))) as stream:
+            assert (await stream.call(writes={"commands": [PUT]})).error.reason == "FORBIDDEN"
             assert (await stream.call(reads={"keys": [b"a"]})).error.reason == "FORBIDDEN"
 
     asyncio.run(story())

@@ -157,10 +157,8 @@ def test_held_clients_return_as_soon_as_the_overload_ends() -> None:
     run(story)
 
 
-@pytest.mark.parametrize("queues_by_timeout", [False, True])
-def test_a_patient_burst_is_served_beside_a_flood_if_it_queues_by_timeout(queues_by_timeout: bool) -> None:
+def test_a_patient_burst_is_served_beside_a_flood() -> None:
     async def story(site: LoadedGateway) -> None:
-        site.slots = Slots(site.slots.admission, queues_by_timeout=queues_by_timeout)
         site.start(site.offer("flood", 1_000, 2 * RATE, 14))
         await asyncio.sleep(6)
         served = site.outcomes["flood", "ok"]
@@ -168,7 +166,7 @@ def test_a_patient_burst_is_served_beside_a_flood_if_it_queues_by_timeout(queues
         assert site.outcomes["flood", "ok"] - served >= site.outcomes["patient", "ok"] / 2
 
     site = run(story)
-    assert (site.outcomes["patient", "ok"] == 3 * RATE) == queues_by_timeout
+    assert site.outcomes["patient", "ok"] == 3 * RATE
     assert site.slots.refused == site.outcomes["flood", "refused"] + site.outcomes["patient", "refused"] > 0
 
 
@@ -177,7 +175,6 @@ def test_a_request_that_may_wait_under_4_s_is_not_refused_for_hasty_ones(
     hasty_timeout_s: float | None,
 ) -> None:
     async def story(site: LoadedGateway) -> None:
-        site.slots = Slots(site.slots.admission, queues_by_timeout=True)
         site.start(site.offer("hasty", 1_000, RATE // 10, 8, hasty_timeout_s))
         await site.offer("patient", 1_000, 4 * RATE, 1, 7.9)
         await site.offer("patient", 1_000, RATE * 3 // 4, 5, 7.9)

@@ -416,7 +416,7 @@ def test_checks_are_paced_while_every_cell_is_down(run: Run, fault: str) -> None
     async def story(site: Site) -> None:
         setattr(site, fault, {*HOME, *OTHER})
         site.checks.clear()
-        readiness = Readiness(site.backend, site.shared.streams, requires_leader=True)
+        readiness = Readiness(site.backend, site.shared.streams)
         waiting = asyncio.create_task(readiness.wait_for_leader())
         await asyncio.sleep(10)
         assert max(site.checks.values()) <= 100

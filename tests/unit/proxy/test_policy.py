@@ -79,9 +79,8 @@ def test_policy_applies_to_calls_inside_a_batch(policy: Policy) -> None:
 @pytest.mark.parametrize(
     ("methods", "warning"),
     [
-        (["Pipeline", "Watch"], "all of them are allowed"),
-        (["Pipeline", "Get"], "refuses unlisted methods"),
-        (["Pipeline", "SendMessage"], "refuses unlisted methods"),
+        (["Pipeline", "Watch"], "every call in it is refused"),
+        (["Pipeline", "Get"], ""),
         (["Get"], ""),
     ],
 )

@@ -7,7 +7,6 @@ from pathlib import Path
 import click
 import pytest
 from click.testing import CliRunner
-from structlog.testing import capture_logs
 
 from kvraft.commands.main import main
 from kvraft.gateway.commands import allowed_origins
@@ -47,20 +46,19 @@ def test_the_tls_variables_belong_to_the_endpoints_variable(words: list[str], ex
 
 
 @pytest.mark.parametrize(
-    ("names", "warns"),
+    ("names", "is_refused"),
     [("cert key", True), ("cert", True), ("key", True), ("ca cert key", False), ("", False)],
 )
-def test_a_client_certificate_without_a_ca_causes_a_warning(
-    monkeypatch: pytest.MonkeyPatch, names: str, warns: bool
+def test_a_client_certificate_without_a_ca_is_refused(
+    monkeypatch: pytest.MonkeyPatch, names: str, is_refused: bool
 ) -> None:
     monkeypatch.setattr(web, "configure_logs", lambda **_: None)
     command = click.command("proxy")(
         web_flags("127.0.0.1:1")(lambda **flags: web.begin(web.WebSettings(**flags)))
     )
     words = [f"--{name}-file={__file__}" for name in names.split()]
-    with capture_logs() as lines:
-        assert CliRunner().invoke(command, ["--endpoints=127.0.0.1:1", *words]).exit_code == 0
-    assert any("without --ca-file" in line["event"] for line in lines) == warns
+    result = CliRunner().invoke(command, ["--endpoints=127.0.0.1:1", *words])
+    assert result.exit_code == (2 if is_refused else 0)
 
 
 def gateway_flags(path: Path, text: str, *words: str) -> dict[str, object]:
@@ -112,24 +110,28 @@ def test_paths_in_flags_may_start_at_home(
 
 
 @pytest.mark.parametrize(
-    ("text", "allowed", "ignored"),
+    ("text", "allowed"),
     [
-        ("HTTPS://App.Example.org:443/", "https://app.example.org", 0),
-        ("http://a:80, http://a:443 http://[0:0::1]:08000", "http://a http://a:443 http://[::1]:8000", 0),
+        ("HTTPS://App.Example.org:443/", "https://app.example.org"),
+        ("http://a:80, http://a:443 http://[0:0::1]:08000", "http://a http://a:443 http://[::1]:8000"),
         (
             "https://Bücher.example,https://straße.example",
             "https://xn--bcher-kva.example https://xn--strae-oqa.example",
-            0,
         ),
-        ("* null file:// capacitor://Localhost", "* null file:// capacitor://Localhost", 0),
-        ("https://a.org,b.org", "https://a.org", 1),
-        ("https://*.a.org https://a.org/chat https://a.org:99999 https://[1]", "", 4),
+        ("* null file:// capacitor://Localhost", "* null file:// capacitor://Localhost"),
     ],
 )
-def test_origins_are_spelled_as_browsers_send_them(text: str, allowed: str, ignored: int) -> None:
-    with capture_logs() as lines:
-        assert allowed_origins([text]) == tuple(allowed.split())
-    assert ["is not an origin" in each["problem"] for each in lines] == [True] * ignored
+def test_origins_are_spelled_as_browsers_send_them(text: str, allowed: str) -> None:
+    assert allowed_origins([text]) == tuple(allowed.split())
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["https://a.org,b.org", "https://*.a.org", "https://a.org/chat", "https://a.org:99999", "https://[1]"],
+)
+def test_an_invalid_origin_is_an_error(text: str) -> None:
+    with pytest.raises(ValueError, match="is not an origin"):
+        allowed_origins([text])
 
 
 def test_endpoints_may_be_a_list(tmp_path: Path) -> None:
