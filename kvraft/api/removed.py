@@ -24,6 +24,12 @@ NODE = (
 )
 GATEWAY = ("hook_confirm_outage", "queue_by_timeout", "require_leader", "strict_settings")
 
+PYTHON_KEYWORDS = (
+    "always_count",
+    "silent_messages",
+)
+"""Keyword arguments of the Python library. The methods that had one are marked `@ignores_removed`."""
+
 
 def notice(source: str) -> str:
     """Returns the message for a removed name. `source` says where it was found, as in `--pace-writes`."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import inspect
+import logging
 import math
 import operator
 import re
@@ -19,12 +20,14 @@ import sys
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from enum import Enum
-from typing import Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
 import kvraft.client
+from kvraft.api import removed
 from kvraft.client.coercions import coerce
 
 ClassT = TypeVar("ClassT", bound=type)
+FunctionT = TypeVar("FunctionT", bound=Callable[..., Any])
 Rule = Callable[[Any, str], Any]
 """From a value and what it is called to the value in its plain form. Raises TypeError, ValueError."""
 _Function = Callable[..., Any]
@@ -49,6 +52,26 @@ def checked(cls: ClassT) -> ClassT:
         init = vars(cls)["__init__"]
         setattr(cls, "__init__", _checking(init, skip_first=True, name=cls.__name__))  # noqa: B010
     return cls
+
+
+def ignores_removed(function: FunctionT) -> FunctionT:
+    """Makes a function accept and ignore `removed.PYTHON_KEYWORDS`. It logs the first use of each, because
+    a warning would be an exception under `-W error`."""
+    logged: set[str] = set()
+
+    @functools.wraps(function)
+    def call(*args: Any, **kwargs: Any) -> Any:
+        for keyword in kwargs.keys() & removed.PYTHON_KEYWORDS:
+            del kwargs[keyword]
+            if keyword not in logged:
+                logged.add(keyword)
+                notice = removed.notice(f"{function.__qualname__}(): {keyword}")
+                logging.getLogger("kvraft.client").warning(notice)
+        return function(*args, **kwargs)
+
+    if inspect.iscoroutinefunction(function):
+        _mark_as_coroutine_function(call)
+    return cast(FunctionT, call)
 
 
 def check_number(name: str, value: float, least: float, most: float) -> None:
@@ -168,7 +191,7 @@ def hints_of(function: _Function) -> dict[str, Any]:
     may what the library exports: the modules of what is named are imported now."""
     of_parameters = {name: hint for name, hint in function.__annotations__.items() if name != "return"}
     named = set(re.findall(r"\w+", " ".join(map(str, of_parameters.values()))))
-    names = dict(function.__globals__)
+    names = dict(inspect.unwrap(function).__globals__)
     for name in named.intersection(kvraft.client.__all__) - names.keys():
         names[name] = getattr(kvraft.client, name)
     return get_type_hints(types.SimpleNamespace(__annotations__=of_parameters), names)

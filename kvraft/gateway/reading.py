@@ -2,7 +2,7 @@
 
 protobuf's parser accepts an empty string or list as an empty object, and skips invalid base64. The resulting
 empty value may select everything. So here a message must be an object, its names must be distinct fields, and
-bytes must be base64.
+bytes must be base64. The reserved name of a removed field is ignored, as its number is in binary requests.
 
 That parser is also slow. `_copy` handles the usual spelling of valid requests, and leaves everything else,
 including every error, to the parser.
@@ -20,6 +20,7 @@ from typing import Any, TypeVar, cast
 
 from google.protobuf import json_format
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
+from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
 from kvraft.api.limits import NUMBER_MAX
@@ -106,6 +107,16 @@ def fields_of(message: Descriptor) -> Mapping[str, FieldDescriptor]:
     return {name: field for field in message.fields for name in (field.name, field.json_name)}
 
 
+@cache
+def reserved_names(message: Descriptor) -> frozenset[str]:
+    """Returns both names of each removed field of a message."""
+    definition = DescriptorProto()
+    message.CopyToProto(definition)
+    names = definition.reserved_name
+    json_names = [re.sub(r"_(.)", lambda match: match[1].upper(), name) for name in names]
+    return frozenset([*names, *json_names])
+
+
 def _object(pairs: list[tuple[str, object]]) -> dict[str, object]:
     found = dict(pairs)
     if len(found) < len(pairs):
@@ -117,11 +128,13 @@ _parse = json.JSONDecoder(object_pairs_hook=_object).decode
 
 
 def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> None:
-    """Raises InvalidArgument unless it is an object with fields of a message."""
+    """Raises InvalidArgument unless it is an object with fields of a message. Drops reserved names."""
     if not isinstance(found, dict):
         raise invalid(f"{name} is not a JSON object")
     if depth == DEPTH_MAX:
         raise invalid(f"{name} is nested too deeply; the limit is {DEPTH_MAX} levels")
+    for each in reserved_names(message).intersection(found):
+        del found[each]
     known: set[str] = set()
     for each, value in found.items():
         field = fields_of(message).get(each)

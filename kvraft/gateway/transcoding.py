@@ -15,7 +15,7 @@ from google.protobuf import message_factory
 from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.message import Message
 
-from kvraft.gateway.reading import fields_of, fill, has_fields, read
+from kvraft.gateway.reading import fields_of, fill, has_fields, read, reserved_names
 from kvraft.gateway.routes import Route
 from kvraft.gateway.writing import text_of
 from kvraft.proxy.parsing import invalid
@@ -75,6 +75,8 @@ def _put(found: dict[str, Any], message: Descriptor, name: str, value: bytes) ->
             raise invalid(f"{name}: {part} has no fields")
         found, message = found.setdefault(field.name, {}), field.message_type
         names.append(field.name)
+    if last in reserved_names(message):
+        return (*names, last)
     field = _field(message, last, name)
     if field.message_type is not None and has_fields(field.message_type):
         raise invalid(f"{name} is a message; set one of its fields, as in {name}.FIELD")
