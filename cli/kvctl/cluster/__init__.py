@@ -5,7 +5,6 @@ endpoints        the status of each node
 member_names    a member, by its ID, host or address
 log_comparison   compares the nodes' logs and states
 audit_log        reads and exports the audit log
-recommendations  the recommended settings that a deployment lacks
 restore_points   the contents of a backup directory
 worker           runs a command for each message of a queue
 """

@@ -14,6 +14,9 @@ if TYPE_CHECKING:
 
 AnswerT = TypeVar("AnswerT")
 
+NOT_QUERIED = "NOT_QUERIED"
+"""The reason for a member that kvctl must not contact."""
+
 
 def objects_of(answers: Mapping[str, object]) -> list[dict[str, Any]]:
     """Returns for JSON what each endpoint answered, or why it did not."""
@@ -78,6 +81,8 @@ def unreachable(error: KvraftError) -> str:
     """Returns why an endpoint gave no result. One that returned an error is not unreachable."""
     from kvraft.client import DeadlineExceeded, Unavailable
 
+    if error.reason == NOT_QUERIED:
+        return str(error)
     if error.reason == "UNIMPLEMENTED":
         return f"not a client port ({error.reason})"
     is_silent = isinstance(error, Unavailable | DeadlineExceeded)

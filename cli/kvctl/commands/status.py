@@ -10,7 +10,7 @@ import click
 from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answered, answering, authorized, healths, objects_of, unreachable
 from kvctl.failure import unavailable_error
-from kvctl.printing.output import Columns, Table, show, warn
+from kvctl.printing.output import Columns, Table, show
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import (
     alarms_of_cells,
@@ -21,12 +21,11 @@ from kvctl.sharding.cells import (
     selected,
     without_other_cells,
 )
-from kvctl.sharding.shard_plan import ids_text
-from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted, warn_of_missing
+from kvctl.sharding.unlisted import with_all_members
 from kvraft import compiled
 
 if TYPE_CHECKING:
-    from kvraft.client import Cell, KvraftError, ShardMap, Status
+    from kvraft.client import KvraftError, ShardMap, Status
 
 COLUMNS: Columns[tuple[str, Status | KvraftError]] = {
     "ENDPOINT": lambda row: row[0],
@@ -52,23 +51,21 @@ OPTIONAL_COLUMNS = ("COMMIT", "LOG", "FILE", "DIGEST", "REVISION", "TERM", "LEAD
 @click.option(
     "--check",
     is_flag=True,
-    help="Exit with code 3 (UNHEALTHY) if a node is unreachable, has no leader or has an alarm. Covers the "
-    "endpoints. On a sharded cluster, or if the nodes have report_all_members, it also covers the other "
-    "members that it can reach.",
+    help="Exit with code 3 (UNHEALTHY) if any member is unreachable, has no leader or has an alarm.",
 )
 @click.option(
     "--all-cells",
     is_flag=True,
-    help="List every member of every cell, also in JSON and also if it is unreachable.",
+    help="List every member of every cell, also in JSON.",
 )
 @cell_option
 @pass_settings
 def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | None) -> None:
     """Show the status, alarms and auth state of each node.
 
-    Queries the endpoints and then all other members, and works without a leader. JSON output has only the
-    endpoints, and the further nodes that --check or --all-cells covers. Exits with code 3 if no endpoint
-    responds. Use 'kvctl health' to check cluster availability.
+    Queries the endpoints and then all other members, and works without a leader. JSON output lists the other
+    members with --check or --all-cells. Exits with code 3 if no endpoint responds. Use 'kvctl health' to
+    check cluster availability.
 
     Healthy nodes with the same APPLIED index have the same DIGEST. FILE is the size of the state file, and
     STATE is the part in use. A line for each cell shows its data by kind; the rest of STATE is page overhead.
@@ -82,7 +79,7 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     """
     with connect(settings) as client:
         answers = authorized(client.cluster.status_of_all())
-        shard_map = map_if_available(client, answers, is_required=all_cells or cell_id is not None)
+        shard_map = map_if_available(client, answers, is_required=check or all_cells or cell_id is not None)
         cells = [each for each in selected(shard_map, cell_id) if each] if answering(answers) else []
         alarms = alarms_of_cells(client, cell_id) if check and shard_map.is_sharded else []
     required = ",".join(
@@ -93,33 +90,20 @@ def status(settings: Settings, *, check: bool, all_cells: bool, cell_id: int | N
     if required:
         with connect(settings, endpoints=required) as client:
             answers |= client.cluster.status_of_all()
-    reports_all = reports_all_members(answers)
-    includes_unlisted = (reports_all or shard_map.is_sharded) if check else not settings.as_json
-    if all_cells or includes_unlisted:
-        further = statuses_at(settings, unlisted(answers, cells))
-        # The admin socket's node must reach all others. From elsewhere, a firewall may hide healthy ones.
-        if all_cells or (settings.via and (reports_all or not check)):
-            answers |= further
-        else:
-            warn_of_missing(further)
-            answers |= answering(further)
-    elif others := unlisted(answers):
-        warn(f"members not shown: {', '.join(others)}; use --all-cells")
-    _show(settings, answers, shard_map, cells)
+    if check or all_cells or not settings.as_json:
+        answers = with_all_members(settings, answers, cells)
+    _show(settings, answers, shard_map)
     if not answering(answers):
         cause = next(iter(answers.values()))
         raise unavailable_error(f"no endpoint is reachable: {cause}")
     found = [each for each in healths(answers) if not each.is_healthy]
     problems = [f"{each.endpoint}: {each.text}" for each in found] + [each.message for _, each in alarms]
-    if all_cells:
-        problems += [f"cell {each.cell_id} has no addresses" for each in cells if not each.endpoints]
+    problems += [f"cell {each.cell_id} has no addresses" for each in cells if not each.endpoints]
     if check and problems:
         raise unavailable_error("\n".join(problems), "UNHEALTHY")
 
 
-def _show(
-    settings: Settings, answers: dict[str, Status | KvraftError], shard_map: ShardMap, wanted: list[Cell]
-) -> None:
+def _show(settings: Settings, answers: dict[str, Status | KvraftError], shard_map: ShardMap) -> None:
     cells = cells_of(answers, shard_map) if shard_map.is_sharded else {}
     objects, columns = objects_of(answers), COLUMNS
     if shard_map.is_sharded:
@@ -127,8 +111,6 @@ def _show(
         columns = {"ENDPOINT": COLUMNS["ENDPOINT"], "CELL": lambda row: cells[row[0]], **COLUMNS}
     lines = [*_data(answers, cells), *_notes(answering(answers))]
     show(settings, objects, Table(columns, answers.items(), OPTIONAL_COLUMNS), *lines)
-    if missing := [cell.cell_id for cell in wanted if cell.cell_id not in cells.values()]:
-        warn(f"cells not shown: {ids_text(missing)}; see --all-cells and 'kvctl cell list'")
 
 
 def size_text(size_bytes: int) -> str:

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import click
 
-from kvctl.cluster import recommendations
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.printing.objects import fields_of
@@ -51,13 +50,10 @@ def upgrade() -> None:
 @upgrade.command(cls=Command)
 @pass_settings
 def status(settings: Settings) -> None:
-    """Show versions, preview finalization and check the settings.
+    """Show the nodes' versions, and preview finalization.
 
     LEVELS is the range of feature levels that a node supports. The cluster runs at a level that all members
     support. In a sharded cluster the table lists one cell, and the preview covers all cells.
-
-    It names the recommended settings that the nodes of all cells, the cluster and its JWT issuers lack, and
-    what it could not check. Neither affects the exit code.
 
     \b
     kvctl upgrade status
@@ -73,15 +69,13 @@ def status(settings: Settings) -> None:
             finalize, summary = {"feature_level": result.feature_level}, _summary(result, dry_run=True)
         except KvraftError as error:
             finalize, summary = {"reason": error.reason, "message": str(error)}, f"refused: {error}"
-        report = recommendations.check(settings, client, found)
     answer = {
         "feature_level": found.feature_level,
         "members": list(map(fields_of, found.members)),
         "finalize": finalize,
-        "recommended": report.as_json(),
     }
     level = f"the cluster is at feature level {found.feature_level}"
-    show(settings, answer, Table(_COLUMNS, found.members), level, f"finalize: {summary}", *report.lines())
+    show(settings, answer, Table(_COLUMNS, found.members), level, f"finalize: {summary}")
 
 
 @upgrade.command(cls=Command)

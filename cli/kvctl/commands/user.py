@@ -23,7 +23,7 @@ from kvctl.printing.objects import fields_of
 from kvctl.printing.output import Columns, Table, print_note, show, to_document, warn
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
-from kvctl.sharding.cell_erasure import CellErasure, unsharded_erasure
+from kvctl.sharding.cell_erasure import CellErasure, of_all_members
 from kvctl.sharding.cells import CELL_ID, known_map, selected
 from kvraft.api.shards import shard_of
 from kvraft.api.units import size_text
@@ -159,7 +159,7 @@ def export(settings: Settings, *, user_id: str, file: Path | None, note: str) ->
 @user.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.option(
-    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every endpoint."
+    "--wait", is_flag=True, help="Wait until the user's data is removed from the files of every node."
 )
 @_NOW
 @click.option("--yes", is_flag=True, help="Erase the user without asking for confirmation.")
@@ -169,11 +169,10 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
     """Erase all data of a user.
 
     The data becomes unreadable immediately. By default, each node rewrites its files after 30 minutes, or
-    within 7 days if its state is large; a node that is down does so after it restarts. With --wait or --now,
-    list all nodes in --endpoints, or use the admin socket of a node with report_all_members. You must delete
-    your own backups separately.
+    within 7 days if its state is large; a node that is down does so after it restarts. You must delete your
+    own backups separately.
 
-    On a sharded cluster, the user's cell carries out the erasure, and --wait covers all nodes of all cells.
+    --wait and --now cover every member of every cell, and exit with code 1 if one cannot be checked.
 
     \b
     kvctl user erase alice --note "request 18"
@@ -240,8 +239,7 @@ def _stayed(client: SyncClient, user_id: str, cell_id: int) -> bool:
 def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bool) -> None:
     """Show the progress of an erasure on each node.
 
-    Exits with code 1 if any endpoint is unreachable or still has the data in its files or the media store.
-    The admin socket of a node with report_all_members stands for all members.
+    Exits with code 1 if any member is unreachable, or still has the data in its files or the media store.
 
     \b
     kvctl user erasure 42
@@ -256,8 +254,7 @@ def erasure(settings: Settings, *, erasure_id: int, cell_id: int | None, now: bo
             if now:
                 _wait_unsharded(settings, client, erasure_id, now=True)
                 return
-            with unsharded_erasure(settings, client, erasure_id) as progress:
-                answers = progress()
+            answers = _unsharded_progress(settings, client, erasure_id)
         else:
             with CellErasure(settings, shard_map, cell.cell_id, erasure_id) as cells:
                 if now:
@@ -285,18 +282,24 @@ def _write_export(client: SyncClient, user_id: str, note: str, file: IO[bytes]) 
 
 def _wait_unsharded(settings: Settings, client: SyncClient, erasure_id: int, *, now: bool) -> None:
     force = (lambda _: client.admin.force_rewrite()) if now else None
-    with unsharded_erasure(settings, client, erasure_id) as progress:
-        _wait(progress, force, settings)
+    _wait(lambda: _unsharded_progress(settings, client, erasure_id), force, settings)
+
+
+def _unsharded_progress(settings: Settings, client: SyncClient, erasure_id: int) -> _Answers:
+    return of_all_members(settings, client, lambda each: each.admin.erasure(erasure_id))
 
 
 def _wait(
     progress: Callable[[], _Answers], force: Callable[[list[str]], object] | None, settings: Settings
 ) -> None:
     """Waits until all nodes are clean, and reports each change to stderr. `force` receives the endpoints
-    whose rewrite must be forced: a cell can learn of the erasure late, or need a second rewrite."""
-    from kvraft.client import Erasure, PermissionDenied
+    whose rewrite must be forced: a cell can learn of the erasure late, or need a second rewrite.
+
+    Raises Failure if a node stays unreachable for the timeout, and no other has a rewrite ahead."""
+    from kvraft.client import Erasure, KvraftError, PermissionDenied
 
     said, seen, forced, named = "", set[tuple[str, int]](), set[tuple[str, int]](), set[str]()
+    deadline_s = time.monotonic() + settings.timeout_s
     while True:
         answers = progress()
         if denied := next((each for each in answers.values() if isinstance(each, PermissionDenied)), None):
@@ -324,6 +327,14 @@ def _wait(
         if not waiting:
             show(settings, objects_of(answers), without=("header",))
             return
+        unchecked = [
+            f"{at}: {unreachable(each)}" for at, each in answers.items() if isinstance(each, KvraftError)
+        ]
+        if not unchecked:
+            deadline_s = time.monotonic() + settings.timeout_s
+        elif not pending and time.monotonic() >= deadline_s:
+            cause = "these nodes may still hold the data; check them later with 'kvctl user erasure':"
+            raise _not_clean("\n".join([cause, *unchecked]))
         time.sleep(POLL_S)
 
 

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from collections.abc import Callable, Iterable
+from contextlib import ExitStack
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from kvctl.cluster.connection import connect
 from kvctl.cluster.endpoints import answering
-from kvctl.printing.output import warn
 from kvctl.settings import Settings
 from kvctl.sharding.cells import connect_cell, find_cell
-from kvctl.sharding.unlisted import reports_all_members, statuses_at, unlisted
-from kvraft.api import relay
+from kvctl.sharding.unlisted import query_at
 
 if TYPE_CHECKING:
     from kvraft.client import Erasure, KvraftError, ShardMap, SyncClient
@@ -23,25 +20,29 @@ _LONG_AGO = datetime.fromtimestamp(0, UTC)
 """Stands for the time of an erasure that has left the audit log."""
 
 
-@contextmanager
-def unsharded_erasure(
-    settings: Settings, client: SyncClient, erasure_id: int
-) -> Iterator[Callable[[], dict[str, Erasure | KvraftError]]]:
-    """Yields a function that returns the progress of the endpoints, and warns of the other members. The admin
-    socket cannot be listed with further endpoints, so with `report_all_members` it covers those that its node
-    relays for."""
-    answers = client.cluster.status_of_all()
-    further, others = unlisted(answers), []
-    relays = "unix:" in settings.endpoints and reports_all_members(answers)
-    reached = answering(statuses_at(settings, further)) if relays else {}
-    if relays and settings.via:  # that query has determined it
-        old = [address for address, each in reached.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]
-        others = [each for each in further if each not in old]
-    if omitted := ", ".join(each for each in further if each not in others):
-        warn(f"the erasure is not checked on {omitted}; add them to --endpoints, or run kvctl there")
-    with connect(settings, endpoints=",".join(others)) if others else nullcontext() as other:
-        clients = [client] if other is None else [client, other]
-        yield lambda: {at: each for own in clients for at, each in own.admin.erasure(erasure_id).items()}
+def of_all_members(
+    settings: Settings, client: SyncClient, query: Callable[[SyncClient], dict[str, Erasure | KvraftError]]
+) -> dict[str, Erasure | KvraftError]:
+    """Returns the progress or error of the endpoints, and of every other member of their cell.
+
+    An endpoint may be a load balancer, so a member counts only if a response bears its ID."""
+    from kvraft.client import KvraftError, Unavailable
+
+    statuses, answers = client.cluster.status_of_all(), query(client)
+    if not answering(statuses):  # the members are unknown
+        return {at: each for at, each in statuses.items() if isinstance(each, KvraftError)}
+    newest = max(answering(statuses).values(), key=lambda each: each.applied_index)
+    checked = {each.header.member_id for each in answering(answers).values()}
+    unchecked = {
+        member.client_address: member.id
+        for member in newest.members
+        if member.id not in checked and member.client_address and (member.incarnation or not member.learner)
+    }
+    answers |= query_at(settings, [each for each in unchecked if each not in answers], query)
+    for address, each in answering(answers).items():
+        if unchecked.get(address, each.header.member_id) != each.header.member_id:
+            answers[address] = Unavailable(f"another node responds at {address}", reason="WRONG_MEMBER")
+    return answers
 
 
 class CellErasure(ExitStack):
@@ -50,6 +51,7 @@ class CellErasure(ExitStack):
     def __init__(self, settings: Settings, shard_map: ShardMap, cell_id: int, erasure_id: int) -> None:
         """`cell_id`: the cell that made the erasure. Raises Failure."""
         super().__init__()
+        self._settings = settings
         self._cell_id, self._erasure_id = find_cell(shard_map, cell_id).cell_id, erasure_id
         with ExitStack() as stack:
             self._clients = {
@@ -65,15 +67,14 @@ class CellErasure(ExitStack):
         """Returns the progress by endpoint. Other cells are asked once the user's has applied the erasure."""
         from kvraft.client import Erasure
 
-        own = self._clients[self._cell_id].admin.erasure(self._erasure_id)
+        own = of_all_members(
+            self._settings, self._clients[self._cell_id], lambda each: each.admin.erasure(self._erasure_id)
+        )
         applied = [each for each in own.values() if isinstance(each, Erasure) and each.applied]
         if not applied:
             return own
         erase_time = applied[0].erase_time or _LONG_AGO
-        by_cell = {
-            cell_id: client.admin.remote_erasure(erase_time, rewrite_id=self._rewrite_ids.get(cell_id, 0))
-            for cell_id, client in self._clients.items()
-        }
+        by_cell = {cell_id: self._remote(cell_id, erase_time) for cell_id in self._clients}
         found = {endpoint: each for cell in by_cell.values() for endpoint, each in cell.items()}
         self._cell_ids = {endpoint: cell_id for cell_id, cell in by_cell.items() for endpoint in cell}
         is_settled = all(isinstance(each, Erasure) and each.applied for each in found.values())
@@ -82,7 +83,15 @@ class CellErasure(ExitStack):
                 cell_id: max(each.rewrite_id for each in cell.values() if isinstance(each, Erasure))
                 for cell_id, cell in by_cell.items()
             }
-        return found | {endpoint: _both(each, found[endpoint]) for endpoint, each in own.items()}
+        return found | {endpoint: _both(each, found.get(endpoint, each)) for endpoint, each in own.items()}
+
+    def _remote(self, cell_id: int, erase_time: datetime) -> dict[str, Erasure | KvraftError]:
+        rewrite_id = self._rewrite_ids.get(cell_id, 0)
+        return of_all_members(
+            self._settings,
+            self._clients[cell_id],
+            lambda each: each.admin.remote_erasure(erase_time, rewrite_id=rewrite_id),
+        )
 
     def force(self, endpoints: Iterable[str]) -> None:
         """Forces the rewrite in the cells of these endpoints. Raises KvraftError."""

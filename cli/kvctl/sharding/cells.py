@@ -34,13 +34,7 @@ cell_option = click.option(
 
 def known_map(client: SyncClient) -> ShardMap:
     """Returns an endpoint's copy of the shard map, which needs no leader. It is empty if not sharded."""
-    from kvraft.client import PermissionDenied, ShardMap
-
-    try:
-        return client.cells.shard_map(linearizable=False)
-    except PermissionDenied:
-        warn("the endpoint does not disclose the shard map; on a sharded cluster, this covers only one cell")
-        return ShardMap()
+    return client.cells.shard_map(linearizable=False)
 
 
 def map_if_available(
@@ -133,20 +127,20 @@ def without_other_cells(
 
 
 def alarms_of_cells(client: SyncClient, cell_id: int | None = None) -> list[tuple[int | None, Alarm]]:
-    """Returns the alarms that concern the given cell or all cells, with their IDs if those are known."""
+    """Returns the alarms that concern the given cell or all cells, with their IDs if those are known. Raises
+    KvraftError if the caller may not check the cells."""
     from kvraft.client import KvraftError, PermissionDenied
     from kvraft.client.cell_health import LIST_S, cell_alarms, unlisted_alarm
 
-    is_sharded = False
-    try:
-        is_sharded, started_s = client.cells.shard_map(linearizable=False).is_sharded, time.monotonic()
-        listed = client.with_timeout(LIST_S).cells.list() if is_sharded else ()
-    except KvraftError as error:
-        if is_sharded and not isinstance(error, PermissionDenied):
-            return [(None, unlisted_alarm(error))]
-        if is_sharded or not isinstance(error, PermissionDenied):
-            warn(f"cannot check the other cells ({error.reason})")
+    if not known_map(client).is_sharded:
         return []
+    started_s = time.monotonic()
+    try:
+        listed = client.with_timeout(LIST_S).cells.list()
+    except PermissionDenied:
+        raise
+    except KvraftError as error:
+        return [(None, unlisted_alarm(error))]
     statuses = [each for each in listed if cell_id in (None, each.cell.cell_id)]
     return [*cell_alarms(statuses, time.monotonic() - started_s)]
 

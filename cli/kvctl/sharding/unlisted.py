@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, TypeVar
 
 from kvctl.cluster.connection import connect
-from kvctl.cluster.endpoints import answering, unreachable
+from kvctl.cluster.endpoints import NOT_QUERIED, answering, unreachable
 from kvctl.printing.output import warn
 from kvctl.settings import Settings
 from kvctl.sharding.cells import cells_of
-from kvraft.api import advice
 
 if TYPE_CHECKING:
-    from kvraft.client import Cell, KvraftError, Status
+    from kvraft.client import Cell, KvraftError, Status, SyncClient
+
+AnswerT = TypeVar("AnswerT")
 
 
 def unlisted(answers: Mapping[str, Status | KvraftError], cells: Iterable[Cell] = ()) -> list[str]:
@@ -35,17 +36,30 @@ def unlisted(answers: Mapping[str, Status | KvraftError], cells: Iterable[Cell] 
     return [each for each in dict.fromkeys(addresses) if each and each not in answers]
 
 
-def reports_all_members(answers: Mapping[str, Status | KvraftError]) -> bool:
-    """Returns whether the nodes' configuration lets unlisted members affect exit codes and JSON."""
-    reported = (each.recommended_settings for each in answering(answers).values())
-    return any(advice.has_policy(each, "report_all_members") for each in reported)
+def with_all_members(
+    settings: Settings, answers: Mapping[str, Status | KvraftError], cells: Sequence[Cell] = ()
+) -> dict[str, Status | KvraftError]:
+    """Adds the status or error of every other member, also of further `cells`. A node may know members that
+    the shard map or another node lacks."""
+    found = dict(answers)
+    while others := unlisted(found, cells):
+        found |= statuses_at(settings, others)
+    return found
 
 
 def statuses_at(
     settings: Settings, addresses: Sequence[str], *, with_load: bool = False
 ) -> dict[str, Status | KvraftError]:
-    """Queries nodes directly, or through the admin socket. Returns a status or an error for each."""
-    from kvraft.api.reasons import Reason
+    """Returns a status or an error for each address."""
+    return query_at(settings, addresses, lambda client: client.cluster.status_of_all(with_load=with_load))
+
+
+def query_at(
+    settings: Settings,
+    addresses: Sequence[str],
+    query: Callable[[SyncClient], Mapping[str, AnswerT | KvraftError]],
+) -> dict[str, AnswerT | KvraftError]:
+    """Queries nodes directly, or through the admin socket. Returns a response or an error for each."""
     from kvraft.client import Unavailable
     from kvraft.client.wire.cell_map import may_contact
     from kvraft.client.wire.endpoint import parse_endpoints
@@ -53,12 +67,12 @@ def statuses_at(
     configured = parse_endpoints(settings.endpoints, encrypted=settings.tls is not None)
     exposes_token = settings.token_file is not None and settings.tls is None
     allowed = [each for each in addresses if may_contact(each, configured, exposes_token=exposes_token)]
-    answers: dict[str, Status | KvraftError] = {}
+    answers: Mapping[str, AnswerT | KvraftError] = {}
     if allowed:
         with connect(settings, endpoints=",".join(allowed)) as client:
-            answers = client.cluster.status_of_all(with_load=with_load)
-    why = "not queried: it is another host's loopback address, or a token would be sent without TLS"
-    skipped = Unavailable(why, reason=Reason.CONNECT_FAILED.name)
+            answers = query(client)
+    why = "it is another host's loopback address, or a token would be sent without TLS"
+    skipped = Unavailable(f"not queried, because {why}; add it to --endpoints", reason=NOT_QUERIED)
     return {each: answers.get(each, skipped) for each in addresses}
 
 

@@ -80,7 +80,7 @@ def test_reports_cover_a_dead_cell_and_one_with_a_wrong_clock(tmp_path: Path) ->
             with tarfile.open(tmp_path / "bundle.tar.gz") as bundle:
                 assert bundle.extractfile("kvraft/health.txt").read().count(b"healthy") == len(cells.clusters)
             await cells[1].kill(1)
-            assert await reports(*commands) == [(3, True, False), (3, True, False), (0, True, False)]
+            assert await reports(*commands) == [(3, True, False)] * 3
             advice = (await asyncio.to_thread(run_at, cells.endpoints, "status", "--check")).stderr
             assert f"start a majority of its nodes ({cells[1].endpoints})" in advice
             assert "nothing was applied" not in advice

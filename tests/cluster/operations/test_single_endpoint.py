@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import re
 import subprocess
 import sys
@@ -34,7 +33,7 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
 
     async def story() -> None:
         cluster = Cluster(tmp_path, auth=True)
-        cluster.own_flags[1] = [f"--local-socket={socket}", "--report-all-members"]
+        cluster.own_flags[1] = [f"--local-socket={socket}"]
         async with cluster:
             assert (await in_pod("member lead 2 --timeout=30")).exit_code == 0
             assert (await in_pod("alarm list")).stderr == "no active alarms\n"
@@ -63,23 +62,21 @@ def test_reports_at_the_admin_socket_cover_all_members(tmp_path: Path, sockets: 
     asyncio.run(story())
 
 
-@pytest.mark.release(covered_by="test_reports_at_the_admin_socket_cover_all_members")
-def test_by_default_exit_codes_at_the_admin_socket_concern_its_node(tmp_path: Path, sockets: str) -> None:
-    def in_pod(line: str):
-        return asyncio.to_thread(run_at, f"unix:{sockets}/0", *line.split())
-
+def test_a_dead_member_fails_the_checks_at_a_follower(tmp_path: Path) -> None:
     async def story() -> None:
-        cluster = Cluster(tmp_path)
-        cluster.own_flags[1] = [f"--local-socket={sockets}/0"]
-        async with cluster:
-            assert (await in_pod("member lead 2 --timeout=30")).exit_code == 0
+        async with Cluster(tmp_path) as cluster:
+
+            def at_follower(line: str):
+                return asyncio.to_thread(run_at, cluster.members[1].client_address, *line.split())
+
+            assert (await at_follower("member lead 2 --timeout=30")).exit_code == 0
+            await at_follower("device add eve phone")
             await cluster.kill(3)
-            await in_pod("device add eve phone")
-            erased = await in_pod("user erase eve --yes --now")
-            assert ("1 of 1 nodes" in erased.stderr, "is not checked on" in erased.stderr) == (True, True)
-            for line in (f"user erasure {erased.stdout.split()[-1]}", "status --check"):
-                result = await in_pod(f"{line} -o json")
-                assert (result.exit_code, len(json.loads(result.stdout))) == (0, 1)
+            assert (await at_follower("status --check")).exit_code == 3
+            erased = await at_follower("user erase eve --yes --now")
+            assert erased.exit_code == 1
+            assert "2 of 3 nodes are clean" in erased.stderr
+            assert f"{cluster.members[3].client_address}: unreachable" in erased.stderr
 
     asyncio.run(story())
 

@@ -1,4 +1,4 @@
-"""With `report_all_members`, reports cover every member even with one endpoint, such as a load balancer."""
+"""Reports cover every member even with one endpoint, such as a load balancer."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ def servers():
     with ExitStack() as stack:
         servers = [stack.enter_context(FakeServer(FakeNode(member_id=n))) for n in (1, 2, 3)]
         for server in servers:
-            server.node.recommended_settings["report_all_members"] = "set"
             server.node.members = [
                 cluster_pb2.Member(id=n, client_address=each.endpoint, active=server is servers[0])
                 for n, each in enumerate(servers, 1)
@@ -55,29 +54,26 @@ def test_an_alarm_of_another_member_is_reported(servers, index) -> None:
 def test_the_json_of_status_lists_other_members_only_on_request(servers) -> None:
     def members(*flags: str) -> list[int]:
         result = run_at(servers[1].endpoint, "status", "-o", "json", *flags)
-        assert ("members not shown" in result.stderr) == (not flags)
         return [each["header"]["member_id"] for each in json.loads(result.stdout)]
 
     assert (members(), members("--check"), members("--all-cells")) == ([2], [2, 1, 3], [2, 1, 3])
 
 
 @pytest.mark.parametrize("is_listed", [False, True])
-def test_no_all_clear_is_printed_if_a_member_cannot_be_queried(servers, is_listed) -> None:
+@pytest.mark.parametrize("command", ["alarm list", "alarm list -o json", "status --check"])
+def test_a_member_that_cannot_be_queried_fails_the_command(servers, is_listed, command) -> None:
     dead = dead_endpoint()
     for server in servers:
         server.node.members[2].client_address = dead
-    endpoints = servers[1].endpoint + (f",{dead}" if is_listed else "")
-    listed = run_at(endpoints, "alarm", "list")
-    assert (listed.exit_code, listed.stdout) == (0, "")
-    assert (
-        listed.stderr
-        == f"kvctl: warning: the status and alarms of {dead} are unknown: unreachable (CONNECT_FAILED)\n"
-    )
-    checked = run_at(endpoints, "status", "--check")
-    assert dead in checked.stderr
-    assert checked.exit_code == (3 if is_listed else 0), (
-        "a firewall may hide it; the leader reports an outage"
-    )
+    result = run_at(servers[1].endpoint + (f",{dead}" if is_listed else ""), *command.split())
+    assert result.exit_code == 3
+    assert f"{dead}: unreachable" in result.stderr
+
+
+def test_a_member_that_only_another_node_knows_is_checked(servers) -> None:
+    servers[0].node.applied_index += 1
+    servers[0].node.members.append(cluster_pb2.Member(id=4, client_address=dead_endpoint()))
+    assert run_at(servers[1].endpoint, "status", "--check").exit_code == 3
 
 
 def test_all_cells_requires_every_member_of_an_unsharded_cluster(servers) -> None:
@@ -96,9 +92,9 @@ def test_a_member_that_has_not_started_is_not_queried(servers) -> None:
 def test_a_token_is_not_sent_to_another_host_in_plaintext(servers, tmp_path) -> None:
     (token := tmp_path / "token").write_text("kvr1_secret")
     servers[1].node.members[2].client_address = "node3.invalid:7001"
-    result = run_at(servers[1].endpoint, "status", f"--token-file={token}")
-    assert (result.exit_code, len(rows(result))) == (0, 2)
-    assert "node3.invalid:7001 are unknown" in result.stderr
+    result = run_at(servers[1].endpoint, "status", "--check", f"--token-file={token}")
+    assert result.exit_code == 3
+    assert "node3.invalid:7001: not queried" in result.stderr
 
 
 def test_member_list_shows_the_view_of_the_leader(servers) -> None:
