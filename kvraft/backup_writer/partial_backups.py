@@ -22,7 +22,7 @@ from kvraft.backup.retention import Retention
 from kvraft.backup.schedule import DONE
 from kvraft.backup_writer import backup_files, blocking
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
-from kvraft.machine import features, keys, leases
+from kvraft.machine import keys, leases
 from kvraft.machine.cells import directory
 from kvraft.node.serving import Serving
 from kvraft.rpc.cluster.backups import encoded_parts
@@ -113,7 +113,7 @@ class PartialBackups:
 
     async def _may_be_due(self) -> bool:
         node, now = self._node, self._now()
-        if not (node.leads and node.cells.is_sharded and node.feature_level >= features.SERVED):
+        if not (node.leads and node.cells.is_sharded):
             return False
         if self._not_before is not None and now < self._not_before:
             return False

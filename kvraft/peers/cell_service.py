@@ -23,6 +23,7 @@ from kvraft.machine.cells import restores
 from kvraft.node import ephemeral
 from kvraft.node.cells import answers
 from kvraft.node.cells.frames import Stream
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.node.writes.waiter import remote_requester
 from kvraft.peers import cell_frames, cell_stream
@@ -34,6 +35,9 @@ from kvraft.raft.types import Term
 from kvraft.storage.errors import StorageError
 from kvraft.tls.peer_names import matches_host
 from kvraft.v1 import message_pb2
+
+_JOINING = ("change_map", "copy_auth", "copy_map", "join", "restored")
+"""The cell commands that `kvctl cell add` and a rejoin send to other cells."""
 
 
 class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
@@ -61,7 +65,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
 
     async def Propose(self, request: cell_peer_pb2.ProposeRequest, _context: Any) -> Any:
         async def propose() -> cell_peer_pb2.ProposeResponse:
-            self._check_commands([request.command], self._node.term)
+            await self._admit([request.command])
             if not self._node.cells.is_sharded:
                 first = Command.FromString(request.command).list.commands[:1]
                 if not first or first[0].cell.join.cell_id != self._node.cells.cell_id:
@@ -83,7 +87,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             proposals = request.proposals
             if not proposals or any(max(each.source, each.destination) >= SHARDS for each in proposals):
                 raise RequestError.of(Reason.INVALID_ARGUMENT, "the call has no commands or an unknown shard")
-            self._check_commands([each.command for each in proposals], self._node.term)
+            await self._admit([each.command for each in proposals])
             return answers.encode_all(await self._node.cells.endpoint.propose_all(request))
 
         return await self._serve_write(request.envelope, propose, cell_peer_pb2.ProposeAllResponse)
@@ -105,6 +109,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
 
         async def accept() -> cell_peer_pb2.Frame:
             self._check_ready(needs_leader=True)
+            await self._check_level()
             opened.append(self._node.cells.frames.open(first.envelope.source_cell_id, queue.put))
             return cell_peer_pb2.Frame()
 
@@ -207,6 +212,7 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             self._check_ready(needs_leader=False)
             if (refusal := self._node.cells.refusal) is not None:
                 raise refusal
+            await self._check_level()
             async with aclosing(self._backup_parts(request.partial_id)) as parts:
                 async for part in parts:
                     async with asyncio.timeout(BACKUP_PART_S):  # the read snapshot grows meanwhile
@@ -215,6 +221,21 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
 
         with suppress(TimeoutError, grpc.aio.InternalError):  # the caller has stalled or gone
             await context.write(await self._serve(request.envelope, send_parts, cell_peer_pb2.BackUpResponse))
+
+    async def _admit(self, commands: Sequence[bytes]) -> None:
+        """Raises RequestError unless another cell's commands may enter the log."""
+        self._check_commands(commands, self._node.term)
+        if levels.is_served(self._node.feature_level):
+            return
+        if not all(_precedes_finalization(Command.FromString(each)) for each in commands):
+            await self._check_level()
+
+    async def _check_level(self) -> None:
+        """Raises RequestError if this cell takes no new work. The caller's cell may be at a higher level."""
+        if not levels.is_served(self._node.feature_level):
+            await self._node.fresh()  # this node may be behind a finalization
+            if not levels.is_served(level := self._node.members.level):
+                raise levels.not_served(level)
 
     def _check_ready(self, *, needs_leader: bool) -> None:
         """Raises RequestError unless this node can act for a client. Before it has joined, it cannot verify
@@ -297,6 +318,13 @@ class CellPeerServicer(cell_peer_pb2_grpc.CellPeerServiceServicer):
             )
         elif own is None and not cell_id:
             raise _refused(f"the node is not a cell of a cluster named {envelope.cluster_name!r}")
+
+
+def _precedes_finalization(command: Command) -> bool:
+    """Returns whether a command adds or rejoins a cell, or is the audit entry of such an operation."""
+    if command.HasField("list"):
+        return all(map(_precedes_finalization, command.list.commands))
+    return command.cell.WhichOneof("command") in _JOINING or command.user_data.HasField("record_operation")
 
 
 def _refused(cause: str) -> RequestError:

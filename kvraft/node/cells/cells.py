@@ -26,7 +26,7 @@ from kvraft.internal.v1.cell_peer_pb2 import (
     ReadRowsResponse,
 )
 from kvraft.internal.v1.row_pb2 import AuthRow
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells import copies
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.results import Answer
@@ -230,8 +230,6 @@ class Cells:
             await urgent.exchange(self, user_id, peer_id)
             return True
 
-        if self.feature_level < features.URGENT_DELIVERY:
-            return True
         return bool(await self.optional(self.owner_of(peer_id), attempt))
 
     async def probe(self, cell_id: int) -> int | None:

@@ -14,7 +14,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells.foreign import without_content
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.commands import declaration_of, reads_of
@@ -205,14 +205,6 @@ class ForeignRows:
             self._on_failed([part for part, _ in wanted], final, cell_id)
         else:
             await self._attach_or_fetch(wanted, rounds_left)
-
-
-def skips_reads(host: RoutingHost, part: Part) -> bool:
-    """Returns whether a send would only read its sender's revision, at a level that ignores it."""
-    if host.feature_level >= features.CAUSAL_REVISIONS or not part.command.user_data.HasField("send_message"):
-        return False
-    request = part.command.user_data.send_message
-    return not (request.device_payloads or request.message.HasField("media"))
 
 
 def follows_events(host: RoutingHost, part: Part) -> bool:

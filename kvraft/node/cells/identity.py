@@ -17,7 +17,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells import directory, restores
 from kvraft.node.cells.host import RoutingHost, read_map
 from kvraft.node.cells.local_node import LocalNode
@@ -115,7 +115,7 @@ class CellIdentity:
     async def run(self) -> None:
         """Checks one other cell in turn until it is cancelled. At the start it rejects clients until all
         cells have responded or `FIRST_CHECK_S` has passed, in case this cell has been replaced."""
-        if self._others() and self._cells.feature_level >= features.CELL_RESTORE:
+        if self._others():
             self._is_starting, self.verified_table = True, _UNVERIFIED
             async with asyncio.TaskGroup() as group:
                 calls = [group.create_task(self._call(cell_id)) for cell_id in self._others()]

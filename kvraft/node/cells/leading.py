@@ -16,6 +16,7 @@ from kvraft.node.cells import mover, references, rejoin, replicator
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.courier import Courier
 from kvraft.node.cells.local_node import LocalNode
+from kvraft.node.protocols import levels
 from kvraft.storage.errors import DamagedStateError
 
 CHECK_S = 0.25
@@ -73,12 +74,16 @@ async def run(node: CellNode) -> None:
 def _tasks(cells: Cells) -> dict[str, Callable[[str], Coroutine[Any, Any, None]]]:
     """Returns a factory for each task that the leader should run, by the name that its log lines use."""
     state = cells.state
-    tasks: dict[str, Callable[[str], Coroutine[Any, Any, None]]] = {
-        "moving shards in": partial(_repeat, cells, partial(mover.clean_up, cells), None)
-    }
+    tasks: dict[str, Callable[[str], Coroutine[Any, Any, None]]] = {}
+    is_waiting = restores.is_waiting(state)
+    if is_waiting:
+        tasks["rejoining the cluster"] = partial(_repeat, cells, partial(rejoin.rejoin, cells), None)
+    if not levels.is_served(cells.feature_level):
+        return tasks
+    tasks["moving shards in"] = partial(_repeat, cells, partial(mover.clean_up, cells), None)
     # A restored cell's data is out of date, so it sends none to other cells until it has rejoined.
-    if restores.is_waiting(state):
-        return tasks | {"rejoining the cluster": partial(_repeat, cells, partial(rejoin.rejoin, cells), None)}
+    if is_waiting:
+        return tasks
     if restores.generation(state):
         tasks["repairing references"] = partial(_repeat, cells, references.Repair(cells).step, None)
     tasks |= {

@@ -29,7 +29,7 @@ from kvraft.api.limits import REMEMBERED_MS
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_pb2 import CellCommand, MoveRow, ShardCommand, StateRow
 from kvraft.internal.v1.cell_peer_pb2 import DescribeResponse
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells import directory, erasure_notices, indexes, moves
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
@@ -148,11 +148,9 @@ async def _attempt(host: Host, move: ShardMove) -> None:
         raise
     await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE))
     view, tracker, digests = await host.track(directory.shards_of(move))
-    destination = examined.status
-    level = min(source.feature_level, destination.feature_level)
-    arrival_ms = destination.time.ToMilliseconds()
-    is_ahead = level >= features.CALENDAR_TIME and arrival_ms > source.time.ToMilliseconds() + SKEW_MS_MAX
-    copy = _Copy(host, move, tracker, level, arrival_ms if is_ahead else 0)
+    arrival_ms = examined.status.time.ToMilliseconds()
+    is_ahead = arrival_ms > source.time.ToMilliseconds() + SKEW_MS_MAX
+    copy = _Copy(host, move, tracker, arrival_ms if is_ahead else 0)
     copy.allowed_bytes = _room_bytes(examined) / _ROOM_SHARE
     try:
         with closing(view):
@@ -187,15 +185,13 @@ class _Chunk:
     def __init__(self, bytes_max: int) -> None:
         self._bytes_max = bytes_max
         self.rows: list[StateRow] = []
-        self.localized: list[StateRow] = []
-        """The entries that the source localizes instead."""
         self.bodies: dict[int, bytes] = {}
         self.size_bytes = self.body_bytes = 0
 
     @property
     def is_full(self) -> bool:
         return (
-            len(self.rows) + len(self.localized) == CHUNK_ROWS
+            len(self.rows) == CHUNK_ROWS
             or self.size_bytes >= min(CHUNK_BYTES, self._bytes_max)
             or self.body_bytes >= min(CHUNK_BODY_BYTES, self._bytes_max)
         )
@@ -204,21 +200,19 @@ class _Chunk:
 class _Copy:
     """The transfer of one attempt. Every method raises RequestError."""
 
-    def __init__(self, host: Host, move: ShardMove, tracker: Tracker, level: int, arrival_ms: int) -> None:
-        """`level` is the lower feature level of the two cells. `arrival_ms` is the destination's replicated
-        time if that is far ahead, and otherwise 0."""
+    def __init__(self, host: Host, move: ShardMove, tracker: Tracker, arrival_ms: int) -> None:
+        """`arrival_ms` is the destination's replicated time if that is far ahead, and otherwise 0."""
         self.allowed_bytes = 0.0
         """What may be sent before the destination is asked for its room again."""
         self._arrival_ms = arrival_ms
         self._host = host
         self._move = move
         self._tracker = tracker
-        self._level = level
         self._chunks = 0
         self._is_frozen = False
         self._seal = ShardCommand.Seal()
         self._body_hashes = defaultdict[int, int](int)
-        """The hashes of the bodies that were sent. Those of localized entries cancel out of the digest."""
+        """The hashes of the bodies that were sent."""
         self._clean_at = 0
         """The snapshot's revision, if it has nothing left of an erased user."""
         self._fingerprints = Fingerprints(host, move.destination)
@@ -227,7 +221,7 @@ class _Copy:
         """Sends the rows as they were when the tracker began. Raises DamagedStateError unless they have the
         shards' `digests`."""
         revision, clock_ms = read_memory(view)
-        if self._level >= features.MOVES_WITHOUT_REWRITE and cleanable_revision(view, revision) == revision:
+        if cleanable_revision(view, revision) == revision:
             self._clean_at = revision
         # Stored results from before yesterday are no longer looked up, so they are not copied.
         generation = max(0, clock_ms // REMEMBERED_MS - 1)
@@ -247,8 +241,7 @@ class _Copy:
         seal.sequence_floor = sequences.cell_floor(view)
 
     async def _send(self, view: StateReader, rows: Iterable[_Row]) -> None:
-        """Sends rows in chunks. A row of None is a deletion. Below the level `MOVED_BODIES`, the destination
-        cannot import shared bodies, so the source first copies each into its entries."""
+        """Sends rows in chunks. A row of None is a deletion."""
         limit = self._host.batch_limit(self._move.destination)
         chunk = _Chunk(limit.size_bytes)
         for key, row in rows:
@@ -256,28 +249,19 @@ class _Copy:
                 cause = "the destination's replicated time is ahead, and data would expire on arrival"
                 raise RequestError.of(Reason.CELL_CHANGE_REFUSED, cause)
             entry = bodies.shared_entry(key, row) if row else None
-            if entry and self._level < features.MOVED_BODIES:
-                chunk.localized.append(StateRow(key=key))  # it is then sent again as a changed row
-                chunk.size_bytes += entry.size_bytes
-            else:
-                chunk.rows.append(StateRow(key=key, value=row))
-                chunk.size_bytes += len(key) + len(row or b"")
-                if entry and entry.body_id not in chunk.bodies:
-                    message = chunk.bodies[entry.body_id] = bodies.read_encoded(view, "", entry.body_id)
-                    chunk.body_bytes += len(message)
-                    self._body_hashes[entry.body_id] = body_hash(message)
+            chunk.rows.append(StateRow(key=key, value=row))
+            chunk.size_bytes += len(key) + len(row or b"")
+            if entry and entry.body_id not in chunk.bodies:
+                message = chunk.bodies[entry.body_id] = bodies.read_encoded(view, "", entry.body_id)
+                chunk.body_bytes += len(message)
+                self._body_hashes[entry.body_id] = body_hash(message)
             if chunk.is_full:
                 await self._flush(chunk)
                 chunk = _Chunk(limit.size_bytes)
         await self._flush(chunk)
 
     async def _flush(self, chunk: _Chunk) -> None:
-        """Applies a chunk: localizes entries in the source, and imports the rows in the destination."""
-        host = self._host
-        if chunk.localized:
-            await apply(
-                host, host.cell_id, _step(self._move, ShardCommand.STEP_LOCALIZE, rows=chunk.localized)
-            )
+        """Imports the rows of a chunk, if it has any."""
         if chunk.rows:
             self._chunks += 1
             await self._import(chunk)
@@ -334,9 +318,8 @@ class _Copy:
     async def _send_fingerprints(self) -> None:
         """Sends the hashes of the users that this cell has seen, so that a later erasure of one of them also
         rewrites the destination's files."""
-        if self._level >= features.TARGETED_REWRITES:
-            await self._fingerprints.send()
-            self._seal.has_traces = True
+        await self._fingerprints.send()
+        self._seal.has_traces = True
 
     async def catch_up(self) -> None:
         """Sends the changes until few are left, and checks that the freeze can be short."""

@@ -9,7 +9,7 @@ from enum import Enum, auto
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features, plain, shards
+from kvraft.machine import plain, shards
 from kvraft.machine.cells.commands import hold_id_at
 from kvraft.machine.plain import MarkRead, Outgoing
 from kvraft.machine.results import Answer
@@ -170,9 +170,7 @@ def lone_part(data: bytes, on_turn: Callable[[], None], host: RoutingHost) -> Pa
 def _is_local_marker(host: RoutingHost, request: MarkRead) -> bool:
     """Returns whether this cell has all that a marker in a group reads. During a backup, the effects that
     would outdate a member's view are held back."""
-    if host.feature_level < features.RECENT_MESSAGES or not host.serves_shard(
-        shards.of_owner(request.user_id)
-    ):
+    if not host.serves_shard(shards.of_owner(request.user_id)):
         return False
     state = host.state
     return not (hold_id_at(state, host.time_ms()) or read_markers.needs_foreign_rows(state, request))

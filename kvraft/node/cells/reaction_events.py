@@ -19,7 +19,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
 from kvraft.internal.v1.cell_peer_pb2 import HandOverRequest
-from kvraft.machine import features
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import group_rows, keys, placement
 from kvraft.machine.users.core.space import Touched
@@ -114,8 +113,7 @@ class ReactionEvents:
 
     def watch(self, user_id: str, device_id: str) -> bool:
         """Returns whether a device will be notified of the next change that no delivery may show."""
-        is_supported = self._cells.feature_level >= features.JOURNAL_WATCHES
-        return is_supported and self._node.replica.deliveries.watch((user_id, device_id))
+        return self._node.replica.deliveries.watch((user_id, device_id))
 
     def have_reached(self, user_id: str, for_s: float) -> bool:
         """Returns whether a user is connected, and their groups' cells have kept their leaders and streams

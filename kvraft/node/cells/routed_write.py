@@ -79,11 +79,7 @@ class Write(RoutedParts):
             if self._is_list and isinstance(scanned, Outgoing):  # its message ID deduplicates it
                 part = Part(commands[position], shard_of(scanned.user_id), scanned.user_id, advance)
                 part.has_effects = scanned.keep_history or scanned.copy_to_sender
-                if (
-                    not part.has_effects
-                    or self._is_within_cell(scanned)
-                    or foreign_rows.skips_reads(self._host, part)
-                ):
+                if not part.has_effects or self._is_within_cell(scanned):
                     part.stage = Stage.READY
             else:
                 part = self._new_part(commands[position], position, advance)
@@ -135,7 +131,7 @@ class Write(RoutedParts):
             part.is_idempotent = self._has_id
             if self._has_id:
                 command.shard_key = request_ids.shard_key(self._request, position)
-        if reads_of(command.user_data) is None or foreign_rows.skips_reads(self._host, part):
+        if reads_of(command.user_data) is None:
             part.stage = Stage.READY
         if command.user_data.WhichOneof("command") in _PREREQUISITES:
             part.ended = asyncio.Event()

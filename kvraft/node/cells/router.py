@@ -19,12 +19,12 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.results import Answer, Failed, ListResult
 from kvraft.machine.shards import FEED
 from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import outbox
-from kvraft.node.cells import feeds, foreign_rows, list_outcome, request_ids, urgent
+from kvraft.node.cells import feeds, list_outcome, request_ids, urgent
 from kvraft.node.cells.arrivals import Arrivals
 from kvraft.node.cells.foreign_rows import ForeignRows
 from kvraft.node.cells.forwarder import Forwarder
@@ -158,9 +158,7 @@ class RoutedParts:
         """Prepares each attempt of a lone send."""
         host, state, sender = self._host, self._router.node.state, shards.of_owner(part.sender_id)
         part.stage, part.foreign, part.after_seq = Stage.PREPARING, b"", 0
-        if host.feature_level < features.BATCHED_PROPOSALS:
-            self._prepare_listed(part)
-        elif part.is_to_group or not (
+        if part.is_to_group or not (
             part.has_effects or recording.follows(state, part.sender_id, part.owner_id)
         ):
             part.stage = Stage.READY
@@ -183,10 +181,7 @@ class RoutedParts:
 
     def _prepare_listed(self, part: Part) -> None:
         part.drop_encoding()  # leaves the fast path: `ForeignRows` changes the parsed command
-        if foreign_rows.skips_reads(self._host, part):
-            part.stage = Stage.READY
-        else:
-            self._spawn(partial(self._prepare, [part]))
+        self._spawn(partial(self._prepare, [part]))
 
     # --- propose --------------------------------------------------------------------------------
 
@@ -445,7 +440,7 @@ class RoutedParts:
     def _may_await(self, part: Part) -> bool:
         """Returns whether an applied command may have left effects in the outbox that its caller must see."""
         if not part.sender_id:
-            return urgent.may_await(self._host, part.command)
+            return urgent.may_await(part.command)
         is_local = part.stage is Stage.LOCAL and self._host.serves_shard(part.shard)
         sender = shards.of_owner(part.sender_id)
         return not (is_local and outbox.is_empty(self._router.node.state, part.shard, sender))

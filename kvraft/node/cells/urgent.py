@@ -17,7 +17,6 @@ from kvraft.api.reasons import Reason
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.cell_pb2 import CellCommand
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features
 from kvraft.machine.cells import inbox
 from kvraft.machine.results import Failed
 from kvraft.machine.users.commands import declaration_of
@@ -45,11 +44,9 @@ def backlog(state: StateReader, source: int, owners: Iterable[str | int]) -> Bac
     return {ends: channel.last for ends, channel in channels.items() if channel.last > channel.confirmed}
 
 
-def may_await(host: RoutingHost, command: Command) -> bool:
+def may_await(command: Command) -> bool:
     """Returns whether the caller of a command may have to wait for its effects."""
-    return host.feature_level >= features.URGENT_DELIVERY and bool(
-        declaration_of(command.user_data)[0].awaits
-    )
+    return bool(declaration_of(command.user_data)[0].awaits)
 
 
 async def deliver_effects(
@@ -102,9 +99,8 @@ async def exchange(host: RoutingHost, user_id: str, peer_id: str) -> None:
 
 async def deliver(host: RoutingHost, waiting: Backlog, retries: Retries) -> None:
     """Returns when the destinations have these entries, or have stayed unavailable."""
-    if host.feature_level >= features.URGENT_DELIVERY:
-        with suppress(RequestError):
-            await retries.run(partial(_attempt, host, dict(waiting)))
+    with suppress(RequestError):
+        await retries.run(partial(_attempt, host, dict(waiting)))
 
 
 async def _attempt(host: RoutingHost, waiting: Backlog) -> None:

@@ -9,6 +9,9 @@ version supports the levels of `OWN`. The cluster is at a level that every membe
     changed behaviour  of an existing command is named in `kvraft.machine.features`
     a frame            is sent if `Configuration.level` allows it
 
+Below `features.SERVED`, a node only replicates and applies its log. It takes no new work
+(`kvraft.rpc.admission.policy`), and a leader starts no jobs.
+
 A downgrade is possible until an operator raises the level; afterwards the older version refuses to
 start. A new cluster, including a restored or recovered one, starts at the highest level. A cell that is
 restored or recovered alone keeps its level, because the cells of a sharded cluster are raised together
@@ -52,6 +55,11 @@ def reached(members: Configuration, build: Build) -> int:
     return members.level or build.level_min
 
 
+def is_served(level: int) -> bool:
+    """Returns whether a node at this level takes new work."""
+    return level >= features.SERVED
+
+
 def next_level(members: Configuration) -> int:
     """Returns the target of an upgrade: the highest level that any member supports. A member that lacks it
     then causes an `objection`, instead of silently lowering the target."""
@@ -70,6 +78,14 @@ def too_old(level: int, members: list[str]) -> RequestError:
     return RequestError.of(
         Reason.MEMBER_TOO_OLD, f"feature level {level} needs another version on {', '.join(members)}"
     )
+
+
+def not_served(level: int) -> RequestError:
+    """Returns the error for new work at a level that is not served."""
+    if not level:
+        return too_low(features.SERVED, level)
+    cause = f"the cluster is at feature level {level}, and serves nothing below level {features.SERVED}"
+    return RequestError.of(Reason.FEATURE_LEVEL, cause)
 
 
 def too_low(since: int, level: int, option: str = "") -> RequestError:

@@ -18,7 +18,6 @@ from functools import partial
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
@@ -524,7 +523,7 @@ class Replica:
         stamp_ms = clock.read(self.raft.term, configuration, now_ms=now_ms, wall_ms=wall_ms)
         if stamp_ms is not None and not clock.is_reviewed:
             clock.is_reviewed = True
-            if self.store.applied.configuration.level >= features.CALENDAR_TIME:
+            if levels.is_served(self.store.applied.configuration.level):
                 clock.pending = clock.correction(configuration, self.state, now_ms=now_ms, wall_ms=wall_ms)
         return stamp_ms
 

@@ -6,6 +6,6 @@ calls, connections       the limits of a connection; closing its socket
 callers                  credentials, and the result of authentication
 embedded_call            the context of a unary call that a stream carries
 auditing                 audit records of administrative calls
-redaction, old_clients   responses for end users, and for released clients
+redaction                responses for end users
 sending                  stream writes and backpressure
 """

@@ -30,7 +30,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.node.protocols import levels
-from kvraft.rpc.admission import old_clients, policy
+from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES, Call, Calls, set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.redaction import redact, visible_error
@@ -185,7 +185,6 @@ class Gate(grpc.GenericRpcHandler):
         """Returns the handler of a unary method, which admits, audits and executes the call and charges its
         response. Credentials are verified again after each wait, because they can lapse during it."""
         may_wait = operation == _PULL
-        is_adapted = operation.name in old_clients.ADAPTED_RPCS
         reads_lease = operation.name == "GetLease"
 
         async def serve(_: object, context: Context) -> bytes:
@@ -221,8 +220,6 @@ class Gate(grpc.GenericRpcHandler):
                 response.ClearField("kv")
             if call.is_end_user:
                 redact(response, context)
-            if is_adapted:
-                old_clients.adapt(response, context)
             encoded = encode(response)
             if len(encoded) > CARRIED_RESPONSE_BYTES and not call.hold(_charged_bytes(encoded, context)):
                 raise dropped_response_error(call, reads_only=not operation.changes_state)

@@ -14,6 +14,7 @@ from kvraft.api.authorization import LEADER_PROBE_KEY, PROBE_LEASE_ID
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.node.protocols import levels
 from kvraft.rpc.admission.callers import Refused
 from kvraft.rpc.admission.calls import CALL, Call
@@ -31,6 +32,14 @@ GRPC_OPERATION = Operation(
     is_repeatable=True,
 )
 """The operation of gRPC's own services: health and reflection."""
+_UPGRADE_OPERATIONS = frozenset(
+    {
+        "FinalizeUpgrade",
+        *("AddMember", "PromoteMember", "RemoveMember", "ReseedMember", "TransferLeadership", "UpdateMember"),
+        *("AddCell", "GetCellRestore", "ListCells", "RejoinCell"),
+    }
+)
+"""Served at every feature level, because a finalization needs all members and cells."""
 
 _log = structlog.get_logger(__name__)
 _OPERATIONS = operations()
@@ -69,11 +78,15 @@ def authorize(operation: Operation, request: Message | None, call: Call) -> None
                 _log_refusal(call, operation, refusal)
             raise
     # Operations about the node itself are always served, so that an operator can diagnose a refusing node.
-    refused = None if operation.resource == operation_pb2.RESOURCE_NODE else call.node_refusal()
-    if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
-        raise refused
-    if operation.since and operation.since > (level := call.level()):
-        raise levels.too_low(operation.since, level)
+    if operation.resource != operation_pb2.RESOURCE_NODE:
+        refused = call.node_refusal()
+        if refused is not None and operation.name != "RejoinCell":  # every cell may be waiting to rejoin
+            raise refused
+        level = call.level()
+        if level < features.SERVED and operation.name not in _UPGRADE_OPERATIONS:
+            raise levels.not_served(level)
+    if operation.since and operation.since > call.level():
+        raise levels.too_low(operation.since, call.level())
 
 
 def _log_refusal(call: Call, operation: Operation, refusal: RequestError) -> None:
@@ -99,12 +112,13 @@ def _is_probe(request: Message | None) -> bool:
 
 
 def is_unprivileged_probe(operation: Operation, request: Message, call: Call) -> bool:
-    """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it. Released
-    clients read it to wait for an election, so the read is allowed and its value withheld."""
+    """Returns whether an authenticated caller reads `LEADER_PROBE_KEY` without permission to see it. Clients
+    read it to wait for an election, so the read is allowed and its value withheld."""
     if call.permissions is None or not _is_probe(request):
         return False
     try:
         call.permissions.check(operation, request)
     except RequestError as refusal:
-        return refusal.reason is Reason.FORBIDDEN and call.node_refusal() is None
+        is_serving = call.node_refusal() is None and levels.is_served(call.level())
+        return is_serving and refusal.reason is Reason.FORBIDDEN
     return False

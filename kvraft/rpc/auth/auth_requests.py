@@ -16,7 +16,6 @@ from kvraft.api.limits import (
 )
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth.rbac import BUILT_IN
-from kvraft.rpc.admission.old_clients import resolve_placeholder
 from kvraft.rpc.auth import jwks, jwks_download, required_claims
 from kvraft.rpc.core.rules import check_count, invalid, within
 from kvraft.rpc.kv.kv_requests import check_range
@@ -49,7 +48,6 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
         raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
     check_count("role.grants", role.grants, GRANTS_MAX)
     for position, grant in enumerate(role.grants):
-        resolve_placeholder(grant)
         try:
             _check_grant(grant)
         except RequestError as error:

@@ -8,7 +8,6 @@ from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import credentials_of
-from kvraft.rpc.admission.old_clients import resolve_placeholder
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.auth.end_users import EndUser
 from kvraft.rpc.auth.permissions import Rights
@@ -42,7 +41,6 @@ class AuthServicer:
             response.roles.extend(permissions.roles)
             response.grants.extend(permissions.grants)
         if request.HasField("can") and self._authority.is_enabled:
-            resolve_placeholder(request.can)
             response.can = isinstance(permissions, Rights) and permissions.includes(request.can)
         if permissions.expire_ms:
             response.expire_time.FromMilliseconds(permissions.expire_ms)

@@ -10,6 +10,7 @@ applies the same rule to idle calls. A write admitted by a lagging node is rejec
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import Counter
 from collections.abc import Iterable
@@ -23,6 +24,7 @@ from kvraft.internal.v1 import row_pb2
 from kvraft.machine.caller import Caller
 from kvraft.machine.users.auth import rbac, revocations
 from kvraft.machine.users.core import keys
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import (
     EXPIRED,
@@ -46,6 +48,7 @@ from kvraft.wire.rate_limit import Pace
 
 FAILURES_MAX = 20
 """Failed authentications per second with one token. Further attempts are throttled without verification."""
+FIRST_LEVEL_S, _POLL_S = 2.0, 0.005
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
 _ADMINISTER_AUTH = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
 _JWKS_UNAVAILABLE = Refused(Reason.JWKS_UNAVAILABLE)
@@ -87,7 +90,7 @@ class Authority:
         """The revision and replicated time at the last `poll`."""
         self.is_enabled = False
         self.is_current = False
-        """Whether this node has caught up with the cluster since it started."""
+        """Whether this node has caught up with the cluster since it started, at a level that it serves."""
         self._refresh()
 
     @property
@@ -322,7 +325,9 @@ class Authority:
         token. Without a quorum nothing can be written, and reads are as stale as the permissions."""
         try:
             await self._node.fresh()
-            self.is_current = True
+            await self._await_first_level()
+            # Otherwise the next call catches up too, so that none is refused after a finalization.
+            self.is_current = levels.is_served(self._node.feature_level)
         except RequestError:
             # An end user may omit their own ID. Taken for anonymous, the request would be invalid, and an app
             # would not retry it. Only a read of data that this node has is worth that risk.
@@ -331,6 +336,12 @@ class Authority:
             is_unverified = not self.is_enabled and credentials_of(call.context).is_signed
             if is_unverified and (operation.changes_state or not self._node.revision):
                 raise
+
+    async def _await_first_level(self) -> None:
+        """Waits briefly for the entry with which the leader of a new cluster sets the feature level."""
+        deadline_s = time.monotonic() + FIRST_LEVEL_S + self._node.slack_s
+        while not self._node.members.level and time.monotonic() < deadline_s:  # noqa: ASYNC110
+            await asyncio.sleep(_POLL_S)
 
     def _refresh(self) -> None:
         """Drops the cached permissions and reloads the issuers if the auth row has changed."""

@@ -24,6 +24,7 @@ from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import keys
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.auth import jwks, jwks_download
 from kvraft.v1 import auth_pb2
@@ -101,7 +102,7 @@ class JwksRefresher:
         return source.task is None and source.is_conclusive
 
     def _start(self, source: _Source, *, is_demanded: bool = False) -> None:
-        if source.task is None:
+        if source.task is None and levels.is_served(self._node.feature_level):
             source.started_s = time.monotonic()
             # An empty context: the node makes this write, not the caller who triggered it.
             source.task = asyncio.create_task(self._run(source, is_demanded), context=Context())

@@ -12,7 +12,7 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, RejoinRequest, RejoinResponse
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells import directory, restores
 from kvraft.node.cells import rejoin
 from kvraft.node.cells.cells import Cells
@@ -41,7 +41,7 @@ async def approve(cells: Cells, request: cell_pb2.RejoinCellRequest) -> int:
         )
     if not found.is_waiting:
         return found.incarnation
-    if (found.feature_level_max or features.CELL_RESTORE) < cells.feature_level:
+    if found.feature_level_max < cells.feature_level:
         # They would ignore parts of the effects that the other cells send.
         raise cell_error(
             f"the nodes of cell {cell_id} do not all support feature level {cells.feature_level}; "

@@ -7,6 +7,7 @@ member of every cell supports it. Cell 0 is raised first, so its level is the cl
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 
 from kvraft.api.errors import RequestError
@@ -16,12 +17,52 @@ from kvraft.machine.cells import directory
 from kvraft.node.cells import host
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.retry import Retries
+from kvraft.node.membership.changes import CHECK_INTERVAL_MS
 from kvraft.node.protocols import levels
+from kvraft.node.serving import Serving
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.core.rules import cell_error
 from kvraft.v1 import cell_pb2, cluster_pb2
 
+RECORDING_S = 3 * CHECK_INTERVAL_MS / 1_000
+"""Longer than a leader takes to record the version of one more member."""
+_POLL_S = 0.1
 _FINALIZE = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["FinalizeUpgrade"]
+
+
+async def settled_plan(node: Serving, *, is_cluster_wide: bool) -> tuple[dict[int, int], int]:
+    """Returns the level of each cell or only of this one, and the highest level that any member supports.
+    Raises RequestError.
+
+    A leader records the versions of its connected members one by one. An objection is therefore final only
+    once it has stayed the same for `RECORDING_S`."""
+    objection, final_s = "", 0.0
+    while True:
+        await node.fresh()
+        if levels.next_level(node.members) < node.status().feature_level_max:
+            # Otherwise the call would find nothing to do, and succeed at the old level.
+            raise RequestError.of(
+                Reason.MEMBERS_CHANGING, "the leader has not recorded this node's version yet"
+            )
+        try:
+            return await plan(node.cells) if is_cluster_wide else _plan_own(node)
+        except RequestError as error:
+            if error.reason is not Reason.MEMBER_TOO_OLD:
+                raise
+            if str(error) != objection:
+                objection, final_s = str(error), time.monotonic() + RECORDING_S + node.slack_s
+            if time.monotonic() >= final_s:
+                raise
+        await asyncio.sleep(_POLL_S)
+
+
+def _plan_own(node: Serving) -> tuple[dict[int, int], int]:
+    """Like `plan`, for this node's cell alone."""
+    members = node.members
+    level = levels.next_level(members)
+    if level > members.level and (objection := levels.objection(members, level)) is not None:
+        raise objection
+    return {node.cells.cell_id: members.level}, level
 
 
 async def plan(cells: Cells) -> tuple[dict[int, int], int]:
@@ -101,9 +142,6 @@ async def _describe(cells: Cells, cell_id: int) -> DescribeResponse:
 
 def _outdated_members(cell_id: int, described: DescribeResponse, level: int) -> list[str]:
     """Names the members that do not support a level."""
-    if not described.members:
-        # That release does not report its members' versions.
-        return [f"cell {cell_id} (kvraft 0.3.0)"]
     return [
         f"node {each.id} of cell {cell_id} ({levels.version_name(each.version)})"
         for each in described.members

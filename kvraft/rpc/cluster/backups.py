@@ -8,11 +8,10 @@ from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing
 
 from kvraft.backup.origin import Origin
-from kvraft.machine import features, shards
+from kvraft.machine import shards
 from kvraft.machine.cells import commands, directory
 from kvraft.machine.keys import KV
 from kvraft.machine.machine import read_memory
-from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core.context import Context
@@ -102,8 +101,6 @@ def _cell(view: StateView, clock_ms: int, partial_id: int) -> backup_pb2.BackupC
     cell = shards.cell(view)
     if cell is None:
         return None
-    if partial_id and (level := view.applied.configuration.level) < features.CELL_RESTORE:
-        raise levels.too_low(features.CELL_RESTORE, level)
     hold_id = partial_id or commands.hold_id_at(view, clock_ms)
     if not hold_id:
         raise cell_error(

@@ -1,11 +1,10 @@
-"""Completes a batch that exceeds the work budget of one log entry, for clients that cannot do so themselves.
+"""Completes a batch that exceeds the work budget of one log entry, unless the client sets `allow_partial`.
 
-The state machine refuses the tail of such a batch with TOO_MUCH_WORK. Clients of the first release do not
-resend it, so the node proposes the tail as further commands; other writes run between them. Each has an
-idempotency key derived from the batch's request ID, so a retry through any node applies nothing twice.
+The state machine refuses the tail of such a batch with TOO_MUCH_WORK, so the node proposes it as further
+commands; other writes run between them. Each has an idempotency key derived from the batch's request ID, so a
+retry through any node applies nothing twice.
 
-Clients that set `allow_partial` resend the tail themselves. So do authenticated ones: the first release had
-no authentication.
+Clients that set `allow_partial` resend the tail themselves, and authenticated ones must do so.
 """
 
 from __future__ import annotations
@@ -27,8 +26,6 @@ from kvraft.node.connection_limits import CALLER
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.rules import Write
 
-LEVEL = 2
-"""Below this feature level, a retry could reach an older node, which would report the tail as not applied."""
 RETURNED_BYTES_MAX = 3_584 << 10
 """Stored data in one response. The rest of gRPC's 4 MiB is left for keys and framing. It is also the most
 that one list returns, so only a continued batch can exceed it."""
@@ -79,7 +76,7 @@ class BatchWriter:
         answer = await self._propose(write, options)
         # Without sharding, the skipped commands are always the tail.
         examined = _parts(answer) if self._node.cells.is_sharded else _parts(answer)[-1:]
-        if not any(map(_is_skipped, examined)) or self._node.feature_level < LEVEL:
+        if not any(map(_is_skipped, examined)):
             return answer
         batch, parts = command_pb2.Command.FromString(write.command), list(_parts(answer))
         # In a sharded cluster only cell 0's commands are skipped, so they need not be consecutive.

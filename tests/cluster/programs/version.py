@@ -14,7 +14,7 @@ import tests.support.interpreted  # noqa: F401
 
 # isort: split
 from kvraft.api import operations
-from kvraft.machine import kv
+from kvraft.machine import features, kv
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build
@@ -39,6 +39,7 @@ def _unknown(*_: object) -> NoReturn:
 if __name__ == "__main__":
     level = int(sys.argv.pop(1))
     levels.OWN = Build(f"0.{level}.0", 1, level)
+    features.SERVED = 1  # like the releases that it stands for
     is_old = level == 1
     with (
         mock.patch.object(kv, "compare_and_set", _unknown)

@@ -117,9 +117,9 @@ class Roster:
     def __init__(self) -> None:
         self.raft: Any = self
         self.store: Any = self
-        build = Build("0.2.0", 1, 2)
+        build = Build("1.0.0", 1, features.LATEST)
         members = [Member(node_id=NodeId(each), is_voter=True, build=build) for each in (1, 2, 3)]
-        self.configuration = Configuration(tuple(members), NodeId(3), level=1)
+        self.configuration = Configuration(tuple(members), NodeId(3), level=features.SERVED)
         self.leader_id: NodeId | None = None
         """Who was asked to lead."""
 
@@ -177,7 +177,7 @@ class FakeNode:
             role=cluster_pb2.ROLE_FOLLOWER,
             applied_index=7,
             members=map(member_of, self.roster.configuration.records),
-            feature_level=1,
+            feature_level=features.LATEST,
         )
         """Its status."""
         self._timer: asyncio.TimerHandle | None = None

@@ -31,6 +31,7 @@ from kvraft.media.settings import MediaSettings
 from kvraft.media.store import SHARDS, MediaStore, StoreError
 from kvraft.node.cells.host import read_map
 from kvraft.node.cells.retry import Retries
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.failures import request_error_of
 from kvraft.rpc.users.media.media_rewrites import Rewrites
@@ -211,13 +212,14 @@ class MediaKeeper:
         oldest, polls = list[bytes](), 0
         while self.settings.location:
             await self._prefetch_identity()
-            first = [] if self._node.refusal else self._untried(1)
+            may_delete = self._node.refusal is None and levels.is_served(self._node.feature_level)
+            first = self._untried(1) if may_delete else []
             # A follower joins in once the same entry has stayed first for `FOLLOWER_POLLS`, and until the
             # list is empty.
             is_left = polls >= FOLLOWER_POLLS
             oldest, polls = first, polls + 1 if first and (first == oldest or is_left) else 0
             entries = self._untried(_BATCH) if first and (self._node.leads or is_left) else []
-            entries = entries or ([] if self._node.refusal else self._due_again())
+            entries = entries or (self._due_again() if may_delete else [])
             if not entries:
                 await asyncio.sleep(POLL_S)
                 continue
