@@ -11,5 +11,5 @@
     peers        the agreement and state transfer over the peer port
     startup      the complete migration of a node
 
-Only `kvraft.server.main` and `kvraft.restore` use this package. See docs/operating/migrations.md.
+Only `kvraft.server.main` and `kvraft.restore` use this package. See docs/operating/upgrades.md.
 """

@@ -98,7 +98,7 @@ NOT_RUN = {
     "rest.md: tests/clients/test_connect.py does nearly the same",
     "security.md: tests/cluster/security/test_auth.py does",
     "local-cluster.md: the cluster runs until it is stopped",
-    "migrations.md: needs systemd",
+    "upgrades.md: needs Kubernetes",
     "upgrades.md: needs systemd",
     "recovery.md: tests/deploy/machines does",
     "upgrades.md: tests/deploy/machines does",

@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.deploy.machines.manual import DEPLOYING, RECOVERY, RESTORING, Command
+from tests.deploy.machines.manual import DEPLOYING, RECOVERY, RESTORING, UPGRADES, Command
 
 
 @dataclass(frozen=True)
@@ -27,6 +27,8 @@ OMISSIONS = (
     Omission(DEPLOYING, "One machine", "", "It uses no systemd; tests/docs/test_deploying.py runs it"),
     Omission(DEPLOYING, "Your application", "", "It needs a browser; tests/docs/test_deploying.py runs it"),
     Omission(DEPLOYING, "Production checklist", "audit export", "The sentence only names the command"),
+    Omission(UPGRADES, "Upgrade with downtime", "", "It needs an older release; tests/compat has its steps"),
+    Omission(UPGRADES, "Migration from 0.1.0", "", "The sentences only name the commands"),
     Omission(RECOVERY, "Lost tokens", "token rm", "The sentence only names the command"),
     Omission(RESTORING, "Restore to a point in time", "scp ", "The site has no back end"),
     Omission(RECOVERY, "Quorum loss", "--endpoints 10.0.0.2:7001", _WITHOUT_INIT),

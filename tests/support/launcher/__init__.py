@@ -59,7 +59,7 @@ SCRIPTS = {
     str(ROOT / "tests" / directory / f"{name}.py"): modules
     for modules, directory, names in (
         (NODE, "cluster/programs", ("pause_at_step", "slow_disk", "stop_at_step", "wrong_clock")),
-        (KVCTL, "compat", ("kvctl_runner", "old_program", "old_replies")),
+        (KVCTL, "compat", ("kvctl_runner", "old_program")),
     )
     for name in names
 }
