@@ -15,10 +15,8 @@ from pathlib import Path
 import grpc.aio
 
 from bench.processes import START_S, running
-from kvraft.api import recommended
 from kvraft.api.addresses import MemberAddresses
 from kvraft.client import Client
-from kvraft.config.settings import flag
 from kvraft.local.cells import Members, join_cells
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import PROGRAM, loopback_members, serve_command, start_node
@@ -27,9 +25,8 @@ from kvraft.v1 import cluster_pb2, cluster_pb2_grpc
 
 DEVICE = "phone"
 SENDER = "sender"
-DEFAULTS = f"--defaults={recommended.LATEST}"
 PERIODIC_FLUSHES = "--flush-interval-ms=2000"
-"""For a benchmark that waits for a flush, which the recommended settings would postpone."""
+"""For a benchmark that waits for a flush, which a node postpones by default."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,31 +45,12 @@ class Cells:
     pids: Sequence[int]
 
 
-def recommended_flags(program: Sequence[str] = PROGRAM) -> list[str]:
-    """Returns the flags that give a node the recommended settings. A benchmark enables auth later, if at all.
-    A release without `--defaults` gets the settings that it knows, so that a comparison is fair."""
-    if defaults := defaults_flags(program):
-        return [*defaults, "--no-require-auth"]
-    usage = _output(*program, "serve", "--help")
-    values = recommended.values("node", recommended.RELEASES[0])
-    return [
-        flag(key) if value is True else f"{flag(key)}={value}"
-        for key, value in values.items()
-        if flag(key) in usage and key not in ("require_auth", "backup_archive_interval_ms")
-    ]
-
-
-def defaults_flags(program: Sequence[str]) -> list[str]:
-    """Returns the flag that selects the newest defaults of a `kvraft` command, if it has any."""
-    if tuple(program) == PROGRAM:
-        return [DEFAULTS]
-    release = _output(*program, "--version").split()[1].rpartition(".")[0]
-    return [f"--defaults={release}"] if release in recommended.RELEASES else []
-
-
 @cache
-def _output(*command: str) -> str:
-    return subprocess.check_output(command, text=True)
+def release_flags(*program: str) -> tuple[str, ...]:
+    """Returns the flags that give a node or gateway of 0.9.0 today's defaults, for a fair comparison."""
+    if program == PROGRAM or " 0.9.0" not in subprocess.check_output([*program, "--version"], text=True):
+        return ()
+    return ("--defaults=0.9", "--no-require-auth")
 
 
 @contextlib.contextmanager
@@ -95,7 +73,7 @@ def cluster(
                 program=program,
             ),
             f"--ops-address={ops_address}",
-            *recommended_flags(program),
+            *release_flags(*program),
             *flags(node_id),
         ]
         for node_id, ops_address in zip(members, ops_addresses, strict=True)
@@ -125,7 +103,7 @@ def cells(
             members=members,
             flags=[
                 *(certificates.flags(node_id) if certificates else ()),
-                *recommended_flags(program),
+                *release_flags(*program),
                 *flags,
             ],
             program=program,
@@ -162,7 +140,7 @@ def gateway(
 
 
 def archive_flags(directory: Path) -> list[str]:
-    """Creates a key, and returns the flags with which nodes with `DEFAULTS` archive their log."""
+    """Creates a key, and returns the flags with which nodes archive their log."""
     (key := directory / "backup.key").write_bytes(bytes(range(32)))
     return [f"--backup-key-file={key}", f"--backup-archive-store={directory}"]
 

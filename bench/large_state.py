@@ -92,7 +92,7 @@ class Cell:
                 cluster_name="bench",
                 directory=self.directory,
                 members=self.members,
-                flags=[*self.certificates.flags(node_id), *kvraft_cluster.recommended_flags(), *flags],
+                flags=[*self.certificates.flags(node_id), *flags],
             )
             self.groups[node_id].add(process.pid)
 

@@ -19,7 +19,7 @@ import click
 
 from bench import chat_state
 from bench.chat_state import PAYLOAD_BYTES, Template, user_id
-from bench.kvraft_cluster import PERIODIC_FLUSHES, archive_flags, recommended_flags
+from bench.kvraft_cluster import PERIODIC_FLUSHES, archive_flags
 from bench.load import machine
 from bench.node import prepare
 from kvraft.backup.archive import catalog
@@ -50,7 +50,7 @@ class Host:
             cluster_name="bench",
             directory=directory,
             members=self._members,
-            flags=[*recommended_flags(), *flags],
+            flags=flags,
         )
         try:
             join_cells([self._members], None, timeout_s=_PATIENCE_S)

@@ -60,7 +60,7 @@ class Cluster:
         files = {"ca": self._tls.ca_file, "cert": self._tls.cert_file, "key": self._tls.key_file}
         flags = [f"--{name}-file={path}" for name, path in files.items()]
         flags.append(f"--connections-max={max(12_000, users + _HTTP_CONNECTIONS_MAX + 100)}")
-        flags += kvraft_cluster.defaults_flags(self._program)
+        flags += kvraft_cluster.release_flags(*self._program)
         flags += extra_flags
         if workers > 1:
             flags.append(f"--workers={workers}")

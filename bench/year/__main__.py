@@ -12,19 +12,13 @@ import click
 
 from bench.year import copies, village
 from bench.year.costs import Site
-from kvraft.api import recommended
-from kvraft.api.units import parse_duration_ms
 from kvraft.process.heap import collect_rarely
 from kvraft.storage.chunks import Rows
 from kvraft.storage.state import FIRST_GENERATION, open_state
 
 START_MS = 1_800_000_000_000
-ABSENT_AFTER_S = int(
-    parse_duration_ms(
-        str(recommended.values("cluster", recommended.LATEST)["absent_after"]), default_unit="s"
-    )
-    / 1_000
-)
+ABSENT_AFTER_S = 7 * 86_400
+"""The policy for absent devices that docs/operating/capacity.md assumes."""
 
 
 def age(

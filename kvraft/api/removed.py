@@ -6,6 +6,9 @@ is refused. The changelog describes the behavior that applies instead.
 
 from __future__ import annotations
 
+DEFAULTS = "defaults"
+"""Means `require_auth = true`, unless that is set. `kvraft init` of 0.9.0 closed a cluster with this key."""
+
 NODE = (
     "avoid_slow_nodes",
     "backup_erasure_copies",
@@ -34,3 +37,8 @@ PYTHON_KEYWORDS = (
 def notice(source: str) -> str:
     """Returns the message for a removed name. `source` says where it was found, as in `--pace-writes`."""
     return f"{source} is ignored, because kvraft 1.0 has removed this setting; see the changelog"
+
+
+def defaults_notice(source: str) -> str:
+    """Returns the message for `DEFAULTS`."""
+    return f"{source} only implies require_auth = true; replace it with that setting"

@@ -6,10 +6,6 @@
 Nodes may share the directory or have one each, so each keeps its own record. An operator adopts a directory
 that the nodes refuse by leaving an empty marker in it.
 
-A missing mount is always refused, and with `strict_backup_location` so is any other sign of a wrong
-directory. Otherwise the node keeps writing, as earlier releases did: with an alarm if the directory is
-another one, and with a warning in the log if a script may merely have emptied it.
-
 Plain code that blocks, for threads.
 """
 
@@ -54,9 +50,8 @@ class Record:
     marker: str
     mount_point: str
     real_path: str
-    """Changing a symbolic link is as deliberate as changing the configuration."""
     inode: int
-    """Tells an emptied directory from another one. In a container, the mount point never changes."""
+    """0.9.0 needs these two after a rollback."""
     former_markers: list[str]
     """Of the directories that this one has replaced at the same path. It may only be covering them."""
 
@@ -95,10 +90,9 @@ class Location:
     """One directory, as one node sees it. All methods raise OSError."""
 
     def __init__(
-        self, path: Path, *, cluster_name: str, cell_id: int, volume: str, record_file: Path, is_strict: bool
+        self, path: Path, *, cluster_name: str, cell_id: int, volume: str, record_file: Path
     ) -> None:
         self.path, self._cell_id, self._volume, self._record_file = path, cell_id, volume, record_file
-        self._is_strict, self._logged_doubt = is_strict, ""
         self._marker_file = path / f".{cluster_name}.location"
         self._archive = path / f"{cluster_name}{SUFFIX}"
         self._own_name = re.compile(
@@ -137,24 +131,11 @@ class Location:
         """Returns whether nothing on this machine tells a first use from a missing mount."""
         return self.record is None and found.marker is None and not found.has_files
 
-    def check(self, found: Found, evidence: Evidence) -> str:
-        """Raises LocationError unless the node may use the directory. Returns the message for an alarm if it
-        may only because it is not strict; the directory must then not be accepted."""
-        suspicion = ""
-        if found.marker != "":
-            if cause := self._missing_mount(found):
-                raise LocationError(self._unexpected(cause))
-            substitute = self._substitute(found, evidence)
-            doubt = "" if substitute else self._doubt(found, evidence)
-            if self._is_strict and (substitute or doubt):
-                raise LocationError(self._unexpected(substitute or doubt))
-            if substitute:
-                suspicion = self._unexpected(f"{substitute}. The node writes there anyway")
-            if doubt and doubt != self._logged_doubt:
-                logger.warning("the location for backups may be wrong", path=str(self.path), cause=doubt)
-            self._logged_doubt = doubt
+    def check(self, found: Found, evidence: Evidence) -> None:
+        """Raises LocationError unless the node may use the directory."""
+        if found.marker != "" and (cause := self._missing_mount(found) or self._substitute(found, evidence)):
+            raise LocationError(self._unexpected(cause))
         _check_access(self.path)
-        return suspicion
 
     def _unexpected(self, cause: str) -> str:
         return (
@@ -179,14 +160,6 @@ class Location:
         """Returns why this is another directory than the expected one, or an empty string."""
         if (shared := _volume_of_peers(found, evidence)) is not None:
             return f"other nodes share a volume at {shared}, which is not mounted here"
-        if (record := self.record) is None or _covers(found, record):
-            return ""
-        if found.marker is None and found.inode != record.inode and str(found.real_path) == record.real_path:
-            return f"it is another directory, and lacks the marker {self._marker_file.name}"
-        return ""
-
-    def _doubt(self, found: Found, evidence: Evidence) -> str:
-        """Returns a weaker sign of that, which a script that moves the backups away can also cause."""
         if (record := self.record) is None:
             is_upgraded = self._stored is None and self.needs_evidence(found)
             if is_upgraded and found.modified_s < evidence.unlocated_backup_s:

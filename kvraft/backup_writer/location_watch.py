@@ -64,7 +64,7 @@ class LocationWatch:
         """The same for the archive's folders in it."""
         self.epoch = 0
         """Changes whenever the path may have led to another directory."""
-        self._evidence, self._suspicion = Evidence(), ""
+        self._evidence = Evidence()
         self._checking: asyncio.Task[Exception | None] | None = None
         self._users = set[asyncio.Timeout]()
         self._is_hung = False
@@ -114,7 +114,7 @@ class LocationWatch:
             if location.needs_evidence(found) and found.missing_mount is None:
                 self._evidence = await self._gather_evidence()
                 found = await self._call(location.look)  # another node may have marked it meanwhile
-            suspicion = await self._call(lambda: location.check(found, self._evidence))
+            await self._call(lambda: location.check(found, self._evidence))
         except RequestError as error:
             return error
         except OSError as error:
@@ -122,11 +122,10 @@ class LocationWatch:
             self._note(self._described(error))
             return LocationError(self.problem)
         # These failures forbid nothing: in a full directory, old backups must still be deleted.
-        self._note(suspicion or await self._problem_of(lambda: location.accept(found)))
+        self._note(await self._problem_of(lambda: location.accept(found)))
         self.archive_problem = await self._problem_of(location.check_archive)
-        if (location.record, suspicion) != (record, self._suspicion):
+        if location.record != record:
             self.epoch += 1
-        self._suspicion = suspicion
         return None
 
     async def _problem_of(self, function: Callable[[], object]) -> str:
@@ -219,7 +218,6 @@ class Locations:
             cell_id=config.cell,
             volume=config.backup_volume,
             record_file=config.data_dir / record_name,
-            is_strict=config.strict_backup_location,
         )
         self._watches[path] = LocationWatch(location, lambda: self._evidence(location), report)
         return self._watches[path]

@@ -85,8 +85,6 @@ class BackupSettings:
     cell: int = 0
     partial_command: str = ""
     """Is run with the path of each partial backup."""
-    copies_erasures: bool = False
-    """Whether `command` also gets this node's copy of the list of erased users."""
 
     @classmethod
     def of(cls, config: ServerConfig) -> BackupSettings:
@@ -101,7 +99,6 @@ class BackupSettings:
             scratch=config.data_dir / BACKUP_SCRATCH,
             cell=config.cell,
             partial_command=config.backup_partial_command,
-            copies_erasures=config.backup_erasure_copies,
         )
 
 
@@ -344,9 +341,8 @@ class ScheduledBackups:
             after = self._noted if before == self._noted_in else 0
             entries = await asyncio.to_thread(lambda: list(audit.erasures_after(view, after)))
             noted, is_complete = read_revision(view), audit.is_complete(view)
-            has_copies = self._settings.copies_erasures and bool(self._settings.command)
             # Well before the log drops an entry, because this node may be gone by then.
-            needs_copy = has_copies and audit.is_half_full(view)
+            needs_copy = bool(self._settings.command) and audit.is_half_full(view)
         # A restore needs the list of every cell, even an empty one, so that a missing one is noticed.
         # A trimmed log does not show that nobody was erased, and an empty list could replace a true copy.
         creates = self._is_sharded or (follows_backup and is_complete)

@@ -9,10 +9,9 @@ from __future__ import annotations
 import asyncio
 import signal
 import subprocess
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AsyncExitStack, closing
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
-from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from shlex import quote
@@ -27,7 +26,6 @@ from kvraft.local.auth import LocalAuth
 from kvraft.local.cells import Members, endpoints_of, join_cells, loopback_cells
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import gateway_log_path, log_path, start_gateway, start_node
-from kvraft.local.defaults import LocalDefaults
 from kvraft.local.issuer import LocalIssuer
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
@@ -36,8 +34,8 @@ from kvraft.storage.log import read_identity
 
 STOP_TIMEOUT_S = 15.0
 """After SIGTERM; then SIGKILL."""
-JOIN_STEP_S = 5.0
-"""Timeout of each step in joining cells, after which a stop signal is noticed."""
+AUTH_STEP_S, JOIN_STEP_S = 2.0, 5.0
+"""Timeout of each step in enabling RBAC and in joining cells, after which a stop signal is noticed."""
 POLL_INTERVAL_S = 0.2
 """How often the nodes are looked at, and asked who leads."""
 
@@ -70,12 +68,11 @@ def run(
     auth: bool,
     origins: Sequence[str],
     gateway_config: Path | None = None,
-    defaults: str | None = None,
 ) -> int:
     """Runs the cluster until a signal; the exit code. With `secure` links are encrypted, with certificates
     that lie beside the data. With `gateway` there is one, at the port behind those of the nodes. With
     `etcd_address` etcd's clients are served there. `auth` implies `secure` and `gateway`, and enables
-    RBAC. `defaults` is the release whose recommended settings apply."""
+    RBAC."""
     secure, gateway = secure or auth, gateway or auth or bool(origins or gateway_config)
     layout = loopback_cells(cells, nodes, base_port)
     members = {node_id: each for cell in layout for node_id, each in cell.items()}
@@ -86,7 +83,7 @@ def run(
             _check_gateway(gateway_address)
         if etcd_address is not None:
             _check_etcd_address(etcd_address)
-        is_new = not _check_data(data_directory, nodes, cells)
+        _check_data(data_directory, nodes, cells)
         if not auth and LocalIssuer.exists(data_directory):
             refuse(
                 f"{data_directory} holds a cluster with RBAC enabled: add --auth, or use another --data-dir",
@@ -103,20 +100,18 @@ def run(
         )
     if advice := compiled.advice():
         click.echo(advice, err=True)
-    with closing(LocalDefaults(defaults, has_auth=auth, is_new=is_new)) as recommended:
-        return asyncio.run(
-            _run(
-                layout,
-                data_directory,
-                certificates,
-                credentials,
-                recommended,
-                gateway_address=gateway_address,
-                etcd_address=etcd_address,
-                origins=origins,
-                gateway_config=gateway_config,
-            )
+    return asyncio.run(
+        _run(
+            layout,
+            data_directory,
+            certificates,
+            credentials,
+            gateway_address=gateway_address,
+            etcd_address=etcd_address,
+            origins=origins,
+            gateway_config=gateway_config,
         )
+    )
 
 
 def _check_addresses(members: Mapping[int, MemberAddresses]) -> None:
@@ -153,11 +148,10 @@ def _check_etcd_address(address: str) -> None:
         refuse(f"{error}. Choose another address with --etcd HOST:PORT", exit_codes.ADDRESS_IN_USE)
 
 
-def _check_data(data_directory: Path, nodes: int, cells: int) -> bool:
-    """Returns whether any node has data. Refuses to start another cluster's nodes together with those that
-    bootstrap a new one."""
+def _check_data(data_directory: Path, nodes: int, cells: int) -> None:
+    """Refuses to start another cluster's nodes together with those that bootstrap a new one."""
     if not data_directory.exists():
-        return False
+        return
     # (`Path.glob` finds nothing in a directory that it may not read.)
     last_id = 0
     for node in sorted(data_directory.iterdir()):
@@ -181,14 +175,10 @@ def _check_data(data_directory: Path, nodes: int, cells: int) -> bool:
             "or use another --data-dir",
             exit_codes.DATA_DIRECTORY_REFUSED,
         )
-    return last_id > 0
 
 
 def _start_nodes(
-    layout: Sequence[Members],
-    directory: Path,
-    certificates: LocalCertificates | None,
-    defaults: LocalDefaults,
+    layout: Sequence[Members], directory: Path, certificates: LocalCertificates | None
 ) -> Iterator[_Child]:
     for cell, members in enumerate(layout):
         for node_id, member in members.items():
@@ -198,7 +188,7 @@ def _start_nodes(
                 cell=cell,
                 directory=directory,
                 members=members,
-                flags=[*(certificates.flags(node_id) if certificates else ()), *defaults.node_flags(node_id)],
+                flags=certificates.flags(node_id) if certificates else (),
             )
             name = f"node{node_id}" if len(layout) == 1 else f"node{node_id} (cell {cell})"
             yield _Child(name, member.client_address, log_path(directory, node_id), process, cell)
@@ -209,7 +199,6 @@ async def _run(
     data_directory: Path,
     certificates: LocalCertificates | None,
     credentials: LocalAuth | None,
-    defaults: LocalDefaults,
     *,
     gateway_address: str | None,
     etcd_address: str | None,
@@ -224,15 +213,13 @@ async def _run(
     tls = None if certificates is None else certificates.caller
     observer_tls = tls if credentials is None else credentials.admin_tls
     try:
-        nodes.extend(_start_nodes(layout, data_directory, certificates, defaults))
+        nodes.extend(_start_nodes(layout, data_directory, certificates))
         endpoints = endpoints_of(layout[0])
         click.echo(f"export KVRAFT_ENDPOINTS={endpoints}")
         if tls is not None:
             click.echo(tls.exports)
-        set_up = partial(_set_up, directory=data_directory, nodes=nodes[: len(layout[0])], stopping=stopping)
-        await set_up("apply --defaults", partial(defaults.configure_new_cluster, layout[0], tls))
-        if credentials is not None and await set_up(
-            "enable RBAC", partial(defaults.provision, credentials, layout[0])
+        if credentials is not None and await _enable_rbac(
+            credentials, endpoints, data_directory, nodes[: len(layout[0])], stopping
         ):
             _print_credentials(credentials, data_directory)
         if len(layout) > 1:
@@ -245,7 +232,6 @@ async def _run(
                 tls=tls,
                 origins=origins,
                 config=gateway_config,
-                flags=defaults.gateway_flags(gateway_config),
             )
             gateway = _Child("gateway", gateway_address, gateway_log_path(data_directory), process)
         async with AsyncExitStack() as stack:
@@ -261,17 +247,17 @@ async def _run(
             _kill(child)
 
 
-async def _set_up(
-    what: str, step: Callable[[], None], *, directory: Path, nodes: list[_Child], stopping: asyncio.Event
+async def _enable_rbac(
+    credentials: LocalAuth, endpoints: str, directory: Path, nodes: list[_Child], stopping: asyncio.Event
 ) -> bool:
-    """Takes a step as soon as there is a leader. Returns False after a stop signal. Exits on failure."""
+    """Enables RBAC as soon as there is a leader. Returns False after a stop signal. Exits on failure."""
     while not stopping.is_set():
         try:
-            await asyncio.to_thread(step)
+            await asyncio.to_thread(credentials.provision, endpoints, timeout_s=AUTH_STEP_S)
         except KvraftError as error:
             has_quorum = 2 * sum(node.process.poll() is None for node in nodes) > len(nodes)
             if not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
-                problem = f"cannot {what}: {error}; the node logs are in {directory}"
+                problem = f"cannot enable RBAC: {error}; the node logs are in {directory}"
                 refuse(problem, exit_codes.UNEXPECTED)
         else:
             return True

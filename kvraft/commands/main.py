@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from kvraft.api import advice, recommended
+from kvraft.api import removed
 from kvraft.commands.certs import certs
 from kvraft.commands.init.command import init
 from kvraft.config.flags import ConfigCommand, config_flags, read_flags, read_flags_or_refuse
@@ -136,7 +136,7 @@ def check(**flags: Any) -> None:
     """Validate a configuration without starting a node.
 
     Takes the same settings as `kvraft serve`, and also checks the certificates and the backup key. Exits with
-    2 on an error. It names the recommended settings that the configuration lacks, which are no error.
+    2 on an error. It also lists the settings that are ignored.
 
     \b
     kvraft config check --config /etc/kvraft/kvraft.toml --node-id 1
@@ -153,8 +153,8 @@ def check(**flags: Any) -> None:
         _check_backup_key(config)
     except (ConfigError, TlsError) as error:
         refuse(str(error))
-    for line in advice.lines("node", config.recommendations, config.defaults):
-        click.echo(line, err=True)
+    for notice in config.notices:
+        click.echo(f"warning: {notice}", err=True)
     click.echo(f"good: node {config.node_id} of cluster {config.cluster_name!r}, data in {config.data_dir}")
 
 
@@ -222,13 +222,7 @@ def show_config(**flags: Any) -> None:
     help="Add mTLS, RBAC with a least-privilege service role, a local JWT issuer and the gateway. Tokens are "
     "stored in DATA_DIR/auth.",
 )
-@click.option(
-    "--defaults",
-    type=recommended.parse_release,
-    metavar="RELEASE",
-    help=f"Use the recommended settings of this release, such as {recommended.LATEST}, for the nodes, the "
-    "gateway, and a new cluster or issuer. Only --auth makes them require auth.",
-)
+@click.option("--defaults", hidden=True)
 @click.option(
     "--gateway", is_flag=True, help="Also run the gateway, on the first port after those of the nodes."
 )
@@ -254,13 +248,15 @@ def show_config(**flags: Any) -> None:
     metavar="[HOST:PORT]",
     help="Also serve the etcd API at this address (127.0.0.1:2379 if none is given).",
 )
-def dev(*, data_dir: Path, **options: Any) -> None:
+def dev(*, data_dir: Path, defaults: str | None, **options: Any) -> None:
     """Run a local development cluster until Ctrl-C.
 
     Each node is a separate process, so you can kill one to test failover. It is restarted the next time you
     run this command. Data is kept between runs.
     """
     check_python()
+    if defaults is not None:
+        click.echo(f"kvraft: warning: {removed.notice('--defaults')}", err=True)
     from kvraft.commands import dev as cluster
 
     log_output.make_nonblocking("stdout")

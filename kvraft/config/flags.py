@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import os
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import MISSING, fields
@@ -11,16 +10,16 @@ from typing import Any, TypeVar
 
 import click
 
-from kvraft.api import advice
+from kvraft.api import removed
 from kvraft.config.settings import ServerConfig, flag, load_config
 from kvraft.config.values import KEYS, ConfigError
+from kvraft.process import ignored_flags
 from kvraft.process.usage import UserPath, refuse
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])
 
 TOPICS: Mapping[str, Mapping[str, str]] = {
     "Cluster": {
-        "defaults": advice.DEFAULTS_HELP,
         "node_id": "Member ID of this node. IDs are never reused. Required unless joining.",
         "cluster_name": "Cluster name, the same on every node. Required unless joining.",
         "cell": "ID of this node's cell (Raft group) in a sharded cluster. A cell other than 0 serves no "
@@ -54,19 +53,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "insecure": "Allow plaintext on addresses other than loopback.",
         "require_auth": "While auth is disabled, report not ready and serve only administrators and "
         "`local_socket`.",
-        "pace_writes": "Limit each end user's expensive writes to a quarter of the node's time while others "
-        "write.",
         "initial_auth_file": "JSON file of principals, token digests, JWT issuers and `absent_after`, as "
         "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
-        "strict_etcd_compaction": "Make the etcd proxy refuse a Compact that would have no effect, because "
-        "the caller may not write all keys or the revision is already compacted. Set it on all nodes.",
-        "strict_delete_range": "Refuse a DeleteRange that omits its range, instead of deleting every key. An "
-        "empty range still covers all keys. Set it on all nodes.",
-        "strict_update_mask": "Refuse an update of a contact or a group without an `update_mask`, instead of "
-        "clearing the fields that it omits. Set it on all nodes.",
-        "strict_import": "Make `kvctl msg import --history` exit with code 10 if an imported message differs "
-        "from its line, instead of only warning, and leave the reactions that users have changed. Set it on "
-        "all nodes.",
         "local_socket": "Path of a Unix socket that grants all permissions without a token.",
     },
     "Replication": {
@@ -74,8 +62,6 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "without a leader. Must be at least twice the heartbeat interval, and should be several round-trip "
         "times.",
         "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
-        "avoid_slow_nodes": "Transfer leadership from a slow leader to a faster voter, and reject requests "
-        "at a lagging follower so that clients fail over. Set it on all nodes.",
         "lease_reads": "Let the leader serve linearizable reads without a round trip. Assumes that the "
         "rates of the nodes' clocks differ by at most 10%. Set it on all nodes. Needs feature level 6.",
         "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
@@ -96,7 +82,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "flush_interval_ms": "Interval between flushes to the state file, in milliseconds. Affects restart "
         "time, not durability.",
         "flush_replay_ms": "Postpone periodic flushes until a restart would replay for this long, in "
-        "milliseconds, which saves most disk writes; 0 disables it.",
+        "milliseconds, which saves most disk writes. 0 disables it, and is the default if "
+        "`flush_interval_ms` is set.",
         "segment_bytes": "Size of a log segment file in bytes.",
         "erasure_delay_ms": "Delay in milliseconds between erasing a user and the file rewrite that "
         "removes the user's bytes from disk. If unset, it is 30 minutes, or as long as rewrites need to stay "
@@ -106,11 +93,6 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "counts from the end of `erasure_delay_ms`, if that is set.",
         "scan_interval_ms": "Interval in milliseconds at which the node scans its state for damage, with a "
         "tenth of a CPU core. The members take turns. 0 disables these scans.",
-        "fence_damaged_state": "If the state is damaged, raise the alarm DIVERGED and keep voting, instead "
-        "of exiting with code 6.",
-        "confirm_damage": "Take rows that do not match their digest for damage only if another voter's scan "
-        "finds no mismatch. If all have one, raise the alarm DIVERGED and keep serving. Needs "
-        "fence_damaged_state.",
     },
     "Watch history": {
         "history_revisions_max": "Maximum revisions retained for watches. The first history limit reached "
@@ -121,8 +103,6 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
     "Backups": {
         "backup_directory": "Enable scheduled backups to this directory. Set it on every node, "
         "preferably to storage that they share.",
-        "strict_backup_location": "Refuse a directory for backups or the log archive that was emptied or "
-        "replaced, until you adopt it. A volume that is not mounted is always refused.",
         "backup_volume": "Name of the volume that holds the backups and the log archive. After it changes, "
         "the node accepts an empty directory at the same path. The Helm chart sets it to the claim's name.",
         "backup_interval_ms": "Interval between scheduled backups, in milliseconds.",
@@ -132,10 +112,9 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "path as its last argument.",
         "backup_partial_command": "Like `backup_command`, for the partial backups that a sharded cluster "
         "writes while a cell is unavailable.",
-        "backup_erasure_copies": "Also run `backup_command` for this node's copy of the erasure list, which "
-        "no other node's upload replaces.",
         "backup_archive_interval_ms": "Archive the log at this interval, for `kvraft restore --until`. 0 "
-        "disables the archive. Requires `backup_key_file`.",
+        "disables the archive. It needs `backup_key_file`, and `backup_directory` or `backup_archive_store`. "
+        "With those, the default is 10 s.",
         "backup_archive_keep_ms": "How far back the log archive can restore, in milliseconds.",
         "backup_archive_store": "Store for the log archive, shared by all nodes of all cells: a directory or "
         "s3://BUCKET[/PREFIX] (default: `backup_directory`).",
@@ -154,19 +133,11 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "media_lifetime_ms": "Default and maximum lifetime of a media file, in milliseconds (0: unlimited).",
         "media_unattached_ms": "Time in milliseconds after which a media file that no message references "
         "is deleted.",
-        "media_expires_with_message": "End the access that a message with neither history nor a TTL gives to "
-        "a new file after 30 days, when the message expires. Needs feature level 8. Set it on all nodes.",
         "media_upload_timeout_ms": "Abort an upload that delivers less than 64 KiB in this many "
         "milliseconds.",
         "media_uploads_max": "Maximum concurrent uploads on this node. Each buffers up to 4 MiB.",
     },
     "Monitoring": {
-        "stay_ready_on_stall": "Stay ready while the disk is stalled, if the disks of all other voters are "
-        "about as slow.",
-        "report_all_members": "Make kvctl's `status --check`, `alarm list` and `user erasure` cover the "
-        "members that are not among its endpoints. Set it on all nodes.",
-        "silence_unused_tokens": "Raise TOKEN_EXPIRING for an expired token only while it is presented, even "
-        "if its principal has no later token.",
         "ops_address": "HTTP listen address for metrics and health probes (default: disabled).",
         "slow_call_ms": "Log calls slower than this many milliseconds, with a latency breakdown.",
         "tracing_endpoint": "URL of an OpenTelemetry collector (OTLP over HTTP) that receives traces "
@@ -203,15 +174,6 @@ class ConfigCommand(click.Command):
                 formatter.write_dl([records[key] for key in keys])
 
 
-class _RenamedOption(click.Option):
-    """An option that accepts its former names but shows only the first name in the help."""
-
-    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
-        shown = copy.copy(self)
-        shown.opts = self.opts[:1]
-        return click.Option.get_help_record(shown, ctx)
-
-
 def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -> CommandT:
     """Returns a flag for each key, as text: `kvraft.config.settings` reads and checks them all."""
     for key, text in reversed(_FLAG_HELP.items()):
@@ -235,12 +197,12 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         envvar="KVRAFT_CONFIG",
         help="TOML file of node settings (environment variable: KVRAFT_CONFIG).",
     )(command)
+    command = ignored_flags.accept(removed.NODE)(command)
+    command = click.option(flag(removed.DEFAULTS), hidden=True)(command)
     command = click.option("--insecure", is_flag=True, default=None, help=_FLAG_HELP["insecure"])(command)
     return click.option(
         flag("initial_members"),
-        "--member",
         "initial_members",
-        cls=_RenamedOption,
         multiple=True,
         metavar="ID=CLIENT,PEER",
         help=_FLAG_HELP["initial_members"],
@@ -252,9 +214,13 @@ def read_flags(flags: Mapping[str, Any]) -> tuple[ServerConfig, Mapping[str, str
     Raises ConfigError."""
     texts = {key: text for key, text in flags.items() if key in KEYS and isinstance(text, str)}
     texts |= {key: str(on).lower() for key, on in flags.items() if key in KEYS and isinstance(on, bool)}
+    if flags.get(removed.DEFAULTS) is not None:
+        texts[removed.DEFAULTS] = flags[removed.DEFAULTS]
     if flags["initial_members"]:
         texts["initial_members"] = " ".join(flags["initial_members"])
-    return load_config(file=flags["file"], environment=os.environ, flags=texts)
+    return load_config(
+        file=flags["file"], environment=os.environ, flags=texts, ignored_flags=ignored_flags.given()
+    )
 
 
 def read_flags_or_refuse(flags: Mapping[str, Any]) -> tuple[ServerConfig, Mapping[str, str]]:

@@ -1,5 +1,4 @@
-"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags. `defaults`
-supplies the recommended values of the keys that none of them sets.
+"""A node's configuration: a TOML file, overridden by KVRAFT_* variables, and those by flags.
 
 Each value is validated as it is read, so that an error can name its source. Rules that involve several values
 are checked at the end. docs/reference/configuration.md lists every key.
@@ -10,19 +9,19 @@ from __future__ import annotations
 import hashlib
 import json
 import tomllib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal, NoReturn
 
-from kvraft.api import advice, recommended, text_files
+from kvraft.api import removed, text_files
 from kvraft.api.addresses import MemberAddresses, is_loopback
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.retention import Retention
-from kvraft.config.values import FORMER_KEYS, KEYS, ConfigError, did_you_mean
+from kvraft.config.values import KEYS, ConfigError, did_you_mean
 from kvraft.media.settings import S3_SCHEME, MediaSettings
 from kvraft.node.settings import NodeSettings
 from kvraft.process.logs import LogFormat, LogLevel
@@ -30,6 +29,7 @@ from kvraft.raft.settings import Settings
 from kvraft.wire.transports import TransportSetting, why_unavailable
 
 _ARCHIVE_INTERVAL_MS_MIN = 100
+_ARCHIVE_INTERVAL_MS_DEFAULT = 10_000
 # `opentelemetry` is a namespace package: any one of its distributions makes it importable.
 _TRACING_PACKAGES = {
     "opentelemetry.sdk.trace": "opentelemetry-sdk",
@@ -45,8 +45,6 @@ RELOADABLE = frozenset(
 class ServerConfig:
     """All settings of `kvraft serve`."""
 
-    defaults: str | None = None
-    """The release whose recommended values this configuration includes."""
     node_id: int
     cluster_name: str
     cell: int = 0
@@ -67,7 +65,7 @@ class ServerConfig:
     thrift_ms: int = Settings().thrift_ms
     lease_reads: bool = False
     flush_interval_ms: int = NodeSettings().flush_interval_ms
-    flush_replay_ms: int = NodeSettings().flush_replay_ms
+    flush_replay_ms: int = 5_000
     segment_bytes: int = 64 << 20
     erasure_delay_ms: int | None = None
     erasure_deadline_ms: int = NodeSettings().erasure_deadline_ms
@@ -80,7 +78,7 @@ class ServerConfig:
     """With less free on the disk, writes that grow the state are refused."""
     state_quota_bytes: int = 0
     """Near this size of the state writes that grow it are refused; 0: as large as the disk lets."""
-    memory_bytes_max: int | Literal["auto"] = NodeSettings().memory_bytes_max
+    memory_bytes_max: int | Literal["auto"] = "auto"
     history_revisions_max: int = NodeSettings().history_revisions_max
     history_bytes_max: int = NodeSettings().history_bytes_max
     history_age_ms_max: int = NodeSettings().history_age_ms_max
@@ -88,7 +86,6 @@ class ServerConfig:
     """A Unix socket whose callers may do everything; None: there is none."""
     backup_directory: Path | None = None
     """The directory for scheduled backups; None disables them."""
-    strict_backup_location: bool = False
     backup_volume: str = ""
     """Names the volume at the backup directories, so that a new one is not taken for a missing mount."""
     backup_interval_ms: int = 86_400_000
@@ -98,7 +95,6 @@ class ServerConfig:
     """Is run with the path of each new backup behind it."""
     backup_partial_command: str = ""
     """The same for partial backups, which `backup_command` might take for complete."""
-    backup_erasure_copies: bool = False
     backup_archive_interval_ms: int = 0
     """How often the leader archives its log; 0: never."""
     backup_archive_keep_ms: int = 172_800_000
@@ -114,8 +110,6 @@ class ServerConfig:
     media_quota_bytes: int = MediaSettings().quota_bytes
     media_lifetime_ms: int = MediaSettings().lifetime_ms
     media_unattached_ms: int = MediaSettings().unattached_ms
-    media_expires_with_message: bool = False
-    """Off by default, because an app may download a file more than 30 days after its message."""
     media_upload_timeout_ms: int = MediaSettings().upload_timeout_ms
     media_uploads_max: int = MediaSettings().uploads_max
     ops_address: str | None = None
@@ -144,34 +138,11 @@ class ServerConfig:
     """Plaintext also beyond this machine."""
     require_auth: bool = False
     """Whether clients are refused while auth is disabled."""
-    pace_writes: bool = False
-    """Off by default, because a paced write can outlast the deadline of an existing program."""
-    avoid_slow_nodes: bool = False
-    """Off by default, because it overrides leader priorities and takes lagging nodes out of service."""
-    queue_timeout_ms: int = 0
-    """Off by default, because a program may send a burst of writes without deadlines."""
-    fence_damaged_state: bool = False
-    """Off by default, because a supervisor may wait for exit code 6."""
-    confirm_damage: bool = False
-    """Off by default, because an operator may rely on a node not to serve while it may lack rows."""
-    stay_ready_on_stall: bool = False
-    """Off by default, because a monitor may detect stalled disks by `/readyz`."""
-    report_all_members: bool = False
-    """kvctl reads it from `recommendations`. Off by default, because a script may check a single node."""
-    silence_unused_tokens: bool = False
-    """Off by default, because an alert may rely on the alarm for a principal without a valid token."""
-    strict_etcd_compaction: bool = False
-    """The etcd proxy reads it from `recommendations`. Off by default, because it makes `Compact` fail."""
-    strict_delete_range: bool = False
-    """Off by default, because a client may omit the range in order to delete every key."""
-    strict_update_mask: bool = False
-    """Off by default, because a client may omit the mask in order to replace a contact."""
-    strict_import: bool = False
-    """kvctl reads it from `recommendations`. Off by default, because a script may repeat an import."""
+    queue_timeout_ms: int = NodeSettings().queue_timeout_ms
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
-    recommendations: Mapping[str, advice.State] = field(default_factory=dict, compare=False)
-    """The state of each recommended setting. This is not a key."""
+    notices: tuple[str, ...] = field(default=(), compare=False)
+    """One message for each removed setting that was found. This is not a key."""
 
     @property
     def backups_kept(self) -> timedelta | None:
@@ -200,7 +171,7 @@ class ServerConfig:
             quota_bytes=self.media_quota_bytes,
             lifetime_ms=self.media_lifetime_ms,
             unattached_ms=self.media_unattached_ms,
-            expires_with_message=self.media_expires_with_message,
+            expires_with_message=True,
             upload_timeout_ms=self.media_upload_timeout_ms,
             uploads_max=self.media_uploads_max,
             disk_reserve_bytes=self.disk_reserve_bytes,
@@ -208,17 +179,10 @@ class ServerConfig:
 
     @property
     def join_flags(self) -> list[str]:
-        """The flags that give a new member this node's transport security, `require_auth`, `defaults`
-        and opt-outs from recommended settings."""
+        """The flags that give a new member this node's transport security and `require_auth`."""
         files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
         flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
         flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
-        if self.defaults is not None:
-            flags.append(f"{flag('defaults')}={self.defaults}")
-        for key in recommended.values("node", self.defaults):
-            if self.recommendations[key] == "disabled":
-                value = getattr(self, key)
-                flags.append(flag(f"no_{key}") if isinstance(value, bool) else f"{flag(key)}={value}")
         return flags
 
     @property
@@ -236,7 +200,11 @@ class ServerConfig:
 
 
 def load_config(
-    *, file: Path | None, environment: Mapping[str, str], flags: Mapping[str, str]
+    *,
+    file: Path | None,
+    environment: Mapping[str, str],
+    flags: Mapping[str, str],
+    ignored_flags: Sequence[str] = (),
 ) -> tuple[ServerConfig, Mapping[str, str]]:
     """Reads and checks everything. Returns it, and where each key was found that was set. `flags` are texts
     by key, with members as in KVRAFT_INITIAL_MEMBERS. Raises ConfigError."""
@@ -245,12 +213,12 @@ def load_config(
         found.read_file(file)
     # Other names that begin with KVRAFT_ are not ours to judge: Kubernetes makes up KVRAFT_PORT for a
     # service called kvraft, and kvctl has its own.
-    for name in (*FORMER_KEYS, *KEYS):  # the current name overrides the former one
-        key, variable = FORMER_KEYS.get(name, name), environment_variable(name)
-        if variable in environment:
+    for key in (*KEYS, *removed.NODE, removed.DEFAULTS):
+        if (variable := environment_variable(key)) in environment:
             found.read_text(f"environment variable {variable}", key, environment[variable])
     for key, text in flags.items():
         found.read_text(flag(key), key, text)
+    found.notices += map(removed.notice, ignored_flags)
     return found.config(), found.sources
 
 
@@ -313,6 +281,8 @@ class _Found:
         self._values: dict[str, Any] = {}
         self.sources: dict[str, str] = {}
         """The source of each value."""
+        self.notices: list[str] = []
+        self._defaults_source: str | None = None
 
     def read_file(self, path: Path) -> None:
         try:
@@ -323,17 +293,30 @@ class _Found:
             raise ConfigError(f"{path}: invalid TOML: {error}") from None
         names: dict[str, str] = {}
         for name, value in table.items():
-            key = FORMER_KEYS.get(name.lower(), name.lower())
+            key = name.lower()
             if table[names.setdefault(key, name)] != value:
                 raise ConfigError(f"{path}: {names[key]} and {name} are the same setting; keep only {key}")
-            if key not in KEYS:
+            if key in KEYS:
+                self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
+            elif key in (*removed.NODE, removed.DEFAULTS):
+                self._note_removed(f"{path}: {name}", key)
+            else:
                 raise ConfigError(
                     f"{path}: unknown key {name!r}{did_you_mean(key, KEYS)}; valid keys are {', '.join(KEYS)}"
                 )
-            self._read(f"{path}: {name}", key, value, KEYS[key].from_toml)
 
     def read_text(self, source: str, key: str, text: str) -> None:
-        self._read(source, key, text, KEYS[key].from_text)
+        if key in KEYS:
+            self._read(source, key, text, KEYS[key].from_text)
+        else:
+            self._note_removed(source, key)
+
+    def _note_removed(self, source: str, key: str) -> None:
+        if key == removed.DEFAULTS:
+            self._defaults_source = source
+            self.notices.append(removed.defaults_notice(source))
+        else:
+            self.notices.append(removed.notice(source))
 
     def _read(self, source: str, key: str, value: object, read: Callable[[Any], Any]) -> None:
         try:
@@ -371,13 +354,8 @@ class _Found:
                 ids = ", ".join(map(str, members))
                 self._refuse("node_id", f"is {node_id}, which is not a member; the members are {ids}")
             self._default("initial_members", members[node_id], "client_address", "peer_address")
-        self._select_defaults()
-        # The archive has full backups too, so its store replaces the directory.
-        store = values.get("backup_archive_store") if values.get("backup_archive_interval_ms") else None
-        recommendations = advice.states("node", {"backup_directory": store or None} | values)
-        if isinstance(values.get("memory_bytes_max"), int):  # a fixed size does not follow the memory
-            recommendations["memory_bytes_max"] = "disabled"
-        config = ServerConfig(**values, recommendations=recommendations)
+        self._derive_defaults()
+        config = ServerConfig(**values, notices=tuple(self.notices))
         self._check_timing(config)
         self._check_links(config)
         self._check_archive(config)
@@ -389,28 +367,26 @@ class _Found:
                 "initial_auth_file",
                 "needs require_auth = true, or anonymous clients would be served until it is applied",
             )
-        if config.confirm_damage and not config.fence_damaged_state:
-            self._refuse("confirm_damage", "needs fence_damaged_state = true, or a majority could exit")
         if config.tracing_endpoint is not None and (package := _missing_tracing_package()) is not None:
             self._refuse("tracing_endpoint", f"needs {package}: run pip install '.[tracing]' in the checkout")
         if config.transport == "nghttp2" and why_unavailable():
             self._refuse("transport", f"is nghttp2, but {why_unavailable()}")
         return config
 
-    def _select_defaults(self) -> None:
-        """Adds the recommended values that neither override an explicit key nor lack a prerequisite."""
-        given = set(self._values)
-        release = self._values.get("defaults")
-        can_archive = "backup_key_file" in given and given & {"backup_directory", "backup_archive_store"}
-        for key, value in recommended.values("node", release).items():
-            if key in given or (key == "backup_archive_interval_ms" and not can_archive):
-                continue
-            if key == "confirm_damage" and self._values.get("fence_damaged_state") is False:
-                continue
-            if key == "flush_replay_ms" and "flush_interval_ms" in given:  # it would postpone those flushes
-                self._values[key], self.sources[key] = 0, self.sources["flush_interval_ms"]
-            else:
-                self._read(f'defaults = "{release}"', key, value, KEYS[key].from_toml)
+    def _derive_defaults(self) -> None:
+        """Adds the defaults that depend on other settings."""
+        sources = self.sources
+        if self._defaults_source is not None:
+            self._derive("require_auth", True, self._defaults_source)
+        if "flush_interval_ms" in sources:  # otherwise those flushes would be postponed
+            self._derive("flush_replay_ms", 0, sources["flush_interval_ms"])
+        if "backup_key_file" in sources and sources.keys() & {"backup_directory", "backup_archive_store"}:
+            self._derive("backup_archive_interval_ms", _ARCHIVE_INTERVAL_MS_DEFAULT, "default")
+
+    def _derive(self, key: str, value: object, source: str) -> None:
+        """Sets a key, unless it is set explicitly."""
+        if key not in self._values:
+            self._values[key], self.sources[key] = value, source
 
     def _check_archive(self, config: ServerConfig) -> None:
         for key in ("backup_s3_endpoint", "backup_s3_region"):
@@ -445,9 +421,7 @@ class _Found:
     def _default(self, source: str, values: MemberAddresses | Invitation, *keys: str) -> None:
         """Takes the keys that are not set explicitly from `source`."""
         for key in keys:
-            if key not in self._values:
-                self._values[key] = getattr(values, key)
-                self.sources[key] = self.sources[source]
+            self._derive(key, getattr(values, key), self.sources[source])
 
     def _check_members(self, members: Mapping[int, MemberAddresses]) -> None:
         if not members:

@@ -15,7 +15,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any, get_args
 
-from kvraft.api import recommended, text_files
+from kvraft.api import text_files
 from kvraft.api.addresses import MemberAddresses, parse_address
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import LEASE_TTL_MS_MAX, MEDIA_BYTES_MAX
@@ -181,13 +181,6 @@ def _read_boolean(value: object) -> bool:
     return value
 
 
-def _read_release(value: object) -> str:
-    try:
-        return recommended.parse_release(value)
-    except ValueError as error:
-        raise ConfigError(str(error)) from None
-
-
 def _read_ratio(value: object) -> float:
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not 0 <= value <= 1:
         raise ValueError(value)
@@ -243,7 +236,6 @@ _LATER_PEM_FILE = _string("the path of a PEM file, which may be missing", "FILE"
 _MEMBER_KEYS = {"id": _NODE_ID, "client_address": _ADDRESS, "peer_address": _ADDRESS}
 
 KEYS: Mapping[str, ValueKind] = {
-    "defaults": ValueKind(" or ".join(recommended.RELEASES), "RELEASE", _read_release, _read_release),
     "node_id": _NODE_ID,
     "cluster_name": _text(
         r"[A-Za-z0-9._-]{1,64}", "NAME", "1 to 64 letters, digits, dots, underscores and hyphens"
@@ -283,14 +275,12 @@ KEYS: Mapping[str, ValueKind] = {
         f"the path of a socket, at most {SOCKET_PATH_BYTES_MAX} bytes", "PATH", _read_socket
     ),
     "backup_directory": _DIRECTORY,
-    "strict_backup_location": _BOOLEAN,
     "backup_volume": _text(r"\S{1,253}", "NAME", "1 to 253 characters without spaces"),
     "backup_interval_ms": _duration(5_000, LEASE_TTL_MS_MAX),
     "backup_keep": _string('retention counts, such as "last=7,daily=7,weekly=5"', "COUNTS", Retention.parse),
     "backup_key_file": _string("the path of a file", "FILE", _read_file_path),
     "backup_command": _string("a command", "COMMAND", _read_command),
     "backup_partial_command": _string("a command", "COMMAND", _read_command),
-    "backup_erasure_copies": _BOOLEAN,
     "backup_archive_interval_ms": _duration(0, 30_000),
     "backup_archive_keep_ms": _duration(5_000, LEASE_TTL_MS_MAX),
     "backup_archive_store": _STORE,
@@ -303,7 +293,6 @@ KEYS: Mapping[str, ValueKind] = {
     "media_quota_bytes": _size(0, 1 << 50),
     "media_lifetime_ms": _duration(0, 100 * LEASE_TTL_MS_MAX),
     "media_unattached_ms": _duration(1_000, LEASE_TTL_MS_MAX),
-    "media_expires_with_message": _BOOLEAN,
     "media_upload_timeout_ms": _duration(500, 3_600_000),
     "media_uploads_max": _whole_number(1, 10_000),
     "ops_address": _ADDRESS,
@@ -324,24 +313,10 @@ KEYS: Mapping[str, ValueKind] = {
     "peer_tls_issuer_file": _LATER_PEM_FILE,
     "insecure": _BOOLEAN,
     "require_auth": _BOOLEAN,
-    "pace_writes": _BOOLEAN,
-    "avoid_slow_nodes": _BOOLEAN,
     "queue_timeout_ms": _duration(0, 600_000),
-    "fence_damaged_state": _BOOLEAN,
-    "confirm_damage": _BOOLEAN,
-    "stay_ready_on_stall": _BOOLEAN,
-    "report_all_members": _BOOLEAN,
-    "silence_unused_tokens": _BOOLEAN,
-    "strict_etcd_compaction": _BOOLEAN,
-    "strict_delete_range": _BOOLEAN,
-    "strict_update_mask": _BOOLEAN,
-    "strict_import": _BOOLEAN,
     "initial_auth_file": _string("the path of a JSON file", "FILE", read_directory),
 }
 """Every key, and how its value is read."""
-
-FORMER_KEYS: Mapping[str, str] = {"members": "initial_members"}
-"""Names from earlier releases and their current names. Files and environment variables accept both."""
 
 
 def did_you_mean(key: str, known: Mapping[str, object]) -> str:

@@ -2,15 +2,8 @@
 
 from __future__ import annotations
 
-from functools import cache
-
-import structlog
-
-from kvraft.api import advice
-from kvraft.api.operations import operations
-from kvraft.client.errors import Compacted, KvraftError, ResourceExhausted
+from kvraft.client.errors import ResourceExhausted
 from kvraft.etcd.call import EtcdCall
-from kvraft.etcd.cluster import node_status
 from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.operations import check_put
 from kvraft.etcd.past_revisions import check_readable
@@ -21,8 +14,6 @@ from kvraft.v1 import kv_pb2
 
 _PREVIOUS_KEYS_MAX = 1_000
 """The most keys that one transaction deletes when their previous values are requested."""
-
-_log = structlog.get_logger(__name__)
 
 
 async def put(call: EtcdCall, request: rpc_pb2.PutRequest) -> rpc_pb2.PutResponse:
@@ -60,33 +51,14 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
 
 
 async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2.CompactionResponse:
-    """Serves Compact. One that can have no effect succeeds, unless the nodes have `strict_etcd_compaction`
-    and its feature level. Raises KvraftError, EtcdError."""
+    """Serves Compact. Raises KvraftError, EtcdError."""
     result = await call.invoke(kv_pb2.GetRequest(key=b"\0"), kv_pb2.GetResponse)
     if request.revision > result.header.revision:
         raise EtcdError.of(ErrorKind.FUTURE_REVISION)
     query = kv_pb2.CompactRevisionsRequest(range=kv_pb2.KeyRange(), revision=max(0, request.revision))
-    try:
-        await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
-        await call.invoke(query, kv_pb2.CompactRevisionsResponse)
-    except KvraftError as error:
-        is_repeated = isinstance(error, Compacted)
-        if not is_repeated and error.reason not in ("FEATURE_LEVEL", "UNIMPLEMENTED", "FORBIDDEN"):
-            raise
-        status = await node_status(call)
-        # Nodes check permissions before the level, so the reason does not show the level.
-        if status.feature_level < operations()[type(query)].since:
-            _warn_once("Compact leaves earlier revisions readable until you run 'kvctl upgrade finalize'")
-        elif advice.has_policy(status.recommended_settings, "strict_etcd_compaction"):
-            raise
-        elif not is_repeated:
-            _warn_once("Compact leaves earlier revisions readable unless its caller has write:keys:")
+    await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
+    await call.invoke(query, kv_pb2.CompactRevisionsResponse)
     return rpc_pb2.CompactionResponse(header=header(result.header))
-
-
-@cache
-def _warn_once(message: str) -> None:
-    _log.warning(message)
 
 
 async def _delete_one(

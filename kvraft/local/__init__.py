@@ -8,7 +8,6 @@ Modules:
     reaper         cleans up after a parent that was killed
     certs          issues certificates
     auth           sets up RBAC with an administrator, a least-privilege service and an issuer
-    defaults       applies the recommended settings
     issuer         signs development JWTs for end users
     private_files  writes keys and tokens
 """

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from typing import Any
 
-from kvraft.api import recommended
-from kvraft.api.reasons import Reason
 from kvraft.client import Grant, KvraftError, NotFound, SyncClient
 from kvraft.local import issuer
 from kvraft.local.certs import LocalCertificates
@@ -44,14 +39,10 @@ class LocalAuth:
         """The token of the principal `chat-service`."""
         return self.service_token_file.read_text()
 
-    def provision(
-        self, endpoints: str, *, timeout_s: float, defaults: str | None = None, sockets: str = ""
-    ) -> None:
+    def provision(self, endpoints: str, *, timeout_s: float) -> None:
         """Creates whatever is missing and enables RBAC. Existing roles, principals and valid tokens are kept.
-        A new issuer gets the settings of `defaults`. Nodes with `require_auth` must be called at their admin
-        `sockets`. Raises KvraftError, OSError."""
-        tls = None if sockets else self.admin_tls
-        with SyncClient(sockets or endpoints, tls=tls, timeout_s=timeout_s) as client:
+        Raises KvraftError, OSError."""
+        with SyncClient(endpoints, tls=self.admin_tls, timeout_s=timeout_s) as client:
             state = client.auth.get()
             if all(role.name != SERVICE_ROLE for role in state.roles):
                 client.auth.update_role(SERVICE_ROLE, [Grant.parse(grant) for grant in SERVICE_GRANTS])
@@ -69,20 +60,9 @@ class LocalAuth:
                         with suppress(NotFound):  # it has expired
                             client.auth.delete_token(token.token_id)
             if all((known.name, known.jwks) != (issuer.NAME, self.issuer.jwks) for known in state.issuers):
-                self._register_issuer(client, recommended.values("issuer", defaults))
+                client.auth.update_issuer(issuer.NAME, self.issuer.jwks, audience=issuer.AUDIENCE)
             if not state.enabled:
                 client.auth.enable()
-
-    def _register_issuer(self, client: SyncClient, fields: Mapping[str, Any]) -> None:
-        register = partial(
-            client.auth.update_issuer, issuer.NAME, self.issuer.jwks, audience=issuer.AUDIENCE, **fields
-        )
-        try:
-            register()
-        except KvraftError as error:
-            if error.reason != Reason.ISSUER_CONFLICT.name:
-                raise
-            register(shared_users=True)  # at feature level 4, beside an issuer that a developer has added
 
     def _is_valid(self, token_file: Path, endpoints: str, timeout_s: float) -> bool:
         try:

@@ -118,7 +118,6 @@ def start_gateway(
     tls: TlsFiles | None,
     origins: Iterable[str] = (),
     config: Path | None = None,
-    flags: Iterable[str] = (),
 ) -> subprocess.Popen[bytes]:
     """Starts a gateway at `address`, with its log appended to `directory`/gateway.log. `tls` is for its
     connections to the nodes."""
@@ -129,7 +128,6 @@ def start_gateway(
         *(f"--{name}-file={path}" for name, path in files.items()),
         *(f"--allow-origin={origin}" for origin in origins),
         *([] if config is None else [f"--config={config}"]),
-        *flags,
     ]
     with gateway_log_path(directory).open("ab") as log:
         return _start(command, log, environment())

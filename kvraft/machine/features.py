@@ -175,3 +175,5 @@ COUNTED_FAILURES = 8
 """A negative acknowledgement can count against a message that is not the first in its queue."""
 MEDIA_DEFAULT_TTL = 8
 """An upload can choose that the default TTL of a message without history ends its access to the file."""
+PARTIAL_UPDATES = 9
+"""An update of a contact or a group without a mask changes only the fields that are set."""

@@ -154,9 +154,7 @@ class Node:
         self.scans = Scans(self)
         self.cells = Cells(self)
         self.propose = Dispatcher(replica, self.cells, self.command_seconds, self.gather).propose
-        self.submissions = Submissions(
-            self, replica.settings.waiting_bytes_max, paces=replica.settings.pace_writes
-        )
+        self.submissions = Submissions(self, replica.settings.waiting_bytes_max)
 
     @staticmethod
     def now_ms() -> int:

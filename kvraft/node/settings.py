@@ -36,16 +36,8 @@ class NodeSettings:
     backlog_ms: int = 8_000
     """How long the cluster's own commands may wait for room in that window. A client's waits until its
     deadline, but after this long, connections get equal shares."""
-    queue_timeout_ms: int = 0
-    """If set, how long a client's command without a deadline may wait there."""
-    pace_writes: bool = False
-    """Whether an end user's expensive writes wait their turn (`fairness`)."""
-    avoid_slow_nodes: bool = False
-    """Whether a slow leader hands over, and a lagging follower rejects callers. See `health`."""
-    stay_ready_on_stall: bool = False
-    """Whether a stalled disk fails the readiness check only if another voter is much faster."""
-    confirm_damage: bool = False
-    """Whether the other voters' scans decide if a digest mismatch is damage (`protocols.mismatches`)."""
+    queue_timeout_ms: int = 8_000
+    """How long a client's command without a deadline may wait there; 0: without a limit."""
     turn_work_max: int = 3_000
     """The work that one turn may apply (`kvraft.machine.work`), about 10 ms. The last command may exceed
     it."""

@@ -8,7 +8,7 @@ import re
 
 _PRIORITIES = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
 _PREFIX = re.compile(r"^<\d>", re.MULTILINE)
-_WARNINGS = ("warning: ", "kvraft: warning: ", "recommended: ")
+_WARNINGS = ("warning: ", "kvraft: warning: ")
 
 
 def is_connected(descriptor: int) -> bool:

@@ -90,13 +90,13 @@ def advice(found: Sequence[Found | Unreadable], chosen: Found | None) -> str:
         fenced = ", ".join(str(each.path) for each in nodes if each.is_diverged)
         return (
             "a majority is readable: start these nodes to recover without data loss. "
-            + (f"Start {fenced} too, with `fence_damaged_state = true`. " if fenced else "")
+            + (f"Start {fenced} too. " if fenced else "")
             + f"If that is impossible, {recovery}"
         )
     recovery += f". {_loss(logs, chosen, source)}"
     if _can_elect(logs, chosen):
         return (
-            "first try to start these nodes with `fence_damaged_state = true`, which loses no data. If a "
+            "first try to start these nodes, which loses no data. If a "
             f"damaged one does not start, {recovery}"
         )
     return recovery

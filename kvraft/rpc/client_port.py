@@ -60,8 +60,6 @@ class ClientPort:
         media: MediaSettings | None = None,
         require_auth: bool = False,
         expects_auth: bool = False,
-        strict_delete_range: bool = False,
-        strict_update_mask: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
     ) -> None:
         """Registers the services on a server that has not started. `backups_until` maps the time of an
@@ -79,8 +77,6 @@ class ClientPort:
         )
         """Admission control for all calls of this port."""
         self.gate.calls.state = lambda: node.state
-        self.gate.calls.strict_delete_range = strict_delete_range
-        self.gate.calls.strict_update_mask = strict_update_mask
         self._router = router = Router(node, headers, reader_timeout_s=reader_timeout_s)
         self._link_cells(node, reader_timeout_s)
         writes, write_quota = Writes(node, headers), self.authority.write_quota

@@ -96,6 +96,8 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     config = within_limits(config)
     initial_auth.check(config)  # before the data directory is created
     log_build(config)
+    for notice in config.notices:
+        logger.warning(notice)
     try:
         with contextlib.ExitStack() as stack:
             ops = None
@@ -168,8 +170,7 @@ async def _serve(
         if data.scans.must_scan_first:
             if ops is not None:
                 ops.note_data_open()
-            scan = data.scans.scan_first(data.state, supervisor, confirm_damage=config.confirm_damage)
-            await _unless(stop_requested, scan)
+            await _unless(stop_requested, data.scans.scan_first(data.state, supervisor))
             if stop_requested.is_set():
                 data.state.close()
                 data.log.close()
@@ -281,16 +282,12 @@ class _Server:
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
         self._client_port = self._make_client_port()
-        self._auth_alarms = self._make_auth_alarms()
+        self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
         self._add_alarm_sources()
         self._locations = self._make_locations()
         self._archiver = self._make_archiver()
         self._apply(config)
         self._serve_late_members()
-
-    def _make_auth_alarms(self) -> AuthAlarms:
-        silences_unused = self._config.silence_unused_tokens
-        return AuthAlarms(self._node, self._client_port.authority, silences_unused=silences_unused)
 
     def _add_alarm_sources(self) -> None:
         self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
@@ -376,7 +373,6 @@ class _Server:
             address_book=self._address_book,
             cell=self._config.cell,
             serve_flags=self._config.join_flags,
-            recommended_settings=self._config.recommendations,
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),
         )
@@ -389,8 +385,6 @@ class _Server:
             media=self._config.media,
             require_auth=self._config.require_auth,
             expects_auth=bool(self._config.initial_auth_file or self._config.join),
-            strict_delete_range=self._config.strict_delete_range,
-            strict_update_mask=self._config.strict_update_mask,
         )
 
     def reload(self, load: Callable[[], ServerConfig]) -> str | None:
@@ -419,7 +413,7 @@ class _Server:
     async def run(self) -> int:
         """Serves until a signal, until the node is removed, or until the owner task ends with what stops the
         node. Returns the exit code."""
-        sampler = asyncio.create_task(self._measure_delays())
+        sampler = asyncio.create_task(delays.measure(self._disk, self._node.replica.leader_transfers))
         replaced = asyncio.create_task(self._account_for_replaced_data())
         scans = asyncio.create_task(self._scans.run(self._node, self._config, self._identity.cluster_id))
         owner = asyncio.create_task(self._node.run())
@@ -493,10 +487,6 @@ class _Server:
             self._backups = ScheduledBackups(self._node, self._identity, settings, self._locations.backups)
             await self._backups.run()
 
-    async def _measure_delays(self) -> None:
-        if self._config.avoid_slow_nodes:
-            await delays.measure(self._disk, self._node.replica.leader_transfers)
-
     async def _archive(self) -> None:
         if self._archiver is not None:
             await self._archiver.run()
@@ -539,7 +529,7 @@ class _Server:
 
     async def _watch(self) -> None:
         """Checks for a leader, a usable state and free disk space, at each role change and twice per second.
-        Also releases the memory that a burst has left. Raises CorruptionError."""
+        Also releases the memory that a burst has left."""
         heap = Heap()
         serving: bool | None = None
         was_auth_enabled: bool | None = None
@@ -547,8 +537,6 @@ class _Server:
         while True:
             self._role_changed.clear()
             replica = self._node.replica
-            if replica.fence.damage and not self._config.fence_damaged_state:
-                raise CorruptionError(replica.fence.damage)
             authority = self._client_port.authority
             authority.poll(self._client_port.gate.calls.streams)
             can_serve = is_serving(self._node)

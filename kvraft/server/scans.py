@@ -76,7 +76,7 @@ class ScanSchedule:
         """Whether `scan_first` must finish before the state is used."""
         return self._crash_count > 1
 
-    async def scan_first(self, state: LayeredState, supervisor: Supervisor, *, confirm_damage: bool) -> None:
+    async def scan_first(self, state: LayeredState, supervisor: Supervisor) -> None:
         """Scans at full speed. It reads in the event loop, so that the loop responds to the liveness probe
         exactly as long as the scan advances. Raises StorageError, except for damage."""
         reported_s = -math.inf
@@ -90,10 +90,7 @@ class ScanSchedule:
                         supervisor.notify("EXTEND_TIMEOUT_USEC=90000000")
                     await asyncio.sleep(0)
         except DigestMismatchError as error:
-            if confirm_damage:
-                self._record_mismatch(error)
-            else:
-                self._record_damage(str(error))
+            self._record_mismatch(error)
         except DamagedStateError as error:
             self._record_damage(str(error))
         else:

@@ -58,8 +58,7 @@ def test_a_program_has_its_own_variables_directory_and_streams(tmp_path: Path, i
             check=False,
         )
         if name == "first":
-            labels = {line.partition(":")[0] for line in ran.stderr.splitlines()}
-            assert (ran.returncode, labels) == (0, {"recommended"})
+            assert (ran.returncode, ran.stderr) == (0, "")
             assert ran.stdout.startswith("good: node 7 of cluster 'first'")
         else:
             assert (ran.returncode, ran.stdout) == (2, "")

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Collection
-from dataclasses import replace
 
 from kvraft.machine import kv
 from kvraft.raft.configuration import NOBODY
@@ -173,9 +172,6 @@ def all_states_have_a_mismatch(ending: Ending) -> None:
 
 
 def _add_mismatch(ending: Ending, hosts: Collection[Host]) -> None:
-    ending.world.settings = replace(ending.world.settings, confirm_damage=True)
-    for host in ending.hosts:
-        host.replica.settings = replace(host.replica.settings, confirm_damage=True)
     ending.wait_until(lambda: all(host.replica.scan_results.ruling for host in ending.hosts), "a ruling")
     ending.wait_until(
         lambda: not any(host.reception or host.replica.store.rewrite for host in ending.hosts),

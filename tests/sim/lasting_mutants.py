@@ -31,7 +31,7 @@ BY_FAULT = {
         "a suspect keeps serving": _edit(mismatches, "verdict_on", "Verdict.SUSPEND", "Verdict.WAIT"),
     },
     "digest mismatch of all": {
-        "every mismatch is damage": _edit(Fence, "report", "self._replica.settings.confirm_damage", "False"),
+        "every mismatch is damage": _edit(Fence, "report", "isinstance(error, DigestMismatchError)", "False"),
         "a majority is suspended": _edit(mismatches, "verdict_on", "Verdict.SERVE", "Verdict.SUSPEND"),
         "a shared mismatch fails rewrites": _edit(
             Maintenance, "flush_if_due", "self._replica.scan_results.is_accepted", "False"

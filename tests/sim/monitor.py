@@ -31,9 +31,8 @@ def _sample(host: Host) -> None:
     if not is_busy and host.world.timeline.now_us - disk.written_us >= IDLE_S * SECOND_US:
         replica.health.test_write = object()
         disk.test(lambda: setattr(replica.health, "test_write", None))
-    if replica.settings.avoid_slow_nodes:
-        late_s = host.world.cpu_delay_s(host)
-        replica.leader_transfers.note_delays(*delays_ms(write_s=disk.write_s, late_s=late_s, cpu_s=0.01))
+    late_s = host.world.cpu_delay_s(host)
+    replica.leader_transfers.note_delays(*delays_ms(write_s=disk.write_s, late_s=late_s, cpu_s=0.01))
     _sample_later(host)
 
 

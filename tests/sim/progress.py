@@ -7,7 +7,6 @@ each run is also checked for safety.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.settings import Settings
@@ -52,9 +51,7 @@ class ProgressRun(Simulation):
     def __init__(self, seed: int, *, is_idle: bool = False, **settings: int) -> None:
         assert kind_of(seed) is Kind.KEYS
         super().__init__(seed, duration_s=0)
-        self.world.settings = replace(
-            NodeSettings(avoid_slow_nodes=True, stay_ready_on_stall=True), **settings
-        )
+        self.world.settings = NodeSettings(**settings)
         self.world.raft_settings = Settings(election_timeout_ms=self.world.settings.leaderless_timeout_ms)
         self.world.work_us, self.world.contended, self.world.transfer_cuts = 0, None, 0.0
         self.hosts = list(self.world.hosts.values())

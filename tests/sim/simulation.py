@@ -20,7 +20,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Callable, Collection
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from enum import Enum
 
 from kvraft.node.settings import NodeSettings
@@ -165,11 +165,6 @@ class Simulation:
             raft_settings=_raft_settings(chance),
             members=Configuration.of(voters, learners),
             transfer_cuts=chance.choice((0.0, 0.01, 0.1)),
-        )
-        self.world.settings = replace(
-            self.world.settings,
-            avoid_slow_nodes=self._stream("slow").random() < 0.5,
-            stay_ready_on_stall=True,
         )
         self.world.work_us = self._stream("work").choice((0, 200, 1_000))
         if kind_of(seed) is Kind.MAIL and seed % 20 != 15:

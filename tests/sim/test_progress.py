@@ -68,14 +68,14 @@ def test_callers_are_served_and_a_lasting_fault_is_named(seed, fault, role, chec
 
 
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_callers_leave_a_stalled_disk_with_default_settings(role) -> None:
-    run = ProgressRun(THREE, avoid_slow_nodes=False)
+def test_callers_leave_a_stalled_disk(role) -> None:
+    run = ProgressRun(THREE)
     run.stall_disk(run.leader if role == "leader" else run.followers[0])
     run.check_progress()
 
 
 def test_a_leader_whose_flush_stalls_hands_over_when_its_memory_is_used_up() -> None:
-    run = ProgressRun(THREE, avoid_slow_nodes=False, memory_bytes_max=8_000, flush_bytes=500)
+    run = ProgressRun(THREE, memory_bytes_max=8_000, flush_bytes=500)
     victim = run.leader
     victim.disk.flush_slowness = 1e6
     while victim.replica.has_memory:
@@ -122,17 +122,8 @@ def test_followers_serve_reads_and_blame_no_network_while_all_disks_are_full() -
     assert [failed_checks(host) for host in run.hosts] == [set()] * 3
 
 
-def test_a_lagging_follower_stays_in_service_by_default() -> None:
-    run = ProgressRun(THREE, avoid_slow_nodes=False)
-    run.thin_link(victim := run.followers[0])
-    run.wait(10)
-    assert failed_checks(victim) == {"caught-up"}
-    assert is_serving(victim)
-    assert victim.replica.health.refusal is None
-
-
 def test_a_restarted_follower_is_not_serving_until_it_has_caught_up() -> None:
-    run = ProgressRun(THREE, avoid_slow_nodes=False)
+    run = ProgressRun(THREE)
     (victim := run.followers[0]).crash("for a restart")
     run.wait(3)
     victim.boot()
@@ -145,7 +136,7 @@ def test_a_restarted_follower_is_not_serving_until_it_has_caught_up() -> None:
 
 
 def test_a_stalled_voter_of_an_idle_cluster_does_not_count_toward_the_quorum() -> None:
-    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=False)
+    run = ProgressRun(THREE, is_idle=True)
     leader, (stalled, healthy) = run.leader, run.followers
     stalled.replica.health.test_write = object()
     assert lasting_alarms(run, leader) == {("disk-stalled", stalled.node_id)}
@@ -155,14 +146,13 @@ def test_a_stalled_voter_of_an_idle_cluster_does_not_count_toward_the_quorum() -
     assert (run.leader, run.report.events["leader elected"]) == (leader, 1)
 
 
-@pytest.mark.parametrize("avoids", [False, True])
-def test_a_leader_with_a_closed_peer_port_is_reported_or_replaced(avoids) -> None:
-    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=avoids)
+def test_a_leader_with_a_closed_peer_port_is_reported_and_replaced() -> None:
+    run = ProgressRun(THREE, is_idle=True)
     leader, followers = run.leader, run.followers
     run.close_peer_port(leader)
     assert lasting_alarms(run, leader) == {("leader-unreachable", host.node_id) for host in followers}
     run.wait(5)
-    assert (run.leader in followers) is avoids
+    assert run.leader in followers
 
 
 def transfers(run: ProgressRun, seconds: int) -> int:
@@ -196,12 +186,6 @@ def test_a_slow_former_leader_sends_its_callers_away_within_30_seconds() -> None
     assert is_serving(slow)
 
 
-def test_a_slow_leader_stays_by_default() -> None:
-    run = ProgressRun(THREE, is_idle=True, avoid_slow_nodes=False)
-    run.leader.disk.slowness = FSYNC_200_MS
-    assert transfers(run, 30) == 0
-
-
 def test_leadership_stays_when_all_disks_are_slow() -> None:
     run = ProgressRun(THREE, is_idle=True)
     for host in run.hosts:
@@ -222,7 +206,7 @@ def test_the_own_work_of_a_saturated_leader_is_no_delay() -> None:
 
 
 def stalled_follower() -> None:
-    test_callers_leave_a_stalled_disk_with_default_settings("follower")
+    test_callers_leave_a_stalled_disk("follower")
 
 
 MUTANTS = {

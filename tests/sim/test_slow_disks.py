@@ -76,7 +76,7 @@ def test_slow_disks_everywhere_fail_no_write_and_cause_no_election(fsync_ms) -> 
     [(THREE, (700, 700)), (THREE, (0, 3_000)), (FIVE, (2_000,) * 4), (FIVE, (0, 0, 3_000, 3_000))],
 )
 def test_one_election_replaces_a_dead_leader(seed, fsyncs_ms) -> None:
-    run = cluster(seed, avoid_slow_nodes=False)
+    run = cluster(seed)
     leader, followers = run.leader, run.followers
     for host, fsync_ms in zip(followers, fsyncs_ms, strict=True):
         slow_down([host], fsync_ms)
@@ -193,17 +193,6 @@ def test_nodes_stay_in_service_and_raise_alarms_while_all_disks_stall(is_idle) -
     run.wait(2)
     assert term_of(run) == 1
     assert is_idle or not run.ever_unhealthy
-
-
-def test_by_default_no_node_is_ready_while_all_disks_stall() -> None:
-    run = cluster(stay_ready_on_stall=False)
-    heals = [run.stall_disk(host) for host in run.hosts]
-    run.wait(7)
-    assert [(failed_checks(host), is_serving(host)) for host in run.hosts] == [({"disk"}, False)] * 3
-    for heal in heals:
-        heal()
-    run.wait(2)
-    assert all(map(is_serving, run.hosts))
 
 
 def test_a_single_voter_with_a_stalled_disk_is_not_ready() -> None:

@@ -89,7 +89,7 @@ def _scan(settings: Settings, name: str, endpoint: str, status: Status) -> tuple
             return client.cluster.scan_state(on_progress=lambda share: tell(share, "")), ""
         except KvraftError as error:
             if error.reason == "DIVERGED":
-                with suppress(KvraftError):  # without `fence_damaged_state`, the node exits
+                with suppress(KvraftError):  # the error also names the damage
                     problem = fencing_alarm(client.with_timeout(PROBE_S).cluster.status())
                 return 0, problem or str(error)
             if error.reason == "UNIMPLEMENTED":

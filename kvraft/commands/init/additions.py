@@ -36,7 +36,6 @@ from kvraft.commands.init.deployment import (
     PushWorker,
     endpoints_of,
 )
-from kvraft.config.values import FORMER_KEYS
 from kvraft.tls.authority import Authorities, edit_file, hosts_of, node_directory
 from kvraft.tls.files import TlsFiles
 
@@ -156,11 +155,8 @@ class Existing:
         )
         model = self.push_workers[0].directory if self.push_workers else None
         contact = f"https://{(self.gateways[0] if self.gateways else worker).address}".rpartition(":")[0]
-        defaults = settings_of(self.nodes[0]).get("defaults")
         with _creating(worker.directory):
-            files.write_push_worker(
-                self._authorities, worker, self._endpoints(), model, contact=contact, defaults=defaults
-            )
+            files.write_push_worker(self._authorities, worker, self._endpoints(), model, contact=contact)
             files.write_token(worker, asyncio.run(self._push_token(worker, token_days)))
         return worker
 
@@ -280,7 +276,7 @@ def read_toml(file: Path) -> dict[str, Any]:
     """Returns a configuration, with the current names of its keys. Raises ValueError, OSError."""
     with _reading(file):
         table = tomllib.loads(text_files.read_text(file))
-    return {FORMER_KEYS.get(key.lower(), key.lower()): value for key, value in table.items()}
+    return {key.lower(): value for key, value in table.items()}
 
 
 def read_variables(file: Path) -> dict[str, str]:

@@ -13,7 +13,7 @@ from typing import Any
 
 import click
 
-from kvraft.api import origins, recommended, text_files
+from kvraft.api import origins, text_files
 from kvraft.api.limits import TOKEN_DAYS_MAX
 from kvraft.api.shards import CELL_ID_MAX
 from kvraft.commands.init.deployment import (
@@ -31,7 +31,7 @@ from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
-_ISSUER = recommended.values("issuer", recommended.LATEST)
+_ISSUER = {"login_time_claim": "auth_time", "operations_per_second": 100}
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region", "wheels"}
 _RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
 _SITE_FLAGS = {

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import tomlkit
 
-from kvraft.api import recommended, text_files
+from kvraft.api import text_files
 from kvraft.commands.init.deployment import (
     BACKUP_KEY,
     ETC,
@@ -39,7 +39,7 @@ _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
 _POLICY = """\
 # Limits for each token at this gateway; see docs/operating/gateway.md. SIGHUP reloads this file.
-# streams_max = 100 # overrides the value of `defaults`; 0: unlimited
+# streams_max = 100 # the default; 0: unlimited
 # The nodes limit each end user's rate. These two settings also restrict services, and refuse BatchCall:
 # requests_per_second = 500
 # methods = ["SendMessage", "PullMessages", "AcknowledgeMessages"]
@@ -70,7 +70,7 @@ _PUSH_CREDENTIALS = {
 def write(deployment: Deployment, secrets: Secrets) -> None:
     """Fills a missing or empty directory, and leaves it empty on failure. Raises OSError, TlsError."""
     directory, endpoints = deployment.directory, endpoints_of(deployment.nodes)
-    shared = {"defaults": recommended.LATEST, "log_format": "json" if deployment.uses_systemd else None}
+    shared = {"require_auth": True, "log_format": "json" if deployment.uses_systemd else None}
     settings: dict[str, object] = {
         "cluster_name": deployment.cluster_name,
         **shared,
@@ -208,19 +208,14 @@ def write_push_worker(
     model: Path | None,
     *,
     contact: str,
-    defaults: object,
 ) -> None:
     """Writes all but its token. It gets the settings and keys of the directory `model`, because a
-    subscription works with only one key. The first worker gets the nodes' `defaults`. If they have none, it
-    gets separate keys, which a worker of 0.7.0 also accepts. Raises OSError, ValueError."""
+    subscription works with only one key. Raises OSError, ValueError."""
     directory = worker.directory
     if model is None:
         shared = {"endpoints": endpoints, "log_format": "json" if worker.uses_systemd else None}
-        policy = {"defaults": defaults} if defaults else recommended.values("push", recommended.RELEASES[0])
         text = (
-            _SEE.format("push")
-            + _toml({**shared, **_PUSH_CREDENTIALS, **policy})
-            + _PROVIDERS.format(contact=contact)
+            _SEE.format("push") + _toml({**shared, **_PUSH_CREDENTIALS}) + _PROVIDERS.format(contact=contact)
         )
         create_p256(directory / "vapid.pem")
     else:

@@ -31,7 +31,6 @@ from kvraft.api.authorization import new_token
 from kvraft.commands.init.additions import settings_of
 from kvraft.commands.init.deployment import NEW, Node, destination_of, is_one_machine
 from kvraft.commands.init.secrets import PRINCIPALS
-from kvraft.config.values import FORMER_KEYS
 from kvraft.storage.data_directory import is_in_use
 from kvraft.tls.authority import edit_file
 
@@ -133,7 +132,7 @@ def _token_flags(tokens: dict[str, str]) -> list[str]:
 def _founder_config(node: Node, founders: Sequence[Node]) -> str:
     """Returns a node's file with these initial members, and all its other settings and comments."""
     document = tomlkit.parse(text_files.read_text(node.directory / "kvraft.toml"))
-    names = {FORMER_KEYS.get(key.lower(), key.lower()): key for key in document}
+    names = {key.lower(): key for key in document}
     if "join" in names:
         del document[names["join"]]
         document[names.get("node_id", "node_id")] = node.id

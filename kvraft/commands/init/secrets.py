@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from kvraft.api import recommended
 from kvraft.api.authorization import new_token
 from kvraft.local.auth import ADMIN, SERVICE
 from kvraft.local.issuer import jwks_of
@@ -63,7 +62,6 @@ def generate(lifetime: timedelta, issuer: dict[str, Any] | None) -> Secrets:
             for role, token in tokens.items()
         ],
         "issuers": [] if issuer is None else [issuer],
-        **recommended.values("cluster", recommended.LATEST),
     }
     for command in commands_of(initial_auth):
         if command.update_issuer.issuer.jwks:  # validation has reduced it to the public signing keys

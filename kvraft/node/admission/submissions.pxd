@@ -25,7 +25,6 @@ cdef class Submissions:
     cdef readonly object _lanes, _node
     cdef list _merged, _single
     cdef Py_ssize_t _arrived
-    cdef bint _paces
 
     cpdef submit(self, Submission write, mode)
     cpdef schedule(self, callers)

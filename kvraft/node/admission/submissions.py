@@ -108,11 +108,10 @@ class _Merged(Requester):
 class Submissions:
     """The pending writes of one node's clients."""
 
-    __slots__ = ("_arrived", "_lanes", "_merged", "_node", "_paces", "_single", "pending_bytes")
+    __slots__ = ("_arrived", "_lanes", "_merged", "_node", "_single", "pending_bytes")
 
-    def __init__(self, node: Proposer, bytes_max: int, *, paces: bool = False) -> None:
+    def __init__(self, node: Proposer, bytes_max: int) -> None:
         self._node = node
-        self._paces = paces
         self.pending_bytes = ConnectionLimit(bytes_max)
         self._single: list[Submission] = []
         self._merged: list[Submission] = []
@@ -188,7 +187,7 @@ class Submissions:
         return not self._is_paced(write) or self._lanes.admit(write)
 
     def _is_paced(self, write: Submission) -> bool:
-        return self._paces and write.caller.name.startswith(END_USER)
+        return write.caller.name.startswith(END_USER)
 
     def _propose_held(self, write: Submission) -> None:
         """Proposes a write that `fairness` has released. Its credentials are checked again, because a logout

@@ -91,7 +91,7 @@ class Fence:
 
     def report(self, error: DamagedStateError) -> None:
         """Handles a finding of damage. It must not be called while an entry is being applied."""
-        if isinstance(error, DigestMismatchError) and self._replica.settings.confirm_damage:
+        if isinstance(error, DigestMismatchError):
             self.scans.note(error.index, error.offset)
         else:
             self.close_damaged(str(error))
@@ -143,7 +143,7 @@ class Fence:
         match message:
             case DigestQuestion(index=index):
                 self._owed_digest = (peer, index)
-                if peer == replica.raft.leader_id and replica.settings.confirm_damage:
+                if peer == replica.raft.leader_id:
                     self._obey(message.ruling)
                 applied = replica.state.applied
                 is_awaited = message.ruling is not None and message.ruling.scan_index > 0
@@ -202,11 +202,9 @@ class Fence:
             self._round_term = replica.raft.term
             applied = replica.state.applied
             self.digests.begin_round(replica.node_id, applied.index, applied.digest)
-            rules = replica.settings.confirm_damage
             for peer in replica.raft.followers:
-                ruling = self.scans.ruling_for(peer) if rules else None
-                self._peers.send_digest(peer, DigestQuestion(applied.index, ruling))
-            if rules and has_reports:
+                self._peers.send_digest(peer, DigestQuestion(applied.index, self.scans.ruling_for(peer)))
+            if has_reports:
                 self._obey(self.scans.ruling_for(replica.node_id))
 
     def _transfer_if_outvoted(self) -> None:

@@ -5,10 +5,10 @@ higher priority that has kept up for a while, at most once a minute, since each 
 half a second. Priority 0 marks a node that is due for maintenance or too distant; it transfers as soon as
 another can take over. Priorities never affect votes, so any remaining voter can be elected.
 
-With `avoid_slow_nodes`, every node measures its delay and reports it to the leader. A leader transfers to a
-voter that has been several times faster for `SLOW_MS`, and never to one that is several times slower. The
-comparison is relative, so leadership stays where it is when all nodes are slow, or when slowness follows it
-(`latency`). A follower that is much slower than its leader counts as behind, so that callers leave it too.
+Every node measures its delay and reports it to the leader. A leader transfers to a voter that has been
+several times faster for `SLOW_MS`, and never to one that is several times slower. The comparison is relative,
+so leadership stays where it is when all nodes are slow, or when slowness follows it (`latency`). A follower
+that is much slower than its leader counts as behind, so that callers leave it too.
 """
 
 from __future__ import annotations
@@ -149,7 +149,7 @@ class LeaderTransfers:
         }
         # This leader's peer port is closed: it reaches the followers, but their clients are not served.
         cut_off = [voter for voter, report in reports.items() if report.fault is Fault.LEADER_UNREACHABLE]
-        if replica.settings.avoid_slow_nodes and replica.raft.configuration.has_quorum(cut_off):
+        if replica.raft.configuration.has_quorum(cut_off):
             return cut_off
         latency = replica.health.latency
         is_own = not latency.inherited_ms or is_slower(latency.own_ms, latency.inherited_ms)

@@ -197,19 +197,19 @@ class Health:
         return SLOW_FACTOR * self.latency.fastest_ms
 
     def _update_refusal(self, waited_ms: int, *, is_new: bool) -> None:
-        replica, avoids = self._replica, self._replica.settings.avoid_slow_nodes
+        replica = self._replica
         # A wait that this disk's usual latency explains will end soon.
         slack_ms = min(self.latency.slack_ms, 3 * self._stall_ms)
         if self.fault is Fault.DISK_STALLED:
             rejects = not replica.leads and waited_ms >= self._election_ms + slack_ms
         elif self.fault is Fault.BEHIND:
             is_late = slack_ms < self._election_ms or waited_ms >= self._stall_ms + slack_ms
-            rejects = avoids and self._lag is not None and is_late
-            if avoids and is_new and not rejects:  # watches ignore health checks, and resume at another node
+            rejects = self._lag is not None and is_late
+            if is_new and not rejects:  # watches ignore health checks, and resume at another node
                 replica.watches.shut_down(f"this node {CAUSES[self.fault]}")
                 replica.watches.reopen()
         else:
-            rejects = avoids and self.fault is not None
+            rejects = self.fault is not None
         if rejects and self.fault is not None:
             why, has_rejected = f"this node {CAUSES[self.fault]}", self.refusal is not None
             # Each check replaces the error, because its traceback grows whenever it is raised.

@@ -22,7 +22,7 @@ class DigestQuestion:
 
     index: Index
     ruling: Ruling | None = None
-    """None from a leader without `confirm_damage`."""
+    """A leader of 0.9.0 may omit it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,10 +4,10 @@ A scan can find every page and checksum sound, although the rows do not have the
 maintained. The cause is a lost row, or a bug in that bookkeeping. A bug affects all nodes, and fencing each
 that finds it would stop the cell.
 
-With `confirm_damage`, each node therefore reports its last scan in the rounds of `divergence`. After a
-mismatch, the leader asks the others to scan, and gives a verdict in every round. It alone decides, so that
-nodes which find a mismatch at the same time do not all rely on each other. It does not require
-equal mismatches: a bug may change them with every write, and the members scan at different indexes.
+Each node therefore reports its last scan in the rounds of `divergence`. After a mismatch, the leader asks the
+others to scan, and gives a verdict in every round. It alone decides, so that nodes which find a mismatch at
+the same time do not all rely on each other. It does not require equal mismatches: a bug may change them with
+every write, and the members scan at different indexes.
 """
 
 from __future__ import annotations

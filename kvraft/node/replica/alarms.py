@@ -281,8 +281,7 @@ def _suspended(node_id: NodeId) -> cluster_pb2.Alarm:
     return _diverged(
         node_id,
         f"the rows of node {node_id} do not match their digest, so it neither leads nor serves while the "
-        "other voters scan their states; keep them running with `confirm_damage`, and this alarm will name "
-        "the remedy",
+        "other voters scan their states; keep them running, and this alarm will name the remedy",
     )
 
 

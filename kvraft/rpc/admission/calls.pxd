@@ -6,7 +6,6 @@ from kvraft.node.connection_limits cimport ConnectionLimit
 cdef class Calls:
     cdef public object level, meters, node_refusal, on_call, state
     cdef public ConnectionLimit in_flight, unread_bytes
-    cdef public bint strict_delete_range, strict_update_mask
     cdef readonly set full, streams
     cdef object _end_connection, _timer, _unread_since_s
 

@@ -58,8 +58,6 @@ class Calls:
         "on_call",
         "state",
         "streams",
-        "strict_delete_range",
-        "strict_update_mask",
         "unread_bytes",
     )
 
@@ -76,8 +74,6 @@ class Calls:
         """The feature level of the cluster, or 0 until the node knows it."""
         self.state: Callable[[], StateReader | None] = lambda: None
         """Returns the node's applied state."""
-        self.strict_delete_range = self.strict_update_mask = False
-        """The node's settings."""
         self.meters = Meters()
         self.on_call: Callable[[Call], None] | None = None
         """Receives each new call, or group of calls."""
@@ -259,16 +255,6 @@ class Call:
     def state(self) -> StateReader | None:
         """The node's applied state, for request checks that depend on it."""
         return self._calls.state()
-
-    @property
-    def strict_delete_range(self) -> bool:
-        """Whether the node refuses a DeleteRange without a range."""
-        return self._calls.strict_delete_range
-
-    @property
-    def strict_update_mask(self) -> bool:
-        """Whether the node refuses an update of a contact or a group without a mask."""
-        return self._calls.strict_update_mask
 
     def hold(self, size_bytes: int) -> bool:
         """Charges a response to the connection until `release` or `end`. Returns False if it exceeds the

@@ -30,7 +30,6 @@ _log = structlog.get_logger(__name__)
 class _Token(NamedTuple):
     expire_ms: int
     warn_ms: int
-    create_ms: int
     principal: str
     token_id: str
 
@@ -39,15 +38,12 @@ class AuthAlarms:
     """Computes the auth alarms of one node. It rereads tokens and issuers only when the auth row has
     changed."""
 
-    def __init__(self, node: Serving, authority: Authority, *, silences_unused: bool = False) -> None:
-        """`silences_unused` is the setting `silence_unused_tokens`."""
+    def __init__(self, node: Serving, authority: Authority) -> None:
         self._node = node
-        self._silences_unused = silences_unused
         self._authority = authority
         self._row: bytes | None = None
         self._tokens: list[_Token] = []
         """By expiry."""
-        self._replaced: set[_Token] = set()
         self._has_issuers = False
         self._overlapping: list[str] = []
         self._polls_left = FIRST_ROWS_POLLS
@@ -98,14 +94,13 @@ class AuthAlarms:
             )
 
     def _expiring(self) -> Iterator[str]:
-        """An expired token needs no action if its principal has a later one and nobody presents it."""
+        """An expired token needs no action while nobody presents it."""
         now_ms, uses = self._authority.clock.now_ms(), self._authority.expired_uses_ms
         for key in [key for key, at_ms in uses.items() if abs(now_ms - at_ms) >= EXPIRED_USE_MS]:
             del uses[key]
         for each in (each for each in self._tokens if each.warn_ms <= now_ms):
             has_expired = each.expire_ms <= now_ms
-            needs_successor = not self._silences_unused and each not in self._replaced
-            if not has_expired or needs_successor or (each.principal, each.expire_ms) in uses:
+            if not has_expired or (each.principal, each.expire_ms) in uses:
                 verb, time = (
                     "expired" if has_expired else "expires",
                     datetime.fromtimestamp(each.expire_ms // 1_000, UTC),
@@ -139,14 +134,10 @@ class AuthAlarms:
                 _log.warning("several JWT issuers sign for the same user IDs", issuers=overlapping)
             self._overlapping = overlapping
             self._tokens = sorted(map(_token_of, rbac.rows(state, keys.TOKENS, auth_pb2.Token)))
-            last = {each.principal: each for each in self._tokens}
-            self._replaced = {
-                each for each in self._tokens if last[each.principal].create_ms > each.create_ms
-            }
 
 
 def _token_of(token: auth_pb2.Token) -> _Token:
     expire_ms = token.expire_time.ToMilliseconds()
     lifetime_ms = expire_ms - token.create_time.ToMilliseconds()
     warn_ms = expire_ms - min(EXPIRY_WARNING_MS_MAX, int(lifetime_ms * EXPIRY_WARNING_FRACTION))
-    return _Token(expire_ms, warn_ms, expire_ms - lifetime_ms, token.principal, token.token_id)
+    return _Token(expire_ms, warn_ms, token.principal, token.token_id)

@@ -8,7 +8,7 @@ import asyncio
 import contextlib
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from kvraft.api.errors import RequestError
 from kvraft.api.invitation import Invitation
@@ -59,7 +59,6 @@ class ClusterServicer:
         address_book: AddressBook,
         cell: int = 0,
         serve_flags: Sequence[str] = (),
-        recommended_settings: Mapping[str, str] | None = None,
         transport: str = "",
         is_compiled: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
@@ -69,7 +68,6 @@ class ClusterServicer:
         self._log = log
         self._cell = cell
         self._serve_flags = serve_flags
-        self.recommended_settings = recommended_settings or {}
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
@@ -87,7 +85,6 @@ class ClusterServicer:
         response.version = __version__
         response.auth_enabled = rbac.is_enabled(self._node.state)
         response.transport, response.compiled = self._transport, self._is_compiled
-        response.recommended_settings.update(self.recommended_settings)
         response.cluster_name = self._log.identity.cluster_name
         response.log_bytes = self._log.size_bytes
         response.uptime_ms = int(1000 * (time.monotonic() - self._started_s))

@@ -69,7 +69,7 @@ def delete_command(request: kv_pb2.DeleteRequest) -> Write:
 
 def delete_range_command(request: kv_pb2.DeleteRangeRequest) -> Write:
     """Returns the command of DeleteRange."""
-    if not request.HasField("range") and (call := CALL.get(None)) and call.strict_delete_range:
+    if not request.HasField("range"):
         raise invalid("range", "is not set; to delete every key, set it to an empty range")
     start, end = check_range(request.range)
     limit = request.limit or DELETE_RANGE_LIMIT_MAX

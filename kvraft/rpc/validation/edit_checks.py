@@ -8,7 +8,6 @@ from google.protobuf.duration_pb2 import Duration
 from google.protobuf.field_mask_pb2 import FieldMask
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.validation.checks import check_bytes
 
@@ -28,14 +27,6 @@ def check_mask(field: str, mask: FieldMask, fields: Sequence[str]) -> None:
     for path in mask.paths:
         if path not in fields:
             raise invalid(field, f"contains {path[:100]!r}; the updatable fields are {', '.join(fields)}")
-
-
-def check_replacing_mask(field: str, mask: FieldMask, fields: Sequence[str]) -> None:
-    """Like `check_mask`, for an update that clears omitted fields if its mask is empty. A node with
-    `strict_update_mask` refuses that."""
-    if not mask.paths and (call := CALL.get(None)) and call.strict_update_mask:
-        raise invalid(field, f"is empty; name the fields to update, from {', '.join(fields)}")
-    check_mask(field, mask, fields)
 
 
 def check_different(field: str, ids: Sequence[str | int]) -> None:

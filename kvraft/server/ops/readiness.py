@@ -11,10 +11,9 @@ def checks(node: Node) -> dict[str, bool]:
     """Returns the result of each check of `/readyz`."""
     health = node.replica.health
     has_leader = node.leader_id is not None or health.has_caught_up
-    is_stalled = health.is_write_overdue and not node.replica.settings.stay_ready_on_stall
     return {
         "leader": has_leader and health.fault is not Fault.LEADER_UNREACHABLE,
-        "disk": not is_stalled and health.fault is not Fault.DISK_STALLED,
+        "disk": health.fault is not Fault.DISK_STALLED,
         "member": node.node_id in node.replica.raft.configuration.voters,
         "state": node.refusal is None,
         "cell": node.cells.identity.refusal is None,
@@ -24,9 +23,5 @@ def checks(node: Node) -> dict[str, bool]:
 
 
 def is_serving(node: Node) -> bool:
-    """Returns the status of the gRPC health service. It accepts learners and, by default, a node that has
-    fallen behind, because both serve stale reads."""
-    results = checks(node) | {"member": True}
-    if not node.replica.settings.avoid_slow_nodes:
-        results["caught-up"] = node.replica.health.has_caught_up
-    return all(results.values())
+    """Returns the status of the gRPC health service. It accepts learners, because they serve reads."""
+    return all((checks(node) | {"member": True}).values())

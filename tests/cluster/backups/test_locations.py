@@ -6,8 +6,6 @@ import asyncio
 import os
 from pathlib import Path
 
-import pytest
-
 from kvraft.client import AlarmKind
 from tests.cluster.support.harness import Cluster, eventually
 
@@ -35,10 +33,9 @@ async def has_file(folder: Path, pattern: str) -> None:
     await eventually(has_it, f"there is a file {pattern}")
 
 
-@pytest.mark.parametrize("is_strict", [False, True])
-def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path, is_strict: bool) -> None:
+def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path) -> None:
     folder, volume = tmp_path / "backups", tmp_path / "volume"
-    flags = [*flags_for(folder), "--strict-backup-location" if is_strict else "--no-strict-backup-location"]
+    flags = flags_for(folder)
 
     async def story() -> None:
         async with Cluster(tmp_path / "nodes", nodes=1, flags=flags) as cluster:
@@ -52,10 +49,7 @@ def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path, is
                 await client.kv.put(b"key", b"value")
             await has_alarms(cluster, ALARMS)
             await cluster.said(1, f"{folder} is not the expected storage")
-            if is_strict:
-                assert os.listdir(folder) == []
-            else:
-                await has_file(folder, "*.base")
+            assert os.listdir(folder) == []
 
             (folder / ".test.location").touch()
             await has_file(folder, "*.base")

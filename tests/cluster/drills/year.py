@@ -144,7 +144,7 @@ def test_chat_continues_through_all_background_work(tmp_path: Path) -> None:
     async def story(disks: contextlib.ExitStack) -> None:
         async with Cluster(tmp_path / "nodes", auth=True) as cluster:
             state_bytes = await install_aged_state(cluster, VILLAGES)
-            cluster.flags = ["--flush-replay-ms=5000", "--pace-writes", "--erasure-delay-ms=1000"]
+            cluster.flags = ["--erasure-delay-ms=1000"]
             cluster.flags += [f"--backup-directory={backups}", f"--backup-key-file={key}"]
             cluster.flags += ["--backup-archive-interval-ms=10000"]
             for node_id in cluster.node_ids:

@@ -22,7 +22,7 @@ from tests.cluster.support.offline import put_offline
 from tests.unit.cli.served import run_at
 from tests.unit.storage.damage import flip, hide_last_row, key_offset, live_bytes
 
-FLAGS = ["--flush-interval-ms=100", "--fence-damaged-state"]
+FLAGS = ["--flush-interval-ms=100"]
 SMALL_LOG = ["--segment-bytes=65536", "--log-retained-bytes=65536"]
 KEYS = [b"key/%04d" % number for number in range(600)]
 
@@ -156,16 +156,14 @@ def test_a_scheduled_backup_fences_the_damaged_node_of_another_cell(tmp_path: Pa
     asyncio.run(story())
 
 
-def test_by_default_a_damaged_node_exits_with_code_6_until_it_is_told_to_keep_voting(tmp_path: Path) -> None:
+def test_a_damaged_node_keeps_running_with_an_alarm_also_after_a_restart(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, nodes=1, flags=["--flush-interval-ms=100"]) as cluster:
+        async with Cluster(tmp_path, nodes=1, flags=FLAGS) as cluster:
             await fill(cluster)
             hide_last_row(data_file(cluster, 1), KEYS[300])
             assert "1 of 1 scanned nodes cannot serve" in await kvctl(cluster, "scrub", exit_code=1)
-            assert await cluster.ended(1) == exit_codes.CORRUPTION
-            cluster.start(1)
-            assert await cluster.ended(1) == exit_codes.CORRUPTION
-            cluster.own_flags[1] = ["--fence-damaged-state"]
+            await alarm_of(cluster, 1)
+            await cluster.kill(1)
             cluster.start(1)
             await alarm_of(cluster, 1)
 

@@ -18,8 +18,6 @@ from tests.cluster.faults.test_damage import FLAGS, KEYS, SMALL_LOG, alarm_of, d
 from tests.cluster.support.harness import Cluster, eventually
 from tests.unit.storage.damage import hide_last_row
 
-CONFIRMING = [*FLAGS, "--confirm-damage"]
-
 
 async def lose_a_row(cluster: Cluster, *node_ids: int) -> None:
     """Deletes it in LMDB, so that only the digest shows the loss."""
@@ -73,7 +71,7 @@ def test_a_fenced_voter_passes_on_the_last_write_and_the_cell_is_repaired(tmp_pa
 
 def test_voters_with_the_same_mismatch_keep_serving_and_can_replace_a_member(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, flags=[*CONFIRMING, *SMALL_LOG]) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, flags=[*FLAGS, *SMALL_LOG]) as cluster, cluster.client() as client:
             await fill(cluster)
             await lose_a_row(cluster, 1, 2, 3)
             await kvctl(cluster, "scrub", str(await cluster.leader()), exit_code=1)
@@ -108,7 +106,7 @@ def test_voters_with_the_same_mismatch_keep_serving_and_can_replace_a_member(tmp
 
 def test_a_mismatch_that_the_other_voters_lack_is_damage(tmp_path: Path) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, flags=CONFIRMING) as cluster, cluster.client() as client:
+        async with Cluster(tmp_path, flags=FLAGS) as cluster, cluster.client() as client:
             await fill(cluster)
             await lose_a_row(cluster, 3)
             await kvctl(cluster, "scrub", "3", exit_code=1)

@@ -62,7 +62,7 @@ def test_a_stalled_disk_fails_all_health_checks_without_client_traffic(tmp_path:
 
 def test_a_leader_with_a_slow_disk_hands_over(tmp_path: Path) -> None:
     async def story() -> None:
-        async with controlled(tmp_path, "--avoid-slow-nodes") as cluster:
+        async with controlled(tmp_path) as cluster:
             slow, others = await cluster.leader(), await cluster.followers()
             (tmp_path / f"latency{slow}").write_text("1.5")  # far above the delays of a busy machine
             assert await cluster.leader(among=others) != slow

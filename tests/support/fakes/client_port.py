@@ -31,16 +31,11 @@ def client_port(
     members: Mapping[int, MemberAddresses] = MEMBERS,
     log: LogStorage | None = None,
     reader_timeout_s: float = READER_TIMEOUT_S,
-    recommended_settings: Mapping[str, str] | None = None,
 ) -> ClientPort:
     """Adds everything that clients are served. `members`: what the node tells of the addresses of all."""
     address_book = AddressBook(IDENTITY.founders, members)
     headers = ResponseHeaders(node, CLUSTER_ID, address_book)
-    # Only if given, because other tests bind this argument to the class.
-    settings = {"recommended_settings": recommended_settings} if recommended_settings else {}
-    cluster = ClusterServicer(
-        node, headers, log or MemoryLog(IDENTITY), address_book=address_book, **settings
-    )
+    cluster = ClusterServicer(node, headers, log or MemoryLog(IDENTITY), address_book=address_book)
     port = ClientPort(
         server,
         node=node,

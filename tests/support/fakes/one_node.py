@@ -36,7 +36,7 @@ class OneNode:
     async def serve(self, address: str | None = None) -> None:
         """At one more address, or again at one of them."""
         server = new_server()
-        client_port(server, self.node, members=self.members, recommended_settings=self.recommended_settings)
+        client_port(server, self.node, members=self.members)
         if address is None:
             address = "127.0.0.1:0" if self.servers else node_address()
         served_at = reached_at(f"127.0.0.1:{server.add_insecure_port(address)}")

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from structlog.testing import capture_logs
 
 from kvraft.backup_writer import blocking, location_watch
 from kvraft.backup_writer.location import Evidence, LocationError
@@ -32,7 +31,6 @@ class Machine(Story):
     def __init__(self, root: Path) -> None:
         super().__init__(root)
         self.root, self.peers, self.created_s = root, list[GetLocationResponse](), 0.0
-        self.policy = {"defaults": "0.9"}
         (root / "data").mkdir()
         self.folder.rmdir()
 
@@ -46,7 +44,7 @@ class Machine(Story):
     def start(self, **flags: str) -> None:
         own = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
         paths = {"data_dir": str(self.root / "data"), "backup_directory": str(self.folder)}
-        config, _ = load_config(file=None, environment={}, flags=own | paths | self.policy | flags)
+        config, _ = load_config(file=None, environment={}, flags=own | paths | flags)
 
         async def ask_peers(_: bytes) -> dict[int, GetLocationResponse]:
             return dict(enumerate(self.peers, 2))
@@ -244,77 +242,22 @@ def test_a_node_may_be_the_file_server_of_its_peers(machine: Machine) -> None:
         location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("b", machine.folder))))
 
 
-def test_by_default_backups_continue_without_an_alarm_in_an_emptied_directory(machine: Machine) -> None:
-    machine.policy = {}
-    (use(machine, "a") / MARKER).unlink()
-    epoch = machine.watch.epoch
-    with capture_logs() as logs:
-        assert (machine.refusal(), machine.refusal()) == ("", "")
-    assert [each["log_level"] for each in logs].count("warning") == 1
-    assert machine.watch.epoch > epoch, "the archive must not continue files that are gone"
+def test_a_directory_whose_files_have_all_vanished_raises_the_alarm(machine: Machine) -> None:
+    directory = use(machine, "a")
     asyncio.run(machine.backups.run_once())
-    assert len(list(machine.folder.glob("*.kvraft"))) == 1
-
-
-@pytest.mark.parametrize("policy", [{}, {"defaults": "0.8"}])
-@pytest.mark.parametrize("disk", ["root", "volume"])
-@pytest.mark.parametrize("remedy", ["mount", "adopt"])
-def test_by_default_backups_continue_with_an_alarm_in_another_directory(
-    machine: Machine, policy: dict[str, str], disk: str, remedy: str
-) -> None:
-    machine.policy = policy
-    away = use(machine, disk).rename(machine.root / "away")
-    machine.mount(disk)
-    for _ in range(2):
-        epoch = machine.watch.epoch
-        asyncio.run(machine.backups.run_once())
-        assert len(list(machine.folder.glob("*.kvraft"))) == 1
-        assert "lacks the marker" in machine.node.jobs.failures[0]
-        assert machine.watch.epoch == epoch + 1, "the archive must not continue files that are gone"
-        machine.start()
-    asyncio.run(machine.backups.run_once())
-    epoch = machine.watch.epoch
-    if remedy == "mount":
-        (machine.root / disk).rename(machine.root / "covered")
-        away.rename(machine.root / disk)
-    else:
-        (machine.folder / MARKER).touch()
-    assert (machine.refusal(), machine.watch.epoch > epoch) == ("", True)
-
-
-def test_by_default_a_node_without_the_volume_of_its_peers_makes_backups_with_an_alarm(
-    machine: Machine,
-) -> None:
-    machine.policy = {}
-    machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
-    machine.mount("root")
-    machine.start()
-    asyncio.run(machine.backups.run_once())
-    assert len(list(machine.folder.glob("*.kvraft"))) == 1
-    assert "other nodes share a volume" in machine.node.jobs.failures[0]
-    (machine.folder / MARKER).touch()
-    assert machine.refusal() == ""
+    for file in directory.iterdir():
+        file.unlink()
+    assert "lacks the marker" in machine.refusal()
 
 
 @pytest.mark.parametrize("was_adopted", [False, True])
-def test_by_default_a_volume_that_is_not_mounted_is_refused(machine: Machine, was_adopted: bool) -> None:
-    machine.policy = {}
+def test_a_volume_that_is_not_mounted_is_refused(machine: Machine, was_adopted: bool) -> None:
     if was_adopted:
         (machine.mount("root") / MARKER).touch()
         use(machine, "root")
     use(machine, "volume")
     machine.mount("root")
     assert "is not mounted" in machine.refusal()
-
-
-def test_by_default_a_link_may_be_changed_from_a_volume_to_the_root_disk(
-    machine: Machine, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    machine.policy = {}
-    with monkeypatch.context() as patch:
-        patch.setattr(mounts, "mount_point", Path.resolve)
-        use(machine, "volume")
-    use(machine, "root")
 
 
 @pytest.mark.parametrize("number", [errno.ESTALE, errno.ENOTCONN])

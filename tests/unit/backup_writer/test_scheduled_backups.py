@@ -373,9 +373,7 @@ def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
 ) -> None:
     async def story() -> None:
         (remote := tmp_path / "remote").mkdir()
-        at = Story(
-            tmp_path, command=f"{program} --target-directory '{remote}'", cell=cell, copies_erasures=True
-        )
+        at = Story(tmp_path, command=f"{program} --target-directory '{remote}'", cell=cell)
         await at.made_elsewhere()
         for user_id in ("ann", "bob", "cleo", "dora", "eve"):
             if user_id == "eve":  # a new disk
@@ -393,21 +391,18 @@ def test_a_partial_list_removes_no_erasure_from_the_remote_storage(
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("options", [{}, {"copies_erasures": True}])
-def test_a_command_that_refuses_copies_gets_the_list_and_fails_only_if_they_are_enabled(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: dict[str, bool]
+def test_a_command_that_refuses_copies_gets_the_list_and_fails(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def story() -> None:
         (remote := tmp_path / "remote").mkdir()
-        at = Story(
-            tmp_path, command=f"""sh -c 'test "${{0##*/}}" = {LIST} && cp "$0" "{remote}"'""", **options
-        )
+        at = Story(tmp_path, command=f"""sh -c 'test "${{0##*/}}" = {LIST} && cp "$0" "{remote}"'""")
         await at.made_elsewhere()
         for failures, user_id in enumerate(("ann", "bob"), 1):
             await at.erase(user_id)
             await at.backups.run_once()
             assert [line.revision for _, line in audit_files.read(remote / LIST)] == at.erased
-            assert at.backups.failures == (failures if options else 0)
+            assert at.backups.failures == failures
 
     monkeypatch.setattr(audit, "ENTRIES_MAX", 2)
     asyncio.run(story())

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import time
-from functools import partial
 
 import grpc.aio
 import pytest
-from structlog.testing import capture_logs
 
 from kvraft.client import Client, Grant
-from kvraft.etcd import keys
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.machine import features
-from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.v1 import kv_pb2, kv_pb2_grpc
 from tests.unit.etcd.conftest import Etcd, Tell, refusal
 from tests.unit.etcd.test_ranges import EVERY, Range, put
@@ -23,16 +19,9 @@ Compact = rpc_pb2.CompactionRequest
 COMPACTED = "OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted"
 
 
-@pytest.fixture
-def strict(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The node has `strict_etcd_compaction`."""
-    servicer = partial(ClusterServicer, recommended_settings={"strict_etcd_compaction": "set"})
-    monkeypatch.setattr("tests.support.fakes.client_port.ClusterServicer", servicer)
-
-
-async def change_password(etcd: Etcd, level: int = features.LATEST) -> tuple[int, int]:
+async def change_password(etcd: Etcd) -> tuple[int, int]:
     """Returns the revisions of the old password and of the new one, at which it has compacted."""
-    etcd.served.node.told.feature_level = level
+    etcd.served.node.told.feature_level = features.LATEST
     old, new = await put(etcd, constant=b"1", password=b"old"), await put(etcd, password=b"new")
     await put(etcd, password=b"newest")
     await etcd.kv.Compact(Compact(revision=new))
@@ -54,7 +43,6 @@ async def enable_auth(etcd: Etcd) -> dict[str, list[tuple[str, str]]]:
     return tokens
 
 
-@pytest.mark.usefixtures("strict")
 def test_no_read_returns_a_compacted_revision(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd)
@@ -106,7 +94,6 @@ def test_a_native_watch_keeps_its_history(tell: Tell) -> None:
     tell(story)
 
 
-@pytest.mark.usefixtures("strict")
 def test_a_compaction_needs_write_access_to_all_keys_and_binds_every_reader(tell: Tell) -> None:
     async def story(etcd: Etcd) -> None:
         old, new = await change_password(etcd)
@@ -133,36 +120,3 @@ def test_a_node_refuses_a_future_revision_and_a_part_of_the_keys(tell: Tell, fie
             assert (await refusal(call))[0] == "INVALID_ARGUMENT"
 
     tell(story)
-
-
-@pytest.mark.usefixtures("strict")
-def test_until_the_upgrade_is_finalized_a_compaction_only_warns_and_needs_no_write_access(tell: Tell) -> None:
-    async def story(etcd: Etcd) -> None:
-        old, new = await change_password(etcd, level=6)
-        assert (await etcd.kv.Range(Range(key=b"password", revision=old))).kvs[0].value == b"old"
-        tokens = await enable_auth(etcd)
-        for name in ("reader", "service"):
-            await etcd.kv.Compact(Compact(revision=new), metadata=tokens[name])
-
-    keys._warn_once.cache_clear()
-    with capture_logs() as logs:
-        tell(story)
-    assert [each["log_level"] for each in logs if "kvctl upgrade finalize" in each["event"]] == ["warning"]
-
-
-def test_by_default_a_compaction_that_can_have_no_effect_succeeds(tell: Tell) -> None:
-    async def story(etcd: Etcd) -> None:
-        old, new = await change_password(etcd)
-        tokens = await enable_auth(etcd)
-        await etcd.kv.Compact(Compact(revision=new), metadata=tokens["service"])
-        for name in ("app", "reader"):
-            await etcd.kv.Compact(Compact(revision=new + 1), metadata=tokens[name])
-        kept = await etcd.kv.Range(Range(key=b"password", revision=new), metadata=tokens["app"])
-        assert kept.kvs[0].value == b"new", "only a writer of all keys may hide their revisions"
-        hidden = etcd.kv.Range(Range(key=b"password", revision=old), metadata=tokens["app"])
-        assert await refusal(hidden) == COMPACTED
-
-    keys._warn_once.cache_clear()
-    with capture_logs() as logs:
-        tell(story)
-    assert [each["log_level"] for each in logs if "write:keys:" in each["event"]] == ["warning"]

@@ -41,17 +41,11 @@ def generation(directory: DataDirectory) -> Path:
     return generation_path(directory.state_directory, FIRST_GENERATION)
 
 
-def scan_and_restart(directory: DataDirectory, *, confirm_damage: bool) -> ScanSchedule:
+def scan_and_restart(directory: DataDirectory) -> ScanSchedule:
     with opened(directory.state_directory) as state:
         schedule = ScanSchedule(directory, FIRST_GENERATION)
-        asyncio.run(schedule.scan_first(state, Supervisor(), confirm_damage=confirm_damage))
+        asyncio.run(schedule.scan_first(state, Supervisor()))
     return ScanSchedule(directory, FIRST_GENERATION)
-
-
-def test_a_mismatch_is_stored_as_damage_by_default(directory: DataDirectory, generation: Path) -> None:
-    assert not scan_and_restart(directory, confirm_damage=False).must_scan_first
-    assert "digest" in (generation / DAMAGED).read_text()
-    assert read_mismatch(generation) is None
 
 
 @pytest.mark.parametrize("is_suspended", [False, True])
@@ -60,7 +54,7 @@ def test_a_mismatch_awaits_its_confirmation(
 ) -> None:
     if is_suspended:
         write_mismatch(generation, Mismatch(index=3, offset=1, is_suspended=True))
-    assert not scan_and_restart(directory, confirm_damage=True).must_scan_first
+    assert not scan_and_restart(directory).must_scan_first
     stored = read_mismatch(generation)
     assert (stored.index, stored.is_suspended) == (3 if is_suspended else INDEX, is_suspended)
     assert not (generation / DAMAGED).exists()
@@ -68,4 +62,4 @@ def test_a_mismatch_awaits_its_confirmation(
 
 def test_a_mismatch_that_cannot_be_stored_is_found_again(directory: DataDirectory, generation: Path) -> None:
     (generation / MISMATCH).mkdir()
-    assert scan_and_restart(directory, confirm_damage=True).must_scan_first
+    assert scan_and_restart(directory).must_scan_first

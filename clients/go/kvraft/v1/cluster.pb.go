@@ -96,8 +96,8 @@ const (
 	AlarmKind_ALARM_KIND_NO_SPACE AlarmKind = 1
 	// The member's state is damaged, or differs from the majority's at the same index. It neither
 	// leads nor serves requests until it is reseeded. If no majority agrees, the alarm marks a
-	// difference from the leader, and both keep serving. With `confirm_damage`, a member whose rows
-	// do not match their digest also keeps serving while no other voter is known to be sound.
+	// difference from the leader, and both keep serving. A member whose rows do not match their
+	// digest also keeps serving while no other voter is known to be sound.
 	AlarmKind_ALARM_KIND_DIVERGED AlarmKind = 2
 	// In the last 10 minutes, the responding node rejected an invalid peer message from this member
 	// or from a sender using its identity.
@@ -121,7 +121,7 @@ const (
 	// Auth is disabled although a JWT issuer is registered or `require_auth` is set. Advisory.
 	AlarmKind_ALARM_KIND_AUTH_DISABLED AlarmKind = 11
 	// A principal's token is in the last 20% of its lifetime and expires within 14 days, or has
-	// expired and is still presented or, without `silence_unused_tokens`, has no successor. Advisory.
+	// expired and is still presented. Advisory.
 	AlarmKind_ALARM_KIND_TOKEN_EXPIRING AlarmKind = 12
 	// This member's last attempt to refresh an issuer's keys from its JWKS URL failed. Advisory.
 	AlarmKind_ALARM_KIND_JWKS_REFRESH_FAILED AlarmKind = 13
@@ -843,7 +843,7 @@ type AddMemberResponse struct {
 	// Value for `kvraft serve --join`, valid for one data directory.
 	Invitation string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
 	// Further flags of `kvraft serve` that the new node needs: the responding node's TLS settings or
-	// `--insecure`, its `--require-auth`, its `defaults`, and the recommended settings that it disables.
+	// `--insecure`, and its `--require-auth`.
 	// Install the new node's own certificates at these paths.
 	ServeFlags    []string `protobuf:"bytes,4,rep,name=serve_flags,json=serveFlags,proto3" json:"serve_flags,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -187,8 +187,8 @@ type ContactUpdate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// New contact data. Its `etag` and `mod_revision` are ignored.
 	Contact *Contact `protobuf:"bytes,1,opt,name=contact,proto3" json:"contact,omitempty"`
-	// Fields to update: `display_name`, `favorite`, `mute_until` or `data` (default: all). A node with
-	// `strict_update_mask` requires it.
+	// Fields to update: `display_name`, `favorite`, `mute_until` or `data`. The default is those that
+	// are set in `contact`. To clear a field, name it here.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Optional precondition: the contact's current etag, or "0" to require that it does not exist.
 	Etag          string `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"`

@@ -544,9 +544,7 @@ type UpdateGroupRequest struct {
 	// New group data. Output-only fields are ignored.
 	Group *Group `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
 	// Fields to update: `title`, `data`, `membership_events`, `history_retention`, `admins_only` or
-	// `disappear_after`. The default is `title` and `data`, plus `admins_only` and `disappear_after` if
-	// they are set. If one of those two is set and both `title` and `data` are empty, the title and data
-	// do not change. A node with `strict_update_mask` requires it.
+	// `disappear_after`. The default is those that are set in `group`. To clear a field, name it here.
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Optional precondition: the group's current etag. A mismatch returns ABORTED with reason
 	// ETAG_MISMATCH.

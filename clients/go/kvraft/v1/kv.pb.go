@@ -688,8 +688,7 @@ func (x *KeyRange) GetPrefix() []byte {
 // Request for DeleteRange.
 type DeleteRangeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Range of keys to delete. An empty one covers every key. So does an unset one, unless the node has
-	// `strict_delete_range` and refuses it.
+	// Range of keys to delete. Required. An empty range covers every key.
 	Range *KeyRange `protobuf:"bytes,1,opt,name=range,proto3" json:"range,omitempty"`
 	// Maximum number of keys to delete (default and maximum 10,000).
 	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from kvraft.api.limits import CONTACTS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
+from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.core import exports, keys
@@ -189,7 +190,7 @@ def _update(
             contact = contact_pb2.Contact(contact_id=each.contact.contact_id)  # noqa: PLW2901
             user.deleted_contacts -= _delete_tombstone(space, user_id, contact.contact_id)
         mute_ns = contact.mute_until.ToNanoseconds()
-        _set_fields(contact, each)
+        _set_fields(space, contact, each)
         if contact.mute_until.ToNanoseconds() != mute_ns:
             _note_muting(space, user_id, contact)
         _move_change(space, user_id, contact, _CHANGED)
@@ -213,8 +214,15 @@ def _note_muting(space: UserSpace, user_id: str, contact: contact_pb2.Contact) -
     push_feed.note_muting(space, user_id)
 
 
-def _set_fields(contact: contact_pb2.Contact, update: contact_pb2.ContactUpdate) -> None:
-    for path in update.update_mask.paths or FIELDS:
+def _default_paths(space: UserSpace, contact: contact_pb2.Contact) -> Sequence[str]:
+    """Returns the fields that an update without a mask sets."""
+    if space.level < features.PARTIAL_UPDATES:
+        return FIELDS
+    return [field.name for field, _ in contact.ListFields() if field.name in FIELDS]
+
+
+def _set_fields(space: UserSpace, contact: contact_pb2.Contact, update: contact_pb2.ContactUpdate) -> None:
+    for path in update.update_mask.paths or _default_paths(space, update.contact):
         if path != "mute_until":
             setattr(contact, path, getattr(update.contact, path))
         elif update.contact.HasField("mute_until"):

@@ -13,11 +13,11 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import group_pb2
 
 FIELDS = ("title", "data")
-"""The fields that an update without a mask sets."""
+"""Before `features.PARTIAL_UPDATES`, an update without a mask replaces these."""
 CONTROLS = ("admins_only", "disappear_after")
-"""The options of feature level 3. An update without a mask applies those that are set."""
+"""Such an update also applies those of these that are set."""
 OPTIONS = ("membership_events", "history_retention", *CONTROLS)
-"""The other fields that a mask can name."""
+"""The other fields that an update can change."""
 
 MEMBER, ADMIN, OWNER = (
     group_pb2.GROUP_ROLE_MEMBER,

@@ -78,9 +78,8 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
         return Failed(Reason.ETAG_MISMATCH)
     before = group_pb2.Group()
     before.CopyFrom(group)
-    settings.copy_fields(
-        request.group, group, request.update_mask.paths or _default_paths(space, request.group)
-    )
+    paths = request.update_mask.paths or _default_paths(space, request.group)
+    settings.copy_fields(request.group, group, paths)
     changed = [
         name
         for name in (*group_rows.FIELDS, *group_rows.OPTIONS)
@@ -88,7 +87,7 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
     ]
     is_announced = bool(changed) and space.level >= features.CONVERSATION_CONTROLS
     yield memberships.work_ahead(group)
-    if "history_retention" in request.update_mask.paths:
+    if "history_retention" in paths:
         retention.recheck(space, history_rows.group_log(group.group_id))
     memberships.put_group(space, group)
     if is_announced:
@@ -102,6 +101,8 @@ def update(space: UserSpace, request: group_pb2.UpdateGroupRequest) -> Steps:
 def _default_paths(space: UserSpace, group: group_pb2.Group) -> Sequence[str]:
     """Returns the fields that an update without a mask sets."""
     given = [field.name for field, _ in group.ListFields()]
+    if space.level >= features.PARTIAL_UPDATES:
+        return [name for name in (*group_rows.FIELDS, *group_rows.OPTIONS) if name in given]
     controls = [name for name in group_rows.CONTROLS if name in given]
     if not controls or space.level < features.CONVERSATION_CONTROLS:
         return group_rows.FIELDS

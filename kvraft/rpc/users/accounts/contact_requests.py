@@ -8,7 +8,7 @@ from kvraft.rpc.validation.checks import check_bytes, check_new_id, check_user_i
 from kvraft.rpc.validation.edit_checks import (
     check_different,
     check_etag,
-    check_replacing_mask,
+    check_mask,
     check_timestamp,
 )
 from kvraft.rpc.validation.field_rules import check_fields, validator
@@ -51,5 +51,5 @@ def _check_update(field: str, update: contact_pb2.ContactUpdate) -> None:
     check_bytes(f"{field}.contact.display_name", contact.display_name, DISPLAY_NAME_BYTES_MAX)
     check_bytes(f"{field}.contact.data", contact.data, DATA_BYTES_MAX)
     check_timestamp(f"{field}.contact.mute_until", contact.mute_until)
-    check_replacing_mask(f"{field}.update_mask", update.update_mask, contacts.FIELDS)
+    check_mask(f"{field}.update_mask", update.update_mask, contacts.FIELDS)
     check_etag(f"{field}.etag", update.etag)

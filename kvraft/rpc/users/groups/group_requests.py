@@ -13,7 +13,7 @@ from kvraft.rpc.validation.edit_checks import (
     check_different,
     check_duration,
     check_etag,
-    check_replacing_mask,
+    check_mask,
 )
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import group_pb2
@@ -37,7 +37,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
 def check_update_group(request: group_pb2.UpdateGroupRequest) -> None:
     """Checks an UpdateGroup."""
     check_group(request.group)
-    check_replacing_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
+    check_mask("update_mask", request.update_mask, (*group_rows.FIELDS, *group_rows.OPTIONS))
     check_etag("etag", request.etag)
     check_fields(request)
 

@@ -15,7 +15,6 @@ from kvraft.machine.send_result import accepted
 from kvraft.machine.work import RECIPIENT_WORK
 from kvraft.node.admission.submissions import AT_ONCE, Submission, Submissions
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
-from kvraft.node.settings import NodeSettings
 from tests.support.fakes.skipping_loop import SkippingLoop
 
 EXPENSIVE_S, CHEAP_S = 0.048, 0.001
@@ -34,8 +33,8 @@ TO_REMOTE_GROUP, LOST = to("far"), to("team", "lost")
 class Cell:
     """Applies one command at a time, in the order in which they were proposed."""
 
-    def __init__(self, *, paces: bool = True) -> None:
-        self.loop, self.submissions = asyncio.get_running_loop(), Submissions(self, 1 << 30, paces=paces)
+    def __init__(self) -> None:
+        self.loop, self.submissions = asyncio.get_running_loop(), Submissions(self, 1 << 30)
         self.applied: list[bytes] = []
         self._free_s = 0.0
 
@@ -113,16 +112,6 @@ class Cell:
 def run(story) -> None:
     with asyncio.Runner(loop_factory=SkippingLoop) as runner:
         runner.run(story())
-
-
-def test_no_write_is_held_until_the_operator_opts_in() -> None:
-    async def story() -> None:
-        cell = Cell(paces=NodeSettings().pace_writes)
-        flood = asyncio.create_task(cell.flood("user:eve", 200))
-        await cell.waits_s(20)
-        assert max(await flood) < 8 * EXPENSIVE_S + 2 * CHEAP_S
-
-    run(story)
 
 
 def test_most_writes_of_others_do_not_wait_and_the_flood_is_applied_in_order() -> None:

@@ -61,7 +61,7 @@ def test_rulings_and_results_cross_the_wire(ruling: Ruling | None) -> None:
 def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismatch_too(
     tmp_path: Path,
 ) -> None:
-    run, disk = ProgressRun(1, is_idle=True, confirm_damage=True), SimpleNamespace(state_path=tmp_path)
+    run, disk = ProgressRun(1, is_idle=True), SimpleNamespace(state_path=tmp_path)
     host = run.followers[0]
     record = MismatchRecord(disk, host.replica.fence)
     host.find_damage(DigestMismatchError(1, 7))
@@ -79,7 +79,7 @@ def test_a_suspension_survives_a_restart_and_ends_when_the_leader_has_the_mismat
 
 
 def test_a_mismatch_fences_nobody_under_a_leader_without_the_setting() -> None:
-    run = ProgressRun(1, is_idle=True, confirm_damage=True)
+    run = ProgressRun(1, is_idle=True)
     host = run.followers[0]
     host.find_damage(DigestMismatchError(1, 7))
     host.take(run.leader.node_id, DigestQuestion(1))
@@ -90,7 +90,7 @@ def test_a_mismatch_fences_nobody_under_a_leader_without_the_setting() -> None:
 def test_a_leader_with_a_mismatch_replaces_a_lagging_state_only_if_a_majority_has_one(
     *, is_shared: bool
 ) -> None:
-    run = ProgressRun(1, is_idle=True, confirm_damage=True, log_retained_bytes=0, flush_interval_ms=100)
+    run = ProgressRun(1, is_idle=True, log_retained_bytes=0, flush_interval_ms=100)
     ending = Ending(run.world, random.Random(1))
     assert set(ending.voters) == set(run.hosts), "a learner would hold another copy"
     *lost, survivor = ending.voters[: ending.configuration.quorum]

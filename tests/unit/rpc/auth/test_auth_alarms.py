@@ -57,7 +57,7 @@ def revoke_all(node: LaggingNode) -> None:
         node.do(delete_token={"token_id": each.token_id})
 
 
-def test_with_silence_unused_tokens_an_expired_token_warns_only_while_it_is_presented() -> None:
+def test_an_expired_token_warns_only_while_it_is_presented() -> None:
     async def story() -> None:
         def warns_after(seconds: int) -> bool:
             port.node.wall_ms += seconds * 1_000
@@ -66,7 +66,7 @@ def test_with_silence_unused_tokens_an_expired_token_warns_only_while_it_is_pres
 
         async with secured_port() as port:
             revoke_all(port.node)
-            alarms = AuthAlarms(port.node, port.port.authority, silences_unused=True)
+            alarms = AuthAlarms(port.node, port.port.authority)
             fields = {"sha256": sha256(b"old").digest(), "expire_time": {"seconds": NOW_S + DAY_S}}
             port.node.do(create_token={"principal": "service", **fields})
             assert not warns_after(2 * DAY_S), "although it has no successor"

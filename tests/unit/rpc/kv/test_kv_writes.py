@@ -253,8 +253,7 @@ def test_range_at_its_limits_is_accepted_by_every_call(service: Service, key_ran
     assert len(service.call(kv.StreamRange, kv_pb2.StreamRangeRequest(range=key_range))) == 1
 
 
-def test_a_strict_node_deletes_every_key_only_for_an_empty_range(service: Service) -> None:
-    service.gate.calls.strict_delete_range = True
+def test_every_key_is_deleted_only_for_an_empty_range(service: Service) -> None:
     unset = kv_pb2.DeleteRangeRequest(limit=5)
     assert "empty range" in refused(service, service.kv.DeleteRange, unset, "range")
     nested = kv_pb2.TxnRequest(failure=[{"txn": {"success": [{"delete_range": unset}]}}])
@@ -264,8 +263,3 @@ def test_a_strict_node_deletes_every_key_only_for_an_empty_range(service: Servic
     assert service.node.log == []
     put(service, b"k")
     assert service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={})).deleted == 1
-
-
-def test_by_default_an_unset_range_covers_every_key(service: Service) -> None:
-    put(service, b"k")
-    assert service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest()).deleted == 1

@@ -83,17 +83,22 @@ def test_contact_is_created_updated_and_deleted(alice: Service) -> None:
     assert [grows for _, grows in alice.node.log] == [True, True, True, False, False]
 
 
-def test_a_strict_node_refuses_an_update_without_a_mask(alice: Service) -> None:
-    update(alice, "bob", display_name="Bob")
-    alice.gate.calls.strict_update_mask = True
-    for call in (lambda: update(alice, "bob", favorite=True), lambda: update_many(alice, "bob")):
-        with pytest.raises(Failed, match=r"update_mask.* is empty") as failed:
-            call()
-        assert failed.value.code == INVALID
-    change = {"contact": {"contact_id": "bob", "favorite": True}, "update_mask": {"paths": ["favorite"]}}
+def test_an_update_without_a_mask_changes_only_the_fields_that_are_set(alice: Service) -> None:
+    update(alice, "bob", display_name="Bob", data=b"notes", mute_until={"seconds": 2_000_000_000})
+    update(alice, "bob", favorite=True)
+    update_many(alice, "bob")
+    request = contact_pb2.GetContactRequest(user_id="alice", contact_id="bob")
+    contact = alice.call(alice.contact.GetContact, request).contact
+    assert (contact.display_name, contact.data, contact.favorite) == ("Bob", b"notes", True)
+    assert contact.mute_until.seconds == 2_000_000_000
+
+
+def test_a_mask_clears_a_field(alice: Service) -> None:
+    update(alice, "bob", display_name="Bob", favorite=True)
+    change = {"contact": {"contact_id": "bob"}, "update_mask": {"paths": ["favorite"]}}
     request = contact_pb2.UpdateContactRequest(user_id="alice", update=change)
     contact = alice.call(alice.contact.UpdateContact, request).contact
-    assert (contact.display_name, contact.favorite) == ("Bob", True)
+    assert (contact.display_name, contact.favorite) == ("Bob", False)
 
 
 def test_blocks_are_listed_in_pages(alice: Service) -> None:

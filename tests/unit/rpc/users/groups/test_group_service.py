@@ -37,15 +37,17 @@ def create(service: Service, group_id: str, owner_id: str = "ada", *member_ids: 
     return service.call(service.group.CreateGroup, request)
 
 
-def test_a_strict_node_refuses_an_update_without_a_mask(users: Service) -> None:
+def test_an_update_without_a_mask_changes_only_the_fields_that_are_set(users: Service) -> None:
     create(users, "g")
-    users.gate.calls.strict_update_mask = True
-    request = group_pb2.UpdateGroupRequest(group={"group_id": "g", "data": b"picture"})
-    with pytest.raises(Failed, match=r"update_mask.* is empty"):
-        users.call(users.group.UpdateGroup, request)
-    request.update_mask.paths.append("data")
-    group = users.call(users.group.UpdateGroup, request).group
-    assert (group.title, group.data) == ("Title", b"picture")
+    changes = {"group_id": "g", "data": b"picture", "membership_events": True}
+    group = users.call(users.group.UpdateGroup, group_pb2.UpdateGroupRequest(group=changes)).group
+    assert (group.title, group.data, group.membership_events) == ("Title", b"picture", True)
+
+
+def test_a_mask_clears_a_field(users: Service) -> None:
+    create(users, "g")
+    request = group_pb2.UpdateGroupRequest(group={"group_id": "g"}, update_mask={"paths": ["title"]})
+    assert users.call(users.group.UpdateGroup, request).group.title == ""
 
 
 def test_group_is_created_updated_and_deleted(users: Service) -> None:
