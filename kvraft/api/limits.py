@@ -179,11 +179,11 @@ MULTIPLEX_OPENING_MAX = 64
 # --- History and push ---
 
 HISTORY_AGE_MS_DEFAULT = 366 * DAY_MS
-"""Default retention of history by age."""
+"""Default retention of history by age, only below feature level 9."""
 HISTORY_AGE_MS_MAX = 36_600 * DAY_MS
 """Maximum retention of history by age."""
 HISTORY_MESSAGES_DEFAULT = 100_000
-"""Default retention of history by count, per conversation."""
+"""Default retention of history by count, only below feature level 9."""
 HISTORY_MESSAGES_MAX = 10_000_000
 """Maximum retention of history by count, per conversation."""
 HISTORY_QUOTA_BYTES_MIN = 1 << 20

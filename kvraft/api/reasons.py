@@ -323,6 +323,12 @@ class Reason(ReasonRow):
         "remove some first, raise the quota, or enable `evict_reactions`",
         number=110,
     )
+    HISTORY_FULL = _row(
+        "RESOURCE_EXHAUSTED",
+        "the history of the sender, the recipient or the group has reached its quota",
+        "clear a conversation, shorten the retention, or raise the quota with `kvctl quota set`",
+        number=111,
+    )
     RESYNC_REQUIRED = _row(
         "OUT_OF_RANGE",
         "deletions since that revision are no longer retained",

@@ -170,6 +170,8 @@ class AlarmKind(StrEnum):
     """The member cannot reach the leader of another cell, and calls it through a follower."""
     OVERLOADED = "overloaded"
     """The member refuses writes, because more arrive than the cell can apply in time."""
+    HISTORY_QUOTA = "history-quota"
+    """The history of a user or group is close to its quota, at which messages are refused."""
 
 
 _ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)

@@ -177,3 +177,7 @@ MEDIA_DEFAULT_TTL = 8
 """An upload can choose that the default TTL of a message without history ends its access to the file."""
 PARTIAL_UPDATES = 9
 """An update of a contact or a group without a mask changes only the fields that are set."""
+LASTING_HISTORY = 9
+"""History has no default retention, and its quotas refuse writes, unless the operator chooses otherwise."""
+SAFE_IMPORTS = 9
+"""An import undoes no user's change, evicts only on request, and reports a read time that it cannot place."""

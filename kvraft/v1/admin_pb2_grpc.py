@@ -188,8 +188,8 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def UpdateQuotas(self, request, context):
-        """Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
-        it. Writes an audit entry.
+        """Changes the cluster's quotas and its default retention. A shorter retention deletes the entries that
+        exceed it, and so does a lower history quota with `evict_history`. Writes an audit entry.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -47,6 +47,7 @@ class AlarmKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ALARM_KIND_MEMBER_BEHIND: _ClassVar[AlarmKind]
     ALARM_KIND_CELL_LEADER_UNREACHABLE: _ClassVar[AlarmKind]
     ALARM_KIND_OVERLOADED: _ClassVar[AlarmKind]
+    ALARM_KIND_HISTORY_QUOTA: _ClassVar[AlarmKind]
 ROLE_UNSPECIFIED: Role
 ROLE_FOLLOWER: Role
 ROLE_PRE_CANDIDATE: Role
@@ -76,6 +77,7 @@ ALARM_KIND_LEADER_UNREACHABLE: AlarmKind
 ALARM_KIND_MEMBER_BEHIND: AlarmKind
 ALARM_KIND_CELL_LEADER_UNREACHABLE: AlarmKind
 ALARM_KIND_OVERLOADED: AlarmKind
+ALARM_KIND_HISTORY_QUOTA: AlarmKind
 
 class HashLogRequest(_message.Message):
     __slots__ = ("first_index", "last_index")

@@ -145,7 +145,7 @@ class GroupServiceServicer:
 
         To change a group that has a message that was not imported, or that no import has written, returns
         FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
-        to the group after its last import.
+        to the group after its last import, including its deletion.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

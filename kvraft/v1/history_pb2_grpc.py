@@ -189,17 +189,16 @@ class HistoryServiceServicer:
 
     def ImportHistory(self, request, context):
         """Appends messages from another system to a conversation's history, and creates its users without
-        devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+        devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as
         to a send at this time. The caller needs write access to all users, and cannot be an end user.
 
         Messages that were imported before are skipped, until 90 days after the conversation's last import,
         even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
         one conversation one at a time.
 
-        A conversation with a message that was not imported changes only with `update` or `update_views`, and
-        takes no new message. From feature level 8, one that was deleted for everyone does not count. If a message is
-        missing there, or if its author or a user of a direct conversation has been erased, the call returns
-        FAILED_PRECONDITION with reason IMPORT_REFUSED.
+        A conversation with a message that was not imported takes no new message, unless that one was deleted
+        for everyone. If a message is missing there, if its author or a user of a direct conversation has been
+        erased, or if the request exceeds a limit, the call returns FAILED_PRECONDITION with reason IMPORT_REFUSED.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

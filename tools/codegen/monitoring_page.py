@@ -44,6 +44,7 @@ _GUIDES = {
     "CLIENT_CERTIFICATE_EXPIRING": "tls.md#expiry-warnings",
     "TOKEN_EXPIRING": "security.md#tokens",
     "JWKS_REFRESH_FAILED": "../guides/jwts.md",
+    "HISTORY_QUOTA": "../guides/quotas.md#history",
     "ISSUERS_OVERLAP": "../guides/jwts.md",
     "CELL_LEADER_UNREACHABLE": "sharding.md#failures",
     "OVERLOADED": "overload.md",

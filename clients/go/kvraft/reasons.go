@@ -170,6 +170,9 @@ const TooManySettings Reason = "TOO_MANY_SETTINGS"
 // TooManyReactions: the group's reactions would exceed an eighth of `group_history_bytes`.
 const TooManyReactions Reason = "TOO_MANY_REACTIONS"
 
+// HistoryFull: the history of the sender, the recipient or the group has reached its quota.
+const HistoryFull Reason = "HISTORY_FULL"
+
 // ResyncRequired: deletions since that revision are no longer retained.
 const ResyncRequired Reason = "RESYNC_REQUIRED"
 

@@ -322,9 +322,10 @@ func (AuditEntry_Action) EnumDescriptor() ([]byte, []int) {
 // nothing queued can send as long as the queue is not full.
 //
 // A history entry counts with its encoded message, its earlier versions and 100 bytes. Its reactions
-// add 200 bytes, and each one 100 bytes and twice its value and user ID; they evict up to a minute
-// later. A conversation adds 400 bytes, and is rounded up to 1 KiB. Eviction may treat sizes within
-// 25% of each other as equal.
+// add 200 bytes, and each one 100 bytes and twice its value and user ID. A conversation adds 400
+// bytes, and is rounded up to 1 KiB. Eviction may treat sizes within 25% of each other as equal. At a
+// history quota, a send or edit of a message with history returns RESOURCE_EXHAUSTED with reason
+// HISTORY_FULL; see docs/guides/quotas.md.
 //
 // The daily quota counts failed and duplicate requests too, and 512 bytes more for each group member
 // added. A message counts once, however many members receive it. Connections, acknowledgements,
@@ -336,9 +337,9 @@ type Quotas struct {
 	// The part of a queue that one sender or group can use, as a percentage of the space that all others
 	// leave, 1 to 100 (default 25).
 	QueueSharePercent uint32 `protobuf:"varint,1,opt,name=queue_share_percent,json=queueSharePercent,proto3" json:"queue_share_percent,omitempty"`
-	// Bytes of direct history per user, at least 1 MiB (default 64 MiB).
+	// Bytes of direct history per user, at least 1 MiB (default 1 GiB).
 	UserHistoryBytes uint64 `protobuf:"varint,2,opt,name=user_history_bytes,json=userHistoryBytes,proto3" json:"user_history_bytes,omitempty"`
-	// Bytes of history per group, at least 1 MiB (default 64 MiB).
+	// Bytes of history per group, at least 1 MiB (default 1 GiB).
 	GroupHistoryBytes uint64 `protobuf:"varint,3,opt,name=group_history_bytes,json=groupHistoryBytes,proto3" json:"group_history_bytes,omitempty"`
 	// Bytes that one end user can write per day and node, at least 1 MiB (default 256 MiB). Each request
 	// that can store data counts with its size plus 512 bytes; files do not. The quota refills
@@ -450,14 +451,18 @@ type GetQuotasResponse struct {
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// The quotas in effect.
 	Quotas *Quotas `protobuf:"bytes,2,opt,name=quotas,proto3" json:"quotas,omitempty"`
-	// The quotas of a new cluster. Pass them to UpdateQuotas to opt in after an upgrade.
+	// The quotas of a new cluster.
 	Defaults *Quotas `protobuf:"bytes,3,opt,name=defaults,proto3" json:"defaults,omitempty"`
 	// Whether a group's oldest reactions make room for new ones.
 	EvictReactions bool `protobuf:"varint,4,opt,name=evict_reactions,json=evictReactions,proto3" json:"evict_reactions,omitempty"`
 	// The inactivity after which a device is absent. Unset: never.
-	AbsentAfter   *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AbsentAfter *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	// Whether the oldest history makes room at a quota.
+	EvictHistory bool `protobuf:"varint,6,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
+	// The retention of users and groups that have set none. An unset limit does not apply.
+	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *GetQuotasResponse) Reset() {
@@ -525,6 +530,20 @@ func (x *GetQuotasResponse) GetAbsentAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *GetQuotasResponse) GetEvictHistory() bool {
+	if x != nil {
+		return x.EvictHistory
+	}
+	return false
+}
+
+func (x *GetQuotasResponse) GetHistoryRetention() *Retention {
+	if x != nil {
+		return x.HistoryRetention
+	}
+	return nil
+}
+
 // Request for UpdateQuotas.
 type UpdateQuotasRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -534,14 +553,19 @@ type UpdateQuotasRequest struct {
 	UpdateMask *fieldmaskpb.FieldMask `protobuf:"bytes,2,opt,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether a group's oldest reactions make room for new ones; see SetReaction. Unset: unchanged. It
-	// is true in a cluster that was created at feature level 5, and false in an upgraded one.
+	// Whether a group's oldest reactions make room for new ones; see SetReaction. Unset: unchanged.
 	EvictReactions *bool `protobuf:"varint,4,opt,name=evict_reactions,json=evictReactions,proto3,oneof" json:"evict_reactions,omitempty"`
 	// The inactivity after which a device that synchronizes is absent, and its queue omits what history
 	// can supply; see docs/guides/quotas.md. 1 s to 30 days, or 0 for never. Unset: unchanged.
-	AbsentAfter   *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AbsentAfter *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	// Whether a write at a history quota deletes the oldest entries instead of being refused. Unset:
+	// unchanged. It needs feature level 9.
+	EvictHistory *bool `protobuf:"varint,6,opt,name=evict_history,json=evictHistory,proto3,oneof" json:"evict_history,omitempty"`
+	// Replaces the retention of users and groups that have set none. An empty one removes both limits.
+	// Unset: unchanged. It needs feature level 9.
+	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasRequest) Reset() {
@@ -609,6 +633,20 @@ func (x *UpdateQuotasRequest) GetAbsentAfter() *durationpb.Duration {
 	return nil
 }
 
+func (x *UpdateQuotasRequest) GetEvictHistory() bool {
+	if x != nil && x.EvictHistory != nil {
+		return *x.EvictHistory
+	}
+	return false
+}
+
+func (x *UpdateQuotasRequest) GetHistoryRetention() *Retention {
+	if x != nil {
+		return x.HistoryRetention
+	}
+	return nil
+}
+
 // Response from UpdateQuotas.
 type UpdateQuotasResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -619,9 +657,13 @@ type UpdateQuotasResponse struct {
 	// Whether a group's oldest reactions make room for new ones.
 	EvictReactions bool `protobuf:"varint,3,opt,name=evict_reactions,json=evictReactions,proto3" json:"evict_reactions,omitempty"`
 	// The inactivity after which a device is absent. Unset: never.
-	AbsentAfter   *durationpb.Duration `protobuf:"bytes,4,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AbsentAfter *durationpb.Duration `protobuf:"bytes,4,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
+	// Whether the oldest history makes room at a quota.
+	EvictHistory bool `protobuf:"varint,5,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
+	// The retention of users and groups that have set none. Unset below feature level 9.
+	HistoryRetention *Retention `protobuf:"bytes,6,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpdateQuotasResponse) Reset() {
@@ -678,6 +720,20 @@ func (x *UpdateQuotasResponse) GetEvictReactions() bool {
 func (x *UpdateQuotasResponse) GetAbsentAfter() *durationpb.Duration {
 	if x != nil {
 		return x.AbsentAfter
+	}
+	return nil
+}
+
+func (x *UpdateQuotasResponse) GetEvictHistory() bool {
+	if x != nil {
+		return x.EvictHistory
+	}
+	return false
+}
+
+func (x *UpdateQuotasResponse) GetHistoryRetention() *Retention {
+	if x != nil {
+		return x.HistoryRetention
 	}
 	return nil
 }
@@ -2732,13 +2788,15 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x12user_history_bytes\x18\x02 \x01(\x04R\x10userHistoryBytes\x12.\n" +
 	"\x13group_history_bytes\x18\x03 \x01(\x04R\x11groupHistoryBytes\x12(\n" +
 	"\x10user_daily_bytes\x18\x04 \x01(\x04R\x0euserDailyBytes\"\x12\n" +
-	"\x10GetQuotasRequest\"\x87\x02\n" +
+	"\x10GetQuotasRequest\"\xef\x02\n" +
 	"\x11GetQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12-\n" +
 	"\bdefaults\x18\x03 \x01(\v2\x11.kvraft.v1.QuotasR\bdefaults\x12'\n" +
 	"\x0fevict_reactions\x18\x04 \x01(\bR\x0eevictReactions\x12<\n" +
-	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\"\xb2\x02\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
+	"\revict_history\x18\x06 \x01(\bR\fevictHistory\x12A\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\xb1\x03\n" +
 	"\x13UpdateQuotasRequest\x12)\n" +
 	"\x06quotas\x18\x01 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
@@ -2746,13 +2804,18 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
 	"\x0fevict_reactions\x18\x04 \x01(\bH\x00R\x0eevictReactions\x88\x01\x01\x12<\n" +
-	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfterB\x12\n" +
-	"\x10_evict_reactions\"\xdb\x01\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12(\n" +
+	"\revict_history\x18\x06 \x01(\bH\x01R\fevictHistory\x88\x01\x01\x12A\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetentionB\x12\n" +
+	"\x10_evict_reactionsB\x10\n" +
+	"\x0e_evict_history\"\xc3\x02\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12'\n" +
 	"\x0fevict_reactions\x18\x03 \x01(\bR\x0eevictReactions\x12<\n" +
-	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\"\x1a\n" +
+	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
+	"\revict_history\x18\x05 \x01(\bR\fevictHistory\x12A\n" +
+	"\x11history_retention\x18\x06 \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\x1a\n" +
 	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
 	"\x19GetLifetimePolicyResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +
@@ -3032,98 +3095,102 @@ var file_kvraft_v1_admin_proto_goTypes = []any{
 	(*CheckStateResponse_Finding)(nil),     // 36: kvraft.v1.CheckStateResponse.Finding
 	(*ResponseHeader)(nil),                 // 37: kvraft.v1.ResponseHeader
 	(*durationpb.Duration)(nil),            // 38: google.protobuf.Duration
-	(*fieldmaskpb.FieldMask)(nil),          // 39: google.protobuf.FieldMask
-	(*RequestId)(nil),                      // 40: kvraft.v1.RequestId
-	(*timestamppb.Timestamp)(nil),          // 41: google.protobuf.Timestamp
-	(Consistency)(0),                       // 42: kvraft.v1.Consistency
+	(*Retention)(nil),                      // 39: kvraft.v1.Retention
+	(*fieldmaskpb.FieldMask)(nil),          // 40: google.protobuf.FieldMask
+	(*RequestId)(nil),                      // 41: kvraft.v1.RequestId
+	(*timestamppb.Timestamp)(nil),          // 42: google.protobuf.Timestamp
+	(Consistency)(0),                       // 43: kvraft.v1.Consistency
 }
 var file_kvraft_v1_admin_proto_depIdxs = []int32{
 	37, // 0: kvraft.v1.GetQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
 	3,  // 1: kvraft.v1.GetQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
 	3,  // 2: kvraft.v1.GetQuotasResponse.defaults:type_name -> kvraft.v1.Quotas
 	38, // 3: kvraft.v1.GetQuotasResponse.absent_after:type_name -> google.protobuf.Duration
-	3,  // 4: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
-	39, // 5: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
-	40, // 6: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
-	38, // 7: kvraft.v1.UpdateQuotasRequest.absent_after:type_name -> google.protobuf.Duration
-	37, // 8: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 9: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
-	38, // 10: kvraft.v1.UpdateQuotasResponse.absent_after:type_name -> google.protobuf.Duration
-	37, // 11: kvraft.v1.GetLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 12: kvraft.v1.GetLifetimePolicyResponse.policy:type_name -> kvraft.v1.LifetimePolicy
-	37, // 13: kvraft.v1.PreviewLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 14: kvraft.v1.UpdateLifetimePolicyRequest.policy:type_name -> kvraft.v1.LifetimePolicy
-	40, // 15: kvraft.v1.UpdateLifetimePolicyRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 16: kvraft.v1.UpdateLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 17: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
-	40, // 18: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 19: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	42, // 20: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
-	37, // 21: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 22: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
-	3,  // 23: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
-	37, // 24: kvraft.v1.LookupMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 25: kvraft.v1.LookupMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
-	41, // 26: kvraft.v1.LookupMessageResponse.deliver_time:type_name -> google.protobuf.Timestamp
-	41, // 27: kvraft.v1.LookupMessageResponse.since_time:type_name -> google.protobuf.Timestamp
-	20, // 28: kvraft.v1.LookupMessageResponse.devices:type_name -> kvraft.v1.DeviceOutcome
-	1,  // 29: kvraft.v1.DeviceOutcome.outcome:type_name -> kvraft.v1.MessageOutcome
-	41, // 30: kvraft.v1.DeviceOutcome.time:type_name -> google.protobuf.Timestamp
-	37, // 31: kvraft.v1.GetUndeliveredMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	20, // 32: kvraft.v1.GetUndeliveredMessagesResponse.outcomes:type_name -> kvraft.v1.DeviceOutcome
-	37, // 33: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	40, // 34: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
-	37, // 35: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 36: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	41, // 37: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
-	37, // 38: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
-	41, // 39: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
-	41, // 40: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
-	41, // 41: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
-	41, // 42: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
-	37, // 43: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
-	37, // 44: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 45: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
-	42, // 46: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
-	37, // 47: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	35, // 48: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
-	41, // 49: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
-	2,  // 50: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
-	23, // 51: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
-	25, // 52: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
-	27, // 53: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
-	29, // 54: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
-	14, // 55: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
-	16, // 56: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
-	18, // 57: kvraft.v1.AdminService.LookupMessage:input_type -> kvraft.v1.LookupMessageRequest
-	21, // 58: kvraft.v1.AdminService.GetUndeliveredMessages:input_type -> kvraft.v1.GetUndeliveredMessagesRequest
-	4,  // 59: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
-	6,  // 60: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
-	8,  // 61: kvraft.v1.AdminService.GetLifetimePolicy:input_type -> kvraft.v1.GetLifetimePolicyRequest
-	10, // 62: kvraft.v1.AdminService.PreviewLifetimePolicy:input_type -> kvraft.v1.PreviewLifetimePolicyRequest
-	12, // 63: kvraft.v1.AdminService.UpdateLifetimePolicy:input_type -> kvraft.v1.UpdateLifetimePolicyRequest
-	31, // 64: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
-	33, // 65: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
-	24, // 66: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
-	26, // 67: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
-	28, // 68: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
-	30, // 69: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
-	15, // 70: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
-	17, // 71: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
-	19, // 72: kvraft.v1.AdminService.LookupMessage:output_type -> kvraft.v1.LookupMessageResponse
-	22, // 73: kvraft.v1.AdminService.GetUndeliveredMessages:output_type -> kvraft.v1.GetUndeliveredMessagesResponse
-	5,  // 74: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
-	7,  // 75: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
-	9,  // 76: kvraft.v1.AdminService.GetLifetimePolicy:output_type -> kvraft.v1.GetLifetimePolicyResponse
-	11, // 77: kvraft.v1.AdminService.PreviewLifetimePolicy:output_type -> kvraft.v1.PreviewLifetimePolicyResponse
-	13, // 78: kvraft.v1.AdminService.UpdateLifetimePolicy:output_type -> kvraft.v1.UpdateLifetimePolicyResponse
-	32, // 79: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
-	34, // 80: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
-	66, // [66:81] is the sub-list for method output_type
-	51, // [51:66] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	39, // 4: kvraft.v1.GetQuotasResponse.history_retention:type_name -> kvraft.v1.Retention
+	3,  // 5: kvraft.v1.UpdateQuotasRequest.quotas:type_name -> kvraft.v1.Quotas
+	40, // 6: kvraft.v1.UpdateQuotasRequest.update_mask:type_name -> google.protobuf.FieldMask
+	41, // 7: kvraft.v1.UpdateQuotasRequest.request_id:type_name -> kvraft.v1.RequestId
+	38, // 8: kvraft.v1.UpdateQuotasRequest.absent_after:type_name -> google.protobuf.Duration
+	39, // 9: kvraft.v1.UpdateQuotasRequest.history_retention:type_name -> kvraft.v1.Retention
+	37, // 10: kvraft.v1.UpdateQuotasResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 11: kvraft.v1.UpdateQuotasResponse.quotas:type_name -> kvraft.v1.Quotas
+	38, // 12: kvraft.v1.UpdateQuotasResponse.absent_after:type_name -> google.protobuf.Duration
+	39, // 13: kvraft.v1.UpdateQuotasResponse.history_retention:type_name -> kvraft.v1.Retention
+	37, // 14: kvraft.v1.GetLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 15: kvraft.v1.GetLifetimePolicyResponse.policy:type_name -> kvraft.v1.LifetimePolicy
+	37, // 16: kvraft.v1.PreviewLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 17: kvraft.v1.UpdateLifetimePolicyRequest.policy:type_name -> kvraft.v1.LifetimePolicy
+	41, // 18: kvraft.v1.UpdateLifetimePolicyRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 19: kvraft.v1.UpdateLifetimePolicyResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 20: kvraft.v1.SuspendUserRequest.end_time:type_name -> google.protobuf.Timestamp
+	41, // 21: kvraft.v1.SuspendUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 22: kvraft.v1.SuspendUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	43, // 23: kvraft.v1.GetUserStatusRequest.consistency:type_name -> kvraft.v1.Consistency
+	37, // 24: kvraft.v1.GetUserStatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 25: kvraft.v1.GetUserStatusResponse.suspension_end_time:type_name -> google.protobuf.Timestamp
+	3,  // 26: kvraft.v1.GetUserStatusResponse.quotas:type_name -> kvraft.v1.Quotas
+	37, // 27: kvraft.v1.LookupMessageResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 28: kvraft.v1.LookupMessageResponse.accept_time:type_name -> google.protobuf.Timestamp
+	42, // 29: kvraft.v1.LookupMessageResponse.deliver_time:type_name -> google.protobuf.Timestamp
+	42, // 30: kvraft.v1.LookupMessageResponse.since_time:type_name -> google.protobuf.Timestamp
+	20, // 31: kvraft.v1.LookupMessageResponse.devices:type_name -> kvraft.v1.DeviceOutcome
+	1,  // 32: kvraft.v1.DeviceOutcome.outcome:type_name -> kvraft.v1.MessageOutcome
+	42, // 33: kvraft.v1.DeviceOutcome.time:type_name -> google.protobuf.Timestamp
+	37, // 34: kvraft.v1.GetUndeliveredMessagesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	20, // 35: kvraft.v1.GetUndeliveredMessagesResponse.outcomes:type_name -> kvraft.v1.DeviceOutcome
+	37, // 36: kvraft.v1.ExportUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	41, // 37: kvraft.v1.EraseUserRequest.request_id:type_name -> kvraft.v1.RequestId
+	37, // 38: kvraft.v1.EraseUserResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 39: kvraft.v1.EraseUserResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	42, // 40: kvraft.v1.GetErasureRequest.remote_erase_time:type_name -> google.protobuf.Timestamp
+	37, // 41: kvraft.v1.GetErasureResponse.header:type_name -> kvraft.v1.ResponseHeader
+	42, // 42: kvraft.v1.GetErasureResponse.clean_time:type_name -> google.protobuf.Timestamp
+	42, // 43: kvraft.v1.GetErasureResponse.backups_until:type_name -> google.protobuf.Timestamp
+	42, // 44: kvraft.v1.GetErasureResponse.erase_time:type_name -> google.protobuf.Timestamp
+	42, // 45: kvraft.v1.GetErasureResponse.rewrite_time:type_name -> google.protobuf.Timestamp
+	37, // 46: kvraft.v1.ForceRewriteResponse.header:type_name -> kvraft.v1.ResponseHeader
+	37, // 47: kvraft.v1.CheckStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	36, // 48: kvraft.v1.CheckStateResponse.findings:type_name -> kvraft.v1.CheckStateResponse.Finding
+	43, // 49: kvraft.v1.ListAuditEntriesRequest.consistency:type_name -> kvraft.v1.Consistency
+	37, // 50: kvraft.v1.ListAuditEntriesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 51: kvraft.v1.ListAuditEntriesResponse.entries:type_name -> kvraft.v1.AuditEntry
+	42, // 52: kvraft.v1.AuditEntry.time:type_name -> google.protobuf.Timestamp
+	2,  // 53: kvraft.v1.AuditEntry.action:type_name -> kvraft.v1.AuditEntry.Action
+	23, // 54: kvraft.v1.AdminService.ExportUser:input_type -> kvraft.v1.ExportUserRequest
+	25, // 55: kvraft.v1.AdminService.EraseUser:input_type -> kvraft.v1.EraseUserRequest
+	27, // 56: kvraft.v1.AdminService.GetErasure:input_type -> kvraft.v1.GetErasureRequest
+	29, // 57: kvraft.v1.AdminService.ForceRewrite:input_type -> kvraft.v1.ForceRewriteRequest
+	14, // 58: kvraft.v1.AdminService.SuspendUser:input_type -> kvraft.v1.SuspendUserRequest
+	16, // 59: kvraft.v1.AdminService.GetUserStatus:input_type -> kvraft.v1.GetUserStatusRequest
+	18, // 60: kvraft.v1.AdminService.LookupMessage:input_type -> kvraft.v1.LookupMessageRequest
+	21, // 61: kvraft.v1.AdminService.GetUndeliveredMessages:input_type -> kvraft.v1.GetUndeliveredMessagesRequest
+	4,  // 62: kvraft.v1.AdminService.GetQuotas:input_type -> kvraft.v1.GetQuotasRequest
+	6,  // 63: kvraft.v1.AdminService.UpdateQuotas:input_type -> kvraft.v1.UpdateQuotasRequest
+	8,  // 64: kvraft.v1.AdminService.GetLifetimePolicy:input_type -> kvraft.v1.GetLifetimePolicyRequest
+	10, // 65: kvraft.v1.AdminService.PreviewLifetimePolicy:input_type -> kvraft.v1.PreviewLifetimePolicyRequest
+	12, // 66: kvraft.v1.AdminService.UpdateLifetimePolicy:input_type -> kvraft.v1.UpdateLifetimePolicyRequest
+	31, // 67: kvraft.v1.AdminService.CheckState:input_type -> kvraft.v1.CheckStateRequest
+	33, // 68: kvraft.v1.AdminService.ListAuditEntries:input_type -> kvraft.v1.ListAuditEntriesRequest
+	24, // 69: kvraft.v1.AdminService.ExportUser:output_type -> kvraft.v1.ExportUserResponse
+	26, // 70: kvraft.v1.AdminService.EraseUser:output_type -> kvraft.v1.EraseUserResponse
+	28, // 71: kvraft.v1.AdminService.GetErasure:output_type -> kvraft.v1.GetErasureResponse
+	30, // 72: kvraft.v1.AdminService.ForceRewrite:output_type -> kvraft.v1.ForceRewriteResponse
+	15, // 73: kvraft.v1.AdminService.SuspendUser:output_type -> kvraft.v1.SuspendUserResponse
+	17, // 74: kvraft.v1.AdminService.GetUserStatus:output_type -> kvraft.v1.GetUserStatusResponse
+	19, // 75: kvraft.v1.AdminService.LookupMessage:output_type -> kvraft.v1.LookupMessageResponse
+	22, // 76: kvraft.v1.AdminService.GetUndeliveredMessages:output_type -> kvraft.v1.GetUndeliveredMessagesResponse
+	5,  // 77: kvraft.v1.AdminService.GetQuotas:output_type -> kvraft.v1.GetQuotasResponse
+	7,  // 78: kvraft.v1.AdminService.UpdateQuotas:output_type -> kvraft.v1.UpdateQuotasResponse
+	9,  // 79: kvraft.v1.AdminService.GetLifetimePolicy:output_type -> kvraft.v1.GetLifetimePolicyResponse
+	11, // 80: kvraft.v1.AdminService.PreviewLifetimePolicy:output_type -> kvraft.v1.PreviewLifetimePolicyResponse
+	13, // 81: kvraft.v1.AdminService.UpdateLifetimePolicy:output_type -> kvraft.v1.UpdateLifetimePolicyResponse
+	32, // 82: kvraft.v1.AdminService.CheckState:output_type -> kvraft.v1.CheckStateResponse
+	34, // 83: kvraft.v1.AdminService.ListAuditEntries:output_type -> kvraft.v1.ListAuditEntriesResponse
+	69, // [69:84] is the sub-list for method output_type
+	54, // [54:69] is the sub-list for method input_type
+	54, // [54:54] is the sub-list for extension type_name
+	54, // [54:54] is the sub-list for extension extendee
+	0,  // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_admin_proto_init() }

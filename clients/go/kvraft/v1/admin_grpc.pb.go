@@ -89,8 +89,8 @@ type AdminServiceClient interface {
 	GetUndeliveredMessages(ctx context.Context, in *GetUndeliveredMessagesRequest, opts ...grpc.CallOption) (*GetUndeliveredMessagesResponse, error)
 	// Returns the cluster's quotas.
 	GetQuotas(ctx context.Context, in *GetQuotasRequest, opts ...grpc.CallOption) (*GetQuotasResponse, error)
-	// Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
-	// it. Writes an audit entry.
+	// Changes the cluster's quotas and its default retention. A shorter retention deletes the entries that
+	// exceed it, and so does a lower history quota with `evict_history`. Writes an audit entry.
 	UpdateQuotas(ctx context.Context, in *UpdateQuotasRequest, opts ...grpc.CallOption) (*UpdateQuotasResponse, error)
 	// Returns the cluster's lifetime policy.
 	GetLifetimePolicy(ctx context.Context, in *GetLifetimePolicyRequest, opts ...grpc.CallOption) (*GetLifetimePolicyResponse, error)
@@ -334,8 +334,8 @@ type AdminServiceServer interface {
 	GetUndeliveredMessages(context.Context, *GetUndeliveredMessagesRequest) (*GetUndeliveredMessagesResponse, error)
 	// Returns the cluster's quotas.
 	GetQuotas(context.Context, *GetQuotasRequest) (*GetQuotasResponse, error)
-	// Changes the cluster's quotas. Setting or lowering a history quota deletes the entries that exceed
-	// it. Writes an audit entry.
+	// Changes the cluster's quotas and its default retention. A shorter retention deletes the entries that
+	// exceed it, and so does a lower history quota with `evict_history`. Writes an audit entry.
 	UpdateQuotas(context.Context, *UpdateQuotasRequest) (*UpdateQuotasResponse, error)
 	// Returns the cluster's lifetime policy.
 	GetLifetimePolicy(context.Context, *GetLifetimePolicyRequest) (*GetLifetimePolicyResponse, error)

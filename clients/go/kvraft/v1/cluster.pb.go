@@ -149,6 +149,9 @@ const (
 	AlarmKind_ALARM_KIND_CELL_LEADER_UNREACHABLE AlarmKind = 22
 	// This member refuses writes, because more arrive than the cell can apply in time. Advisory.
 	AlarmKind_ALARM_KIND_OVERLOADED AlarmKind = 23
+	// The history of a user or group has reached 80% of its quota, at which messages with history are
+	// refused. After a restart, a node raises it again with their next such message. Advisory.
+	AlarmKind_ALARM_KIND_HISTORY_QUOTA AlarmKind = 24
 )
 
 // Enum value maps for AlarmKind.
@@ -178,6 +181,7 @@ var (
 		21: "ALARM_KIND_MEMBER_BEHIND",
 		22: "ALARM_KIND_CELL_LEADER_UNREACHABLE",
 		23: "ALARM_KIND_OVERLOADED",
+		24: "ALARM_KIND_HISTORY_QUOTA",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                 0,
@@ -204,6 +208,7 @@ var (
 		"ALARM_KIND_MEMBER_BEHIND":               21,
 		"ALARM_KIND_CELL_LEADER_UNREACHABLE":     22,
 		"ALARM_KIND_OVERLOADED":                  23,
+		"ALARM_KIND_HISTORY_QUOTA":               24,
 	}
 )
 
@@ -2359,7 +2364,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\rROLE_FOLLOWER\x10\x01\x12\x16\n" +
 	"\x12ROLE_PRE_CANDIDATE\x10\x02\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x03\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x04*\xf6\x05\n" +
+	"\vROLE_LEADER\x10\x04*\x94\x06\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13ALARM_KIND_NO_SPACE\x10\x01\x12\x17\n" +
@@ -2385,7 +2390,8 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x1dALARM_KIND_LEADER_UNREACHABLE\x10\x14\x12\x1c\n" +
 	"\x18ALARM_KIND_MEMBER_BEHIND\x10\x15\x12&\n" +
 	"\"ALARM_KIND_CELL_LEADER_UNREACHABLE\x10\x16\x12\x19\n" +
-	"\x15ALARM_KIND_OVERLOADED\x10\x172\xd4\t\n" +
+	"\x15ALARM_KIND_OVERLOADED\x10\x17\x12\x1c\n" +
+	"\x18ALARM_KIND_HISTORY_QUOTA\x10\x182\xd4\t\n" +
 	"\x0eClusterService\x12J\n" +
 	"\x06Status\x12\x18.kvraft.v1.StatusRequest\x1a\x19.kvraft.v1.StatusResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12M\n" +
 	"\aHashLog\x12\x19.kvraft.v1.HashLogRequest\x1a\x1a.kvraft.v1.HashLogResponse\"\v\xaa\xbb\x18\x04\x10\x02\x18\x01\x90\x02\x01\x12L\n" +

@@ -317,14 +317,13 @@ func (x *RequestId) GetIdempotencyKey() []byte {
 }
 
 // Limits on the history of each conversation. The oldest entries are deleted when either limit is
-// exceeded.
+// exceeded. An unset limit is the cluster's default, which is none unless UpdateQuotas has set one.
 type Retention struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Maximum age of an entry, 1 s to 36,600 days (default 366 days). Queued copies of a message with
-	// history, and its `edited` events, also expire after the value that the group or the queue's user
-	// had when it was sent.
+	// Maximum age of an entry, 1 s to 36,600 days. Queued copies of a message with history, and its
+	// `edited` events, also expire after the value that the group or the queue's user had when it was sent.
 	MaxAge *durationpb.Duration `protobuf:"bytes,1,opt,name=max_age,json=maxAge,proto3" json:"max_age,omitempty"`
-	// Maximum number of entries, at most 10,000,000 (default 100,000).
+	// Maximum number of entries, at most 10,000,000.
 	MaxMessages   uint32 `protobuf:"varint,2,opt,name=max_messages,json=maxMessages,proto3" json:"max_messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

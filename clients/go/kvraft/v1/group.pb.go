@@ -1501,7 +1501,7 @@ type ImportGroupRequest struct {
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Applies only the differences from the previous import, and keeps the fields, members and roles that were
-	// changed since. A group that was deleted since is refused instead of created again.
+	// changed since.
 	Update bool `protobuf:"varint,4,opt,name=update,proto3" json:"update,omitempty"`
 	// Changes nothing, and only returns the error that the request would have.
 	ValidateOnly  bool `protobuf:"varint,5,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`

@@ -76,7 +76,7 @@ type GroupServiceClient interface {
 	//
 	// To change a group that has a message that was not imported, or that no import has written, returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
-	// to the group after its last import.
+	// to the group after its last import, including its deletion.
 	ImportGroup(ctx context.Context, in *ImportGroupRequest, opts ...grpc.CallOption) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.
@@ -233,7 +233,7 @@ type GroupServiceServer interface {
 	//
 	// To change a group that has a message that was not imported, or that no import has written, returns
 	// FAILED_PRECONDITION with reason IMPORT_REFUSED. So does a request that would undo a change that was made
-	// to the group after its last import.
+	// to the group after its last import, including its deletion.
 	ImportGroup(context.Context, *ImportGroupRequest) (*ImportGroupResponse, error)
 	// Lists members by user ID. Pages are not a snapshot, but a user who remains a member throughout
 	// appears exactly once.

@@ -109,17 +109,16 @@ type HistoryServiceClient interface {
 	// there is no event.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
-	// devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as
 	// to a send at this time. The caller needs write access to all users, and cannot be an end user.
 	//
 	// Messages that were imported before are skipped, until 90 days after the conversation's last import,
 	// even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
 	// one conversation one at a time.
 	//
-	// A conversation with a message that was not imported changes only with `update` or `update_views`, and
-	// takes no new message. From feature level 8, one that was deleted for everyone does not count. If a message is
-	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
-	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	// A conversation with a message that was not imported takes no new message, unless that one was deleted
+	// for everyone. If a message is missing there, if its author or a user of a direct conversation has been
+	// erased, or if the request exceeds a limit, the call returns FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(ctx context.Context, in *ImportHistoryRequest, opts ...grpc.CallOption) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting
@@ -351,17 +350,16 @@ type HistoryServiceServer interface {
 	// there is no event.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
-	// devices. Nothing is queued, pushed or added to the change feed. Blocks, quotas and retention apply as
+	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as
 	// to a send at this time. The caller needs write access to all users, and cannot be an end user.
 	//
 	// Messages that were imported before are skipped, until 90 days after the conversation's last import,
 	// even if they have been deleted since. `outcomes` says whether each is there as given. Make the calls for
 	// one conversation one at a time.
 	//
-	// A conversation with a message that was not imported changes only with `update` or `update_views`, and
-	// takes no new message. From feature level 8, one that was deleted for everyone does not count. If a message is
-	// missing there, or if its author or a user of a direct conversation has been erased, the call returns
-	// FAILED_PRECONDITION with reason IMPORT_REFUSED.
+	// A conversation with a message that was not imported takes no new message, unless that one was deleted
+	// for everyone. If a message is missing there, if its author or a user of a direct conversation has been
+	// erased, or if the request exceeds a limit, the call returns FAILED_PRECONDITION with reason IMPORT_REFUSED.
 	ImportHistory(context.Context, *ImportHistoryRequest) (*ImportHistoryResponse, error)
 	// Mutes a conversation, or makes the messages of a direct conversation disappear. The user's other
 	// devices receive a `settings` event, and so does the peer if `disappear_after` changes. Setting

@@ -42,6 +42,7 @@
     0a <due> <S>                                slots by deadline (`due_index`)
     0b <lease> <S>                              the slots in which a lease has sessions
     0c 00                                       whether auth is enabled
+    0c 00 h                                     the default retention of history, and whether quotas evict
     0c 00 i                                     the pairs of issuers that have shared users
     0c 00 q                                     the cluster's quotas
     0c 00 s                                     the subscriptions of the change feed
@@ -517,6 +518,7 @@ SUBSCRIPTIONS = _AUTH + b"s"
 ISSUER_PAIRS = _AUTH + b"i"
 EVICT_REACTIONS = _AUTH + b"e"
 ABSENT_AFTER = _AUTH + b"a"
+HISTORY_POLICY = _AUTH + b"h"
 ROLES = (_ROLE, prefix_end(_ROLE))
 PRINCIPALS = (_PRINCIPAL, prefix_end(_PRINCIPAL))
 TOKENS = (_TOKEN, prefix_end(_TOKEN))

@@ -9,7 +9,7 @@ from kvraft.storage.row_access cimport RowAccess
 cdef class Touched:
     cdef public object cells, dropped, erased, evicted, lost_shards, revocations
     cdef public dict posted, queues, received, sessions, visibility
-    cdef public list displaced, own_writes, receipts
+    cdef public list displaced, nearly_full, own_writes, receipts
 
 @cython.final
 @cython.freelist(4)

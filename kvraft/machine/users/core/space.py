@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from typing import Any
 
 from kvraft.machine.space import KvSpace
 from kvraft.storage import row_access
@@ -37,6 +38,7 @@ class Touched:
         "erased",
         "evicted",
         "lost_shards",
+        "nearly_full",
         "own_writes",
         "posted",
         "queues",
@@ -73,6 +75,8 @@ class Touched:
         """By source and destination shard, the last outbox entry that arrived."""
         self.dropped = self.evicted = 0
         """For metrics: messages that skipped a queue, and history entries that a quota removed."""
+        self.nearly_full: list[Any] = []
+        """For the alarm: the `Place` of each log whose owner was found close to a history quota."""
         self.lost_shards = False
         """Whether this cell stopped serving some shards."""
 
