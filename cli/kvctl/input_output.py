@@ -1,7 +1,6 @@
 """The data that a command reads or writes: a file, a standard stream, or a value on the command line.
 
-`-` and /dev/stdin name stdin, and /dev/stdout names stdout. Where a release took `-` for a file's name or for
-a value, it keeps that meaning and causes a warning.
+`-` names stdin or stdout, as do /dev/stdin and /dev/stdout.
 """
 
 from __future__ import annotations
@@ -15,21 +14,28 @@ import click
 
 from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.parameters import FileType
-from kvctl.printing.output import warn
 from kvctl.process.files import STDIN, STDOUT, read_input
 from kvraft.process.output_files import names_directory, own_descriptor
 
+_STDIN_TAKEN = f"{__name__}.stdin_taken"
+
+
+def _take_stdin() -> Path:
+    """Raises UsageError at the second use by one command, which would find stdin empty."""
+    meta = click.get_current_context().meta
+    if meta.get(_STDIN_TAKEN):
+        raise click.UsageError("only one argument can be read from stdin")
+    meta[_STDIN_TAKEN] = True
+    return STDIN
+
 
 class _Input(FileType):
-    def __init__(self, *, dash_can_be_a_file: bool = True, dir_okay: bool = False) -> None:
+    def __init__(self, *, dir_okay: bool = False) -> None:
         super().__init__(exists=True, dir_okay=dir_okay, path_type=Path)
-        self._dash_can_be_a_file = dash_can_be_a_file
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        if value == "-" and self._dash_can_be_a_file and os.path.exists(value):
-            warn("reading the file named '-'; specify /dev/stdin for stdin, or ./- for that file")
-        elif value == "-" or own_descriptor(Path(value)) == 0:
-            return STDIN
+        if value == "-" or own_descriptor(Path(value)) == 0:
+            return _take_stdin()
         return super().convert(value, param, ctx)
 
 
@@ -40,11 +46,11 @@ class _Output(FileType):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if value and names_directory(str(value)):
             self.fail(f"{value} names a directory; specify a file.", param, ctx)
-        if value == "-":
-            warn("writing a file named '-'; specify /dev/stdout for stdout, or ./- for that file")
         return self._path(value, param, ctx)
 
     def _path(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if value == "-":
+            return STDOUT
         if (descriptor := own_descriptor(Path(value))) is not None:
             try:
                 if _is_stdout(descriptor):
@@ -70,13 +76,11 @@ class BackupOutput(NamedTuple):
 
 class _BackupOutput(_Output):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        path = STDOUT if value == "-" else self._path(value, param, ctx)
-        return BackupOutput(path, names_directory(str(value)))
+        return BackupOutput(self._path(value, param, ctx), names_directory(str(value)))
 
 
 INPUT = _Input()
 INPUT_OR_DIRECTORY = _Input(dir_okay=True)
-UPLOAD = _Input(dash_can_be_a_file=False)
 OUTPUT = _Output()
 BACKUP_OUTPUT = _BackupOutput()
 
@@ -97,7 +101,5 @@ def value_of(value: str | None, file: Path | None, *, hexadecimal: bool) -> byte
 
 
 def typed_value(text: str, *, hexadecimal: bool) -> bytes:
-    """Returns the bytes of an argument that is read from stdin only if it is omitted."""
-    if text == "-" and not hexadecimal:
-        warn("'-' is taken literally; omit it to read stdin")
-    return from_typed(text, hexadecimal=hexadecimal)
+    """Returns the bytes of a value on the command line, or those of stdin for `-`."""
+    return read_input(_take_stdin()) if text == "-" else from_typed(text, hexadecimal=hexadecimal)

@@ -14,6 +14,13 @@ bad_lines_option = partial(
 held_ttl_option = partial(
     click.option, "--ttl", "ttl_s", type=HELD_TTL, default=10.0, show_default=True, metavar="SECONDS"
 )
+ignore_field_option = click.option(
+    "--ignore-field",
+    "ignored_fields",
+    multiple=True,
+    metavar="NAME",
+    help="Leave out this field of FILE's lines. Any other unknown field stops the import. Repeatable.",
+)
 lease_id_option = partial(click.option, "--lease", "lease_id", type=POSITIVE, metavar="ID")
 through_option = partial(click.option, "--through", "through_revision", type=POSITIVE, metavar="REVISION")
 wait_option = partial(click.option, "--wait", "wait_s", type=Seconds(), default=0.0, metavar="SECONDS")

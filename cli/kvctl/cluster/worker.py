@@ -14,7 +14,7 @@ from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import warn
-from kvctl.process import children
+from kvctl.process import children, streams
 from kvctl.settings import Settings
 from kvraft.client import ContentType, Delivery, ReceivedMessage, Receiver
 
@@ -93,6 +93,8 @@ class Worker:
     async def _process(self, message: ReceivedMessage, inbox: _Inbox) -> None:
         if not _is_job(message.delivery):
             show_delivery(self._settings, message.delivery)
+            for pause_s in streams.pauses_until_read():
+                await asyncio.sleep(pause_s)
         elif code := await self._run(message.delivery, inbox):
             self._reject(message, code)
             return

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,11 +13,11 @@ from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.cluster.connection import connect
 from kvctl.failure import exit_false
 from kvctl.input_output import value_file_option, value_of
-from kvctl.printing.output import show, warn
+from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import CompareAndSetResult, SyncClient
+    from kvraft.client import SyncClient
 
 
 @click.command(cls=Command)
@@ -52,8 +51,8 @@ def cas(
     If the key's modification revision differs from --expect, nothing changes and the exit code is 1. 'kvctl
     get KEY --metadata' shows that revision under MODIFIED; in JSON it is mod_revision.
 
-    The value is VALUE or the contents of --file. It is read from stdin if both are omitted. Without --lease
-    or --keep-lease, the key loses its lease and no longer expires, which causes a warning.
+    The value is VALUE or the contents of --file. It is read from stdin if VALUE is - or both are omitted. A
+    key that has a lease needs --keep-lease or --lease.
 
     \b
     kvctl cas lock --expect 0 me
@@ -67,16 +66,17 @@ def cas(
         raise click.UsageError("specify either --lease or --keep-lease, not both")
     name = from_typed(key, hexadecimal=settings.hex)
     stored = None if delete else value_of(value, file, hexadecimal=settings.hex)
-    if stored == b"" and value is None and file is None:  # usually an unset variable or a failed producer
+    if (
+        stored == b"" and value in (None, "-") and file is None
+    ):  # usually an unset variable or a failed producer
         raise click.UsageError("no value: stdin is empty; specify VALUE, --file or --delete")
     with connect(settings) as client:
         if stored is None:
             result = client.kv.compare_and_delete(name, expected_revision=expect)
-        elif keep_lease or lease_id is not None:
-            lease_id = _lease_at(client, name, expect) if lease_id is None else lease_id
-            result = client.kv.compare_and_set(name, stored, expected_revision=expect, lease_id=lease_id)
         else:
-            result = _set_without_lease(client, name, stored, expect)
+            if lease_id is None:
+                lease_id = _lease_to_keep(client, name, expect, keep_lease=keep_lease)
+            result = client.kv.compare_and_set(name, stored, expected_revision=expect, lease_id=lease_id)
     if result.succeeded:
         show(settings, result, f"revision {result.header.revision}")
         return
@@ -89,20 +89,19 @@ def cas(
     )
 
 
-def _lease_at(client: SyncClient, key: bytes, revision: int) -> int:
+def _lease_to_keep(client: SyncClient, key: bytes, revision: int, *, keep_lease: bool) -> int:
     """Returns the lease of a key that is at this revision, or 0. A change of lease changes the revision, so
-    the comparison covers it."""
-    current = client.kv.get(key).kv if revision else None
-    return current.lease_id if current and current.mod_revision == revision else 0
-
-
-def _set_without_lease(client: SyncClient, key: bytes, value: bytes, expect: int) -> CompareAndSetResult:
+    the comparison covers it. Raises UsageError if the caller has not said what becomes of the lease."""
     from kvraft.client import PermissionDenied
 
-    lease_id = 0
-    with suppress(PermissionDenied):  # only the warning needs the read
-        lease_id = _lease_at(client, key, expect)
-    result = client.kv.compare_and_set(key, value, expected_revision=expect)
-    if result.succeeded and lease_id:
-        warn(f"the key has left lease {lease_id} and no longer expires; specify --keep-lease or --lease 0")
-    return result
+    try:
+        current = client.kv.get(key).kv if revision else None
+    except PermissionDenied as error:
+        error.add_note("The key's lease is unknown. Specify --lease ID, or --lease 0 for none.")
+        raise
+    lease_id = current.lease_id if current and current.mod_revision == revision else 0
+    if lease_id and not keep_lease:
+        raise click.UsageError(
+            f"the key has lease {lease_id}; specify --keep-lease, or --lease 0 to make the key permanent"
+        )
+    return lease_id

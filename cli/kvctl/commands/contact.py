@@ -9,11 +9,12 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.parameters import BYTES, REVISION
 from kvctl.arguments.units import TIME
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -113,7 +114,7 @@ def set_(
         display_name=KEEP if name is None else name,
         favorite=KEEP if favorite is None else favorite,
         mute_until=mute_until if unmute or mute_until is not None else KEEP,
-        data=KEEP if data is None else from_typed(data, hexadecimal=settings.hex),
+        data=KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
         etag=etag,
     )
     with connect(settings) as client:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import click
 
-from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import held_ttl_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import checked, connect_async
+from kvctl.input_output import typed_value
 from kvctl.printing.output import show
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
@@ -34,7 +35,7 @@ def elect(settings: Settings, *, name: str, value: str | None, ttl_s: float, lis
     if value is None:
         run_async(_listen(settings, name))
     else:
-        run_async(_lead(settings, name, from_typed(value, hexadecimal=settings.hex), ttl_s))
+        run_async(_lead(settings, name, typed_value(value, hexadecimal=settings.hex), ttl_s))
 
 
 async def _lead(settings: Settings, name: str, value: bytes, ttl_s: float) -> None:

@@ -20,7 +20,7 @@ from kvctl.process.files import STDOUT, open_output
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
-    from kvraft.client import Consistency
+    from kvraft.client import Consistency, KeyValue, SyncClient
 
 TOLD_KEYS = 1_000
 """The bar moves after so many."""
@@ -42,8 +42,7 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
     """Export keys and values as JSON Lines.
 
     Writes a snapshot at one revision for 'kvctl import'. Data that is not UTF-8 is base64-encoded. The output
-    file appears only when complete. Leases are not exported: a leased key has a lease_id field, but is
-    imported without a lease.
+    file appears only when complete. A leased key has its remaining time as ttl_s.
 
     \b
     kvctl export -f keys.jsonl.gz
@@ -57,7 +56,8 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
     def total() -> int:
         return client.kv.count(keys, consistency=consistency).count
 
-    count = leased = 0
+    count = 0
+    ttls_s: dict[int, float] = {}
     hidden = file in (None, STDOUT) and sys.stdout.isatty()
     with (
         connect(settings) as client,
@@ -65,12 +65,28 @@ def export(settings: Settings, *, prefix: str, file: Path | None, consistency: C
         bar("exporting", total, is_hidden=hidden) as tell,
     ):
         for kv in client.kv.stream_range(keys, consistency=consistency):
-            out.write(render(kv))
+            if kv.lease_id and kv.lease_id not in ttls_s:
+                ttls_s[kv.lease_id] = _remaining_s(client, kv, consistency)
+            out.write(render(kv, ttls_s.get(kv.lease_id)))
             count += 1
-            leased += bool(kv.lease_id)
             if count % TOLD_KEYS == 0:
                 tell(count, f"{count:,} keys")
     if file is not None:
         print_note(f"{count:,} keys")
-    if leased:
-        print_note(f"{leased:,} keys are attached to leases, which are not exported")
+
+
+def _remaining_s(client: SyncClient, kv: KeyValue, consistency: Consistency) -> float:
+    """Returns the remaining time of a key's lease, or 0 if it has ended since the snapshot. Raises
+    KvraftError."""
+    from kvraft.client import LeaseNotFound
+
+    try:
+        return client.lease.get(kv.lease_id, consistency=consistency).lease.remaining_s
+    except LeaseNotFound as error:
+        current = client.kv.get(kv.key, consistency=consistency).kv
+        if current is None or current.lease_id != kv.lease_id:
+            return 0.0
+        error.add_note(
+            "A key's lease is ending, or belongs to another principal. Try again, or use the admin role."
+        )
+        raise

@@ -7,13 +7,14 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import actor_option
 from kvctl.arguments.parameters import BYTES
 from kvctl.arguments.retention import RetentionChange, describe, retention_options
 from kvctl.arguments.units import LIFETIME, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -109,7 +110,7 @@ def create(
             owner_id,
             member_ids=member_ids,
             title=title,
-            data=from_typed(data, hexadecimal=settings.hex),
+            data=typed_value(data, hexadecimal=settings.hex),
             membership_events=bool(membership_events),
             history_retention=None if retention is None else retention.applied_to(Retention),
             admins_only=bool(admins_only),
@@ -162,7 +163,7 @@ def set_(
         updated = client.groups.update(
             group_id,
             title=KEEP if title is None else title,
-            data=KEEP if data is None else from_typed(data, hexadecimal=settings.hex),
+            data=KEEP if data is None else typed_value(data, hexadecimal=settings.hex),
             membership_events=KEEP if membership_events is None else membership_events,
             history_retention=limits or KEEP,
             admins_only=KEEP if admins_only is None else admins_only,

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.encoding import from_typed
-from kvctl.arguments.options import bad_lines_option
+from kvctl.arguments.options import bad_lines_option, ignore_field_option
 from kvctl.arguments.parameters import BYTES, FILE_THAT_EXISTS, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
@@ -70,13 +70,14 @@ class _Batch:
 @bad_lines_option(
     help="Action on an invalid line: stop with exit code 2, or report it on stderr and skip it."
 )
+@ignore_field_option
 @click.option("--prefix", type=BYTES, default="", metavar="PREFIX", help="Import only keys with this prefix.")
 @click.option(
     "--long-ttl",
-    type=click.Choice(["persist", "cap", "reject"]),
-    default="persist",
+    type=click.Choice(["reject", "cap", "persist"]),
+    default="reject",
     show_default=True,
-    help="For a TTL over 366 days: store without expiry, shorten it, or treat the key as a bad line.",
+    help="For a TTL over 366 days: treat the key as a bad line, shorten the TTL, or store without expiry.",
 )
 @click.option("--source-revision", type=POSITIVE, metavar="N", help="Read etcd at this revision.")
 @click.option("--source-ca-file", type=FILE_THAT_EXISTS, help="CA of the etcd or Redis server.")
@@ -91,6 +92,7 @@ def import_(
     from_line: int,
     dry_run: bool,
     bad_lines: str,
+    ignored_fields: tuple[str, ...],
     prefix: str,
     long_ttl: str,
     source_revision: int | None,
@@ -115,6 +117,7 @@ def import_(
     options = Options(
         prefix=from_typed(prefix, hexadecimal=settings.hex),
         from_line=from_line,
+        ignored_fields=ignored_fields,
         revision=source_revision or 0,
         tls=_checked_tls(tls_files),
     )
@@ -187,24 +190,16 @@ def _store(client: SyncClient | None, ends: Ends, batch: _Batch, counts: Counts)
 
 def _limit_ttls(items: Iterable[Item], policy: str) -> Iterator[Item]:
     """Applies --long-ttl to keys that would outlive the longest lease."""
-    outcome = "expire early, after 366 days" if policy == "cap" else "are stored without expiry"
-    count = 0
     for item in items:
         if not isinstance(item, Record) or item.ttl_s is None or item.ttl_s <= TTL_S_MAX:
             yield item
-            continue
-        problem = (
-            f"key {item.key[:80]!r} has a TTL of {item.ttl_s / 86_400:,.1f} days, over the maximum of 366"
-        )
-        if policy == "reject":
-            yield BadLineError(problem)
-            continue
-        count += 1
-        if count == 1:
-            warn(f"{problem}; such keys {outcome} (see --long-ttl)")
-        yield item._replace(ttl_s=TTL_S_MAX if policy == "cap" else None)
-    if count > 1:
-        warn(f"{count:,} keys with a TTL over 366 days {outcome}")
+        elif policy == "reject":
+            yield BadLineError(
+                f"key {item.key[:80]!r} has a TTL of {item.ttl_s / 86_400:,.1f} days, over the maximum of "
+                "366; specify --long-ttl cap or persist"
+            )
+        else:
+            yield item._replace(ttl_s=TTL_S_MAX if policy == "cap" else None)
 
 
 def _batches(items: Iterable[Item], from_line: int, *, skip: bool) -> Iterator[_Batch]:
@@ -252,7 +247,7 @@ def _print(settings: Settings, counts: Counts, *, dry_run: bool) -> None:
         settings,
         {**asdict(counts), "dry_run": dry_run},
         f"{counts.stored:,} keys {done}, {counts.skipped:,} skipped",
-        notes=[f"{counts.leased:,} keys were attached to leases, which are not imported"]
+        notes=[f"{counts.leased:,} keys have a lease_id but no ttl_s, so they do not expire"]
         if counts.leased
         else [],
     )

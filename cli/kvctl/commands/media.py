@@ -14,7 +14,7 @@ from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.parameters import POSITIVE, REVISION, Seconds
 from kvctl.cluster.connection import checked, connect
 from kvctl.groups import CommandGroup
-from kvctl.input_output import OUTPUT, UPLOAD
+from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.printing.progress import transfer_bar
 from kvctl.process.files import STDIN, STDOUT
@@ -59,7 +59,7 @@ def media() -> None:
 
 @media.command(cls=Command)
 @click.argument("user_id", metavar="USER")
-@click.argument("file", type=UPLOAD)
+@click.argument("file", type=INPUT)
 @click.option(
     "--mime-type", default="", metavar="TYPE", help="MIME type (default: guessed from the file's extension)."
 )

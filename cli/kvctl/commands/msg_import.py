@@ -11,13 +11,13 @@ from zoneinfo import ZoneInfo
 
 import click
 
-from kvctl.arguments.options import bad_lines_option
+from kvctl.arguments.options import bad_lines_option, ignore_field_option
 from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
 from kvctl.import_export.json_lines import STDIN, open_lines
-from kvctl.import_export.message_import import Counts, Importer, Plan, Policy, StoppedError
+from kvctl.import_export.message_import import Counts, Importer, MissedQueueError, Plan, Policy, StoppedError
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
@@ -82,12 +82,14 @@ def _zone(name: str) -> tzinfo:
 @bad_lines_option(
     help="Action on an invalid or rejected line: stop with exit code 2, or report it on stderr and skip it."
 )
+@ignore_field_option
 @click.option(
     "--full-queues",
     type=click.Choice(["stop", "skip", "wait"]),
     default="stop",
     show_default=True,
-    help="Action on a full queue: stop with exit code 5, skip the message, or wait for free space.",
+    help="Action on a full queue: stop with exit code 5, skip the message, or wait for free space. A "
+    "message that only some of its devices have received cannot wait, and stops the import.",
 )
 @click.option(
     "--patience",
@@ -111,6 +113,7 @@ def import_(
     register: bool,
     concurrency: int,
     bad_lines: str,
+    ignored_fields: tuple[str, ...],
     full_queues: str,
     patience: float,
     **flags: bool,
@@ -146,7 +149,7 @@ def import_(
 
         skips = Policy(bad_lines) is Policy.SKIP
         options = Options(skips_bad_lines=skips, concurrency=concurrency, patience_s=patience, **flags)
-        import_history(settings, options, file, time_zone)
+        import_history(settings, options, file, time_zone, ignored_fields)
         return
     plan = Plan(
         name=name.encode() or _fingerprint(file),
@@ -154,6 +157,7 @@ def import_(
         register=register,
         concurrency=concurrency,
         bad_lines=Policy(bad_lines),
+        ignored_fields=ignored_fields,
         full_queues=Policy(full_queues),
         patience_s=patience,
     )
@@ -209,11 +213,12 @@ async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool
 
 
 def _stopped(error: StoppedError, counts: Counts) -> Failure:
-    full = getattr(error.__cause__, "reason", "") == "QUEUE_FULL"
+    full = isinstance(error, MissedQueueError) or getattr(error.__cause__, "reason", "") == "QUEUE_FULL"
     return Failure(
         f"{error}\nAll lines before line {counts.done + 1:,} were processed; run the import again to resume.",
         exit_code=ExitCode.REFUSED if full else ExitCode.USAGE,
         reason="QUEUE_FULL" if full else "BAD_LINE",
+        applied="unknown" if isinstance(error, MissedQueueError) else "no",
         line=error.number,
         done=counts.done,
     )

@@ -17,21 +17,23 @@ from kvctl.import_export import history_lines
 from kvctl.import_export.history_import import HistoryImporter, Options
 from kvctl.import_export.history_report import Counts
 from kvctl.import_export.history_spool import Spool
-from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields, open_lines
+from kvctl.import_export.json_lines import BadLineError, Fields, open_lines
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import bar, polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Settings
 
 
-def import_history(settings: Settings, options: Options, file: str, zone: tzinfo | None) -> None:
+def import_history(
+    settings: Settings, options: Options, file: str, zone: tzinfo | None, ignored_fields: tuple[str, ...]
+) -> None:
     """Checks the whole file, and then imports it."""
     if options.prune and not options.update:
         raise click.UsageError("--prune needs --update")
     uses_cluster = not options.dry_run or options.update or options.no_evict
     try:
         with closing(Spool()) as spool:
-            bad = _read(spool, file, zone)
+            bad = _read(spool, file, zone, ignored_fields)
             for number, cause in spool.undefined() if options.dry_run else ():
                 warn(f"line {number:,}: {cause} in this file")
             _check_bad_lines(bad, options)
@@ -71,18 +73,18 @@ def _check_bad_lines(bad: int, options: Options) -> None:
     raise Failure(message, exit_code=ExitCode.USAGE, reason="BAD_LINE", bad_lines=bad)
 
 
-def _read(spool: Spool, file: str, zone: tzinfo | None) -> int:
+def _read(spool: Spool, file: str, zone: tzinfo | None, ignored_fields: tuple[str, ...]) -> int:
     """Fills the spool, and reports the invalid lines. Returns their number."""
-    ignored, directory, bad = IgnoredFields(warn), Path(file).parent, 0
+    directory, bad = Path(file).parent, 0
     with open_lines(file) as (lines, raw), bar("checking", lambda: size_of(raw)) as update:
         for number, line in enumerate(lines, 1):
             if not number % 1_000:
                 update(position_in(raw), f"{number:,} lines")
             try:
                 if line.strip():
-                    fields = Fields.parse(line, history_lines.FIELDS)
+                    fields = Fields.parse(line, history_lines.FIELDS, ignored_fields)
                     spool.add(number, history_lines.parse(fields, zone, directory))
-                    ignored.report(number, fields)
+                    fields.refuse_unknown(number)
             except BadLineError as error:
                 bad += 1
                 print_note(f"kvctl: line {number:,}: {error}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from itertools import islice
 
 import click
@@ -11,7 +12,7 @@ from kvctl.arguments.options import device_arguments
 from kvctl.arguments.parameters import Seconds
 from kvctl.cluster.connection import connect
 from kvctl.printing.messages import show_delivery
-from kvctl.process import signals
+from kvctl.process import signals, streams
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api.limits import NACK_DELAY_S_MAX
 
@@ -65,8 +66,8 @@ def receive(
     queued at its start are gone. Opens a session for the device, replacing any existing one, and exits with
     code 1 if the device then connects elsewhere.
 
-    A printed message is acknowledged at once, even if the program that reads the pipe then fails. Use --exec
-    for messages that must not be lost.
+    A message is acknowledged once it is printed and, except on Windows, has been read from the pipe. With
+    --exec, it is acknowledged only once it has been processed.
 
     The --exec command runs without a shell and receives the raw payload on stdin. Its environment contains
     KVRAFT_MESSAGE_ID, KVRAFT_MESSAGE_SENDER, KVRAFT_MESSAGE_SEQ, KVRAFT_MESSAGE_ATTEMPT and
@@ -114,6 +115,8 @@ def _print_each(
             for number, message in enumerate(islice(messages, count), 1):
                 with signals.postponed():  # a printed message must not be printed again by the next run
                     show_delivery(settings, message.delivery)
+                    for pause_s in streams.pauses_until_read():
+                        time.sleep(pause_s)
                     message.ack_soon()
                 if number == count:
                     message.ack()  # reports a failure, which closing the receiver would not

@@ -11,12 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.options import actor_option
 from kvctl.arguments.parameters import BYTES, REVISION, TEXT, TTL, Seconds
 from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
-from kvctl.input_output import UPLOAD, typed_value
+from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import show
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -76,7 +75,7 @@ _REVISION = click.option(
 @click.option(
     "--file",
     "-f",
-    type=UPLOAD,
+    type=INPUT,
     metavar="FILE",
     help="Upload this file (- for stdin) and attach it. TEXT is then an optional caption.",
 )
@@ -142,7 +141,9 @@ def send(
 ) -> None:
     """Send a message and print the outcome.
 
-    Without TEXT, --file or --device-payload, the payload is read from stdin. The outcome is the one a service
+    The payload is read from stdin if TEXT is -, or without TEXT, --file and --device-payload.
+
+    The outcome is the one a service
     sees, so it reveals whether the recipient has blocked the sender. Exits with code 1 if the user or group
     does not exist.
 
@@ -259,7 +260,7 @@ def _destination(destination: str, *, group: bool) -> dict[str, str]:
 def _payloads(settings: Settings, text: str | None, device_payloads: DevicePayloads) -> dict[str, object]:
     """Returns the library's arguments `payload` and `device_payloads`."""
     by_device = {
-        (user_id, device_id): from_typed(data, hexadecimal=settings.hex)
+        (user_id, device_id): typed_value(data, hexadecimal=settings.hex)
         for user_id, device_id, data in device_payloads
     }
     if len(by_device) < len(device_payloads):

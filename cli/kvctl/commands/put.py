@@ -12,7 +12,6 @@ from kvctl.arguments.parameters import BYTES
 from kvctl.cluster.connection import connect
 from kvctl.input_output import value_file_option, value_of
 from kvctl.printing.output import show
-from kvctl.process.files import STDIN
 from kvctl.settings import Command, Settings, pass_settings
 
 
@@ -45,8 +44,6 @@ def put(
     date | kvctl put now
     kvctl put -- temperature -3
     """
-    if value == "-" and file is None:
-        value, file = None, STDIN
     stored = value_of(value, file, hexadecimal=settings.hex)
     with connect(settings) as client:
         result = client.kv.put(

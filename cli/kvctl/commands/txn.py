@@ -49,12 +49,12 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     asked = parse_json(text) if as_document else parse_text(text, hexadecimal=settings.hex)
     if not (asked.compare or asked.success or asked.failure):
         raise click.UsageError("stdin contains no transaction")
+    if asked.failure and not asked.compare:
+        raise click.UsageError("the failure branch would never run, because there is no comparison")
     if asked.failure and not asked.success and not as_document:
         warn(
             "the success branch is empty: requests after the second blank line run only if a comparison fails"
         )
-    elif asked.failure and not asked.compare:
-        warn("the failure branch never runs, because there is no comparison")
     with connect(settings) as client:
         result = client.kv.txn(compare=asked.compare, success=asked.success, failure=asked.failure)
 

@@ -13,7 +13,7 @@ from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure
-from kvctl.printing.output import show, warn
+from kvctl.printing.output import show
 from kvctl.process import children
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -72,7 +72,7 @@ def watch(
     """
     arguments = None if command is None else split_exec(command)
     if command is not None and (problem := needs_shell(command)):
-        warn(problem)
+        raise click.UsageError(problem)
     keys = _keys(settings, key, prefix=prefix)
     with connect(settings) as client:
         for event in client.kv.watch(keys, start_revision=start_revision or 0, previous=previous):

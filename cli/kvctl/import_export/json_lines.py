@@ -16,6 +16,8 @@ from datetime import UTC, datetime, tzinfo
 from email.utils import parsedate_to_datetime
 from typing import Any, BinaryIO
 
+from kvctl.exit_codes import ExitCode
+from kvctl.failure import Failure
 from kvraft.api import text_files
 
 STDIN = "-"
@@ -29,7 +31,7 @@ _ISO_TIME = re.compile(r"([0-9]{8}|[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{4}-?W[0-9-]+
 _MAIL_TIME = re.compile(
     r"((?:[A-Z]{3},? )?\w{1,3} \w{1,3} [0-9]{4} [0-9:]+(?: UTC| GMT)?(?: ?[+-][0-9]{4})?)(?: \(.*\))?"
 )
-_WARNINGS_MAX = 20
+_NAMED_FIELDS_MAX = 20
 
 
 class BadLineError(ValueError):
@@ -41,25 +43,6 @@ def open_lines(name: str) -> Iterator[tuple[Iterator[str], BinaryIO]]:
     """Yields the lines of a file (`-`: stdin), and the raw file, whose position shows the progress."""
     with nullcontext(sys.stdin.buffer) if name == STDIN else open(name, "rb") as raw:
         yield text_files.stream_lines(raw, "stdin" if name == STDIN else name), raw
-
-
-class IgnoredFields:
-    """Warns once about each field name that an import does not store."""
-
-    def __init__(self, warn: Callable[[str], None]) -> None:
-        self._warn = warn
-        self._seen: set[str] = set()
-        self._unusable: set[str] = set()
-
-    def report(self, number: int, fields: Fields) -> None:
-        for name in fields.unknown:
-            if name not in self._seen and len(self._seen) < _WARNINGS_MAX:
-                self._seen.add(name)
-                self._warn(f"unknown field `{name[:80]}` is not imported (first in line {number:,})")
-        for name, cause in fields.unusable.items():
-            if name not in self._unusable:
-                self._unusable.add(name)
-                self._warn(f"field `{name}` is not imported (first in line {number:,}): {cause[:200]}")
 
 
 class _Number(str):
@@ -76,14 +59,13 @@ _DECODER = json.JSONDecoder(
 class Fields:
     """One JSON object. Every method raises BadLineError with the name of the field."""
 
-    def __init__(self, values: dict[str, Any], known: Collection[str]) -> None:
+    def __init__(self, values: dict[str, Any], known: Collection[str], ignored: Collection[str] = ()) -> None:
         self._values: dict[str, Any] = {}
         self.unknown: list[str] = []
-        self.unusable: dict[str, str] = {}
-        """Why a known field was ignored, by name."""
+        self._ignored = ignored
         for written, value in values.items():
             name = written if written in known else written.strip().lower()
-            if value is None:
+            if value is None or written in ignored or name in ignored:
                 continue
             if name not in known:
                 self.unknown.append(written)
@@ -91,7 +73,7 @@ class Fields:
                 raise BadLineError(f"`{name}` occurs twice with different values")
 
     @classmethod
-    def parse(cls, line: str, known: Collection[str]) -> Fields:
+    def parse(cls, line: str, known: Collection[str], ignored: Collection[str] = ()) -> Fields:
         if problem := text_files.encoding_problem(line):
             raise BadLineError(problem)
         hint = "write one object per line (`jq -c .` converts indented JSON, `jq -c '.[]'` an array)"
@@ -106,21 +88,36 @@ class Fields:
             raise BadLineError("the JSON is nested too deeply") from None
         if not isinstance(values, dict):
             raise BadLineError(f"not a JSON object; {hint}")
-        return cls(values, known)
+        return cls(values, known, ignored)
 
     def __contains__(self, name: str) -> bool:
         return name in self._values
 
     def missing(self, what: str) -> BadLineError:
         """Returns the error for a missing field. It names the unknown fields, one of which may be meant."""
-        unknown = ", ".join(f"`{name[:80]}`" for name in self.unknown[:_WARNINGS_MAX])
-        return BadLineError(f"missing {what}" + (f"; unknown fields: {unknown}" if unknown else ""))
+        unknown = f"; unknown fields: {self._unknown_text()}" if self.unknown else ""
+        return BadLineError(f"missing {what}{unknown}")
+
+    def refuse_unknown(self, number: int) -> None:
+        """Raises Failure if line `number` has an unknown field. That is not a bad line, because skipping
+        such lines would usually skip the whole input."""
+        if self.unknown:
+            raise Failure(
+                f"line {number:,} has unknown fields: {self._unknown_text()}; rename them, or leave each out "
+                "with --ignore-field NAME",
+                exit_code=ExitCode.USAGE,
+                reason="BAD_LINE",
+                line=number,
+            )
+
+    def _unknown_text(self) -> str:
+        return ", ".join(f"`{name[:80]}`" for name in self.unknown[:_NAMED_FIELDS_MAX])
 
     def nested(self, name: str, known: Collection[str]) -> Fields:
         if not isinstance(self._values[name], dict):
             raise BadLineError(f"`{name}` is not an object")
         inner = Fields(self._values[name], known)
-        self.unknown += [f"{name}.{each}" for each in inner.unknown]
+        self.unknown += [path for each in inner.unknown if (path := f"{name}.{each}") not in self._ignored]
         return inner
 
     def text(self, name: str, default: str | None = None) -> str:

@@ -20,11 +20,11 @@ FIELDS = frozenset(
 )
 
 
-def render(kv: KeyValue) -> bytes:
-    """Returns the line of a key."""
+def render(kv: KeyValue, ttl_s: float | None) -> bytes:
+    """Returns the line of a key. `ttl_s`: the remaining time of its lease."""
     fields: dict[str, Any] = {**_field("key", kv.key), **_field("value", kv.value)}
     if kv.lease_id:
-        fields["lease_id"] = kv.lease_id
+        fields |= {"lease_id": kv.lease_id, "ttl_s": ttl_s}
     return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
 
 
@@ -35,7 +35,7 @@ class Record(NamedTuple):
     value: bytes
     ttl_s: float | None
     is_leased: bool = False
-    """Whether the key was attached to a lease that is not imported."""
+    """Whether the key was attached to a lease whose TTL the input lacks."""
 
     def check(self) -> None:
         """Raises BadLineError if the key or the value exceeds a limit."""
@@ -58,8 +58,9 @@ def parse(fields: Fields) -> Record:
             "this looks like etcdctl's JSON, where `key` and `value` are base64: rename them to `key_b64` "
             "and `value_b64`, or remove `create_revision` if they are text"
         )
-    is_leased = fields.text("lease_id", "") not in ("", "0")
-    return Record(key, _data(fields, "value"), fields.number("ttl_s"), is_leased)
+    ttl_s = fields.number("ttl_s")
+    is_leased = ttl_s is None and fields.text("lease_id", "") not in ("", "0")
+    return Record(key, _data(fields, "value"), ttl_s, is_leased)
 
 
 def _is_from_etcdctl(fields: Fields) -> bool:

@@ -23,9 +23,8 @@ from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from kvctl.cluster.connection import mark_partial
-from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields
-from kvctl.import_export.message_lines import FIELDS, ROLE_FIELDS, ROLES_LEVEL, parse
-from kvctl.printing.output import warn
+from kvctl.import_export.json_lines import BadLineError, Fields
+from kvctl.import_export.message_lines import FIELDS, parse
 from kvraft.api.copyable import Copyable
 
 if TYPE_CHECKING:
@@ -93,6 +92,7 @@ class Plan:
     register: bool
     concurrency: int
     bad_lines: Policy
+    ignored_fields: tuple[str, ...]
     full_queues: Policy
     patience_s: float
     """How long the cluster may be unavailable."""
@@ -104,6 +104,10 @@ class StoppedError(Copyable):
     def __init__(self, number: int, why: str) -> None:
         super().__init__(f"line {number:,}: {why}")
         self.number = number
+
+
+class MissedQueueError(StoppedError):
+    """A line's message was accepted, but the queues of some of its devices were full."""
 
 
 Waiting = list[tuple[int, "OutgoingMessage"]]
@@ -154,11 +158,8 @@ class Importer:
         self._plan = plan
         self._tell = tell
         self.counts = Counts()
-        self._ignored = IgnoredFields(warn)
         self._call_bytes = CALL_BYTES_MAX
         """Shrinks after a timeout, because the link may be slow, and grows with each success."""
-        self._level = 0
-        """The cluster's feature level, once a line depends on it."""
         self._checksums: dict[int, int] = {}
         """The CRC-32 of the input up to each line, from the last one that is done."""
         self._room = asyncio.Semaphore(plan.concurrency)
@@ -223,30 +224,15 @@ class Importer:
             self._finish(number)
             return
         try:
-            fields = Fields.parse(line, FIELDS)
-            if not self._level and any(name in fields for name in ROLE_FIELDS):
-                self._level = await self._feature_level()
-            message = parse(fields, self._level)
+            fields = Fields.parse(line, FIELDS, self._plan.ignored_fields)
+            message = parse(fields)
         except BadLineError as error:
             self._bad(number, str(error), None)
             return
-        self._ignored.report(number, fields)
+        fields.refuse_unknown(number)
         await self._room.acquire()
         destination = f"g:{message.group}" if message.group else f"u:{message.to}"
         self._lanes[zlib.crc32(destination.encode()) % LANES].add(number, message)
-
-    async def _feature_level(self) -> int:
-        """If it is unknown, the cluster decides on each message, so that no field is lost needlessly."""
-        from kvraft.client import KvraftError
-
-        with contextlib.suppress(KvraftError):
-            status = await self._client.cluster.status()
-            if status.feature_level < ROLES_LEVEL <= status.feature_level_max:
-                with contextlib.suppress(KvraftError):  # waits until a new node knows the level
-                    await self._client.admin.quotas()
-                status = await self._client.cluster.status()
-            return status.feature_level or ROLES_LEVEL
-        return ROLES_LEVEL
 
     # --- lanes ----------------------------------------------------------------------------------
 
@@ -280,7 +266,7 @@ class Importer:
                 else:
                     self._bad(number, str(result), result)
                 continue
-            _warn_if_dropped(number, result)
+            self._check_queued(number, result)
             self.counts.duplicates += result.duplicate
             self.counts.sent += not result.duplicate
             self._finish(number)
@@ -351,6 +337,22 @@ class Importer:
         # What was read before it is still sent.
         self._stopped = self._stopped or stopped
 
+    def _check_queued(self, number: int, result: SendResult) -> None:
+        """Reports an accepted message that has missed queues. Sending it again would be a duplicate, so the
+        import cannot wait for a full one. It stops at once, before further messages miss it."""
+        if result.duplicate:
+            return
+        if full := [
+            f"{each.user_id}/{each.device_id}" for each in result.device_results or () if each.queue_full
+        ]:
+            why = f"it was accepted, but has missed the full queues of {', '.join(full)}"
+            if self._plan.full_queues is Policy.SKIP or isinstance(self._stopped, MissedQueueError):
+                self._tell(f"line {number:,}: {why}")
+            else:
+                self._stopped, self._is_over = MissedQueueError(number, why), True
+        elif result.queued_devices == 0 and not result.pending_members:
+            self._tell(f"line {number:,} was accepted but not queued for any device ({result.outcome})")
+
     def _skip(self, number: int, why: str) -> None:
         self.counts.skipped += 1
         self._tell(f"line {number:,} is skipped: {why}")
@@ -403,11 +405,3 @@ def _check_settled(results: list[SendResult | KvraftError], *, maybe_applied: bo
         is_unchecked = isinstance(error, Unavailable) or error.reason in ("OVERLOADED", "NO_SPACE")
         if error.applied == "unknown" or (maybe_applied and is_unchecked):
             raise OutcomeUnknown(f"A message may have been stored [{error.reason}].", reason=error.reason)
-
-
-def _warn_if_dropped(number: int, result: SendResult) -> None:
-    """An accepted message may still miss some or all of its queues."""
-    if full := [each.device_id for each in result.device_results or () if each.queue_full]:
-        warn(f"line {number:,} was not queued for devices whose queues are full: {', '.join(full)}")
-    elif result.queued_devices == 0 and not result.pending_members and not result.duplicate:
-        warn(f"line {number:,} was accepted but not queued for any device ({result.outcome})")

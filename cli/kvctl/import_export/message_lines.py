@@ -16,9 +16,7 @@ if TYPE_CHECKING:
 
 _CONTENT = ("text", "payload", "media")
 _MEDIA = ("uri", "size_bytes", "mime_type", "sha256")
-ROLE_FIELDS = ("reply_to", "silent", "scope_group", "system")
-"""Up to 0.4.0 these were unknown, so a file may have them with another meaning, which is not an error."""
-ROLES_LEVEL = 4
+_ROLE_FIELDS = ("reply_to", "silent", "scope_group", "system")
 FIELDS = frozenset(
     {
         "id",
@@ -31,14 +29,14 @@ FIELDS = frozenset(
         "time",
         "receipt",
         "queue",
-        *ROLE_FIELDS,
+        *_ROLE_FIELDS,
         *_CONTENT,
     }
 )
 
 
-def parse(fields: Fields, level: int = ROLES_LEVEL) -> OutgoingMessage:
-    """Returns the message of a line, for a cluster at this feature level. Raises BadLineError."""
+def parse(fields: Fields) -> OutgoingMessage:
+    """Returns the message of a line. Raises BadLineError."""
     from kvraft.client import ContentType, OutgoingMessage
 
     content_type = content_type_of(fields, ContentType.TEXT)
@@ -60,7 +58,7 @@ def parse(fields: Fields, level: int = ROLES_LEVEL) -> OutgoingMessage:
         client_time=fields.time("time"),
         request_receipt=fields.flag("receipt"),
         for_service=True,
-        **_role(fields, level, is_direct=not group),
+        **_role(fields, is_direct=not group),
     )
 
 
@@ -106,22 +104,13 @@ def render(delivery: Delivery, user_id: str, device_id: str) -> bytes:
     return printable_json(json.dumps(fields, ensure_ascii=False, separators=(",", ":"))).encode() + b"\n"
 
 
-def _role(fields: Fields, level: int, *, is_direct: bool) -> dict[str, Any]:
-    """Returns those of `ROLE_FIELDS` that the cluster accepts, and marks the others as unusable."""
-    role: dict[str, Any] = {}
-    for name in filter(fields.__contains__, ROLE_FIELDS):
-        try:
-            if not (value := _role_value(fields, name)):
-                continue
-            if name == "system" and is_direct:
-                raise BadLineError("it needs `group`")
-            if name == "scope_group" and not (is_direct and "silent" in role):
-                raise BadLineError("it needs `to` and `silent`")
-            if level < ROLES_LEVEL:
-                raise BadLineError(f"it needs feature level {ROLES_LEVEL}; see 'kvctl upgrade status'")
-            role[name] = value
-        except BadLineError as error:
-            fields.unusable[name] = str(error)
+def _role(fields: Fields, *, is_direct: bool) -> dict[str, Any]:
+    """Returns those of `_ROLE_FIELDS` that are set. Raises BadLineError."""
+    role = {name: value for name in _ROLE_FIELDS if name in fields if (value := _role_value(fields, name))}
+    if "system" in role and is_direct:
+        raise BadLineError("`system` needs `group`")
+    if "scope_group" in role and not (is_direct and "silent" in role):
+        raise BadLineError("`scope_group` needs `to` and `silent`")
     return role
 
 
@@ -130,13 +119,13 @@ def _role_value(fields: Fields, name: str) -> int | str:
 
     if name == "reply_to":
         if (revision := fields.number(name) or 0) % 1:
-            raise BadLineError("it is not a revision")
+            raise BadLineError("`reply_to` is not a revision")
         return int(revision)
     if name != "scope_group":
         return fields.flag(name)
     if group_id := fields.identifier(name):
         try:
-            check_id("it", group_id, GROUP_ID_BYTES_MAX)
+            check_id("`scope_group`", group_id, GROUP_ID_BYTES_MAX)
         except ValueError as error:
             raise BadLineError(str(error)) from None
     return group_id

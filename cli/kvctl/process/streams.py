@@ -6,10 +6,15 @@ import contextlib
 import errno
 import io
 import os
+import select
 import signal
+import stat
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TextIO
+
+_PAUSE_S_MIN, _PAUSE_S_MAX = 0.000_05, 0.02
 
 
 class _ClosedStream(io.RawIOBase):
@@ -63,6 +68,37 @@ def is_broken_pipe(error: Exception) -> bool:
     # Windows reports that as EINVAL, like an invalid file name.
     is_invalid = isinstance(error, OSError) and error.errno == errno.EINVAL and error.filename is None
     return is_invalid and not hasattr(signal, "SIGPIPE")
+
+
+def pauses_until_read() -> Iterator[float]:
+    """Yields the times to sleep until the reader of stdout's pipe has taken everything that was flushed. No
+    system call waits for that. Raises BrokenPipeError if the reader leaves first."""
+    pause_s = _PAUSE_S_MIN
+    while _unread_bytes():
+        events = select.poll()
+        events.register(sys.stdout, select.POLLOUT)
+        is_closed = any(event & (select.POLLERR | select.POLLHUP) for _, event in events.poll(0))
+        if is_closed and _unread_bytes():  # it may have read them just before it left
+            raise BrokenPipeError(errno.EPIPE, "the reader of stdout has exited")
+        yield pause_s
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+
+def _unread_bytes() -> int:
+    """Returns the bytes in the pipe of stdout. It is 0 for anything else, and on Windows."""
+    try:
+        import fcntl
+        import termios
+
+        status = os.fstat(sys.stdout.fileno())
+    except (ImportError, io.UnsupportedOperation):
+        return 0
+    if not stat.S_ISFIFO(status.st_mode):
+        return 0
+    # At the writing end, macOS reports them as the size.
+    return status.st_size or int.from_bytes(
+        fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)), sys.byteorder
+    )
 
 
 def give_up_stdout() -> None:

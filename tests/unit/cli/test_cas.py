@@ -54,9 +54,9 @@ def test_cas_reads_its_value_from_stdin_or_a_file(run: Run, node: FakeNode, tmp_
     assert [each.value for each in node.keys.values()] == [b"\x00\n", b"\xff\n", b""]
 
 
-def test_cas_stores_a_dash_with_a_warning(run: Run, node: FakeNode) -> None:
-    assert "omit it to read stdin" in run("cas", "k", "--expect", "0", "-", stdin=b"v").stderr
-    assert node.keys[b"k"].value == b"-"
+def test_a_dash_as_the_value_is_stdin(run: Run, node: FakeNode) -> None:
+    run("cas", "k", "--expect", "0", "-", stdin=b"v")
+    assert node.keys[b"k"].value == b"v"
 
 
 def test_cas_sets_keeps_and_drops_a_lease(served: Served) -> None:
@@ -72,9 +72,14 @@ def test_cas_sets_keeps_and_drops_a_lease(served: Served) -> None:
         assert cas("--lease", "7") == cas("--keep-lease") == (7, "")
         assert served.run("cas", "k", "v", "--expect", "1", "--keep-lease").exit_code == 1
         assert cas("--lease", "0") == (0, "")
-        cas("--lease", "7")
-        lease_id, warning = cas()
-        assert (lease_id, "has left lease 7" in warning) == (0, True)
+
+
+def test_cas_does_not_make_a_leased_key_permanent_unasked(served: Served) -> None:
+    with served.client() as client:
+        client.lease.grant(600, lease_id=7)
+        revision = client.kv.put(b"k", b"old", lease_id=7).header.revision
+        assert served.run("cas", "k", "new", f"--expect={revision}").exit_code == 2
+        assert client.kv.get(b"k").kv.mod_revision == revision
 
 
 @pytest.mark.parametrize(

@@ -106,13 +106,23 @@ def test_export_writes_through_symlinks_and_fifos(run: Run, node: FakeNode, tmp_
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_import_tolerates_gzip_crlf_and_unknown_fields_on_stdin(
+def test_import_tolerates_gzip_crlf_and_ignored_fields_on_stdin(
     run: Run, node: FakeNode, encoding: str
 ) -> None:
     text = '\r\n{"Key":17,"VALUE":1.50,"ttl":5}\r\n{"key_hex":"31ff","value":"é"}\r\n{"key":"x","value":""}'
-    result = run("import", "-", "--prefix=1", stdin=gzip.compress(text.encode(encoding)))
+    result = run(
+        "import", "-", "--prefix=1", "--ignore-field=ttl", stdin=gzip.compress(text.encode(encoding))
+    )
     assert {key: kv.value for key, kv in node.keys.items()} == {b"17": b"1.50", b"1\xff": "é".encode()}
-    assert "unknown field `ttl` is not imported (first in line 2)" in result.stderr
+    assert result.exit_code == 0
+
+
+@pytest.mark.parametrize("policy", ["stop", "skip"])
+def test_an_unknown_field_stops_the_import(run: Run, node: FakeNode, policy: str) -> None:
+    result = run("import", "-", f"--bad-lines={policy}", stdin=b'{"key":"k","value":"v","ttl":5}')
+    assert result.exit_code == 2
+    assert "line 1 has unknown fields: `ttl`" in result.stderr
+    assert not node.keys
 
 
 def test_no_lines_are_reported_as_done_that_were_not_stored(run: Run) -> None:

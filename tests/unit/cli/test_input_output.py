@@ -104,19 +104,21 @@ def test_a_neighboring_file_is_left_alone(run: Run, node: FakeNode) -> None:
     assert {each.name: each.read_bytes() for each in Path().iterdir()} == {"out": VALUE, "out.part": b"mine"}
 
 
-def test_a_dash_as_an_output_file_is_a_name_and_causes_a_warning(run: Run, node: FakeNode) -> None:
+def test_a_dash_as_an_output_file_is_stdout(run: Run, node: FakeNode) -> None:
     node.put(b"k", VALUE)
-    result = run("get", "k", "--to-file", "-")
-    assert (result.stdout, "/dev/stdout" in result.stderr, Path("-").read_bytes()) == ("", True, VALUE)
-    assert run("get", "k", "--to-file", "./-").stderr == ""
+    assert run("get", "k", "--to-file", "-").stdout_bytes == VALUE
+    assert not Path("-").exists()
 
 
-def test_a_dash_as_an_input_file_is_stdin_unless_that_file_exists(run: Run, node: FakeNode) -> None:
-    assert run("put", "a", "--file", "-", stdin=VALUE).stderr == ""
+def test_a_dash_as_an_input_file_is_stdin_even_if_that_file_exists(run: Run, node: FakeNode) -> None:
     Path("-").write_bytes(b"file")
-    assert "/dev/stdin" in run("put", "b", "--file", "-", stdin=VALUE).stderr
-    assert run("put", "c", "--file", "/dev/stdin", stdin=VALUE).stderr == ""
+    for key, name in enumerate(("-", "./-", "/dev/stdin")):
+        run("put", str(key), "--file", name, stdin=VALUE)
     assert [each.value for each in node.keys.values()] == [VALUE, b"file", VALUE]
+
+
+def test_stdin_serves_only_one_argument(run: Run) -> None:
+    assert "only one argument" in run("msg", "send", "ann", "bob", "-", "--file", "-", stdin=VALUE).stderr
 
 
 def test_stdout_carries_only_the_data(run: Run) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import select
 import signal
+import sys
 from typing import Any
 
 import pytest
@@ -77,6 +79,25 @@ def test_receive_follow_prints_new_messages(served: Served) -> None:
     assert objects(served, "msg", "pull", "bob", "phone") == []
     with served.client() as client:
         assert client.messages.queue("bob", "phone").queue.attempts == 0
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the writer of a pipe cannot see what was read")
+@pytest.mark.parametrize("read", [0, 2])
+def test_receive_acknowledges_only_what_has_left_the_pipe(served: Served, read: int) -> None:
+    for number in range(5):
+        served.run("msg", "send", "alice", "bob", str(number))
+    with served.process("msg", "receive", "bob", "phone") as receiving:
+        for _ in range(read):
+            receiving.stdout.readline()
+        assert select.select([receiving.stdout], [], [], PATIENCE_S)[0]
+        receiving.stdout.close()
+        assert receiving.wait(PATIENCE_S) == 141
+    assert len(objects(served, "msg", "pull", "bob", "phone")) == 5 - read
+
+
+def test_a_dash_as_the_text_is_stdin(served: Served) -> None:
+    served.run("msg", "send", "alice", "bob", "-", stdin=b"hello")
+    assert served.run("msg", "receive", "bob", "phone").stdout.endswith("alice: hello\n")
 
 
 def test_messages_are_pulled_and_acknowledged(served: Served) -> None:

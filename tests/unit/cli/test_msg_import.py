@@ -62,17 +62,13 @@ def counts(**fields: int) -> dict[str, int]:
     ],
     ids=str,
 )
-def test_a_field_with_another_meaning_is_omitted_with_a_warning(
+def test_a_field_with_another_meaning_is_omitted_only_on_request(
     served: Served, tmp_path: Path, foreign: dict[str, Any]
 ) -> None:
-    """0.4.0 imported these files, because it did not know the fields."""
-    served.node.node.told.feature_level = features.LATEST
-    result = served.run("msg", "import", write(tmp_path / "f", line(1, **foreign), line(2, **foreign)))
-    assert (result.exit_code, received(served)) == (0, ["m1", "m2"])
-    assert [result.stderr.count(f"`{name.lower()}` is not imported") for name in foreign] == [1] * len(
-        foreign
-    )
-    assert exported_roles(served) == [{}, {}]
+    file = write(tmp_path / "f", line(1, **foreign))
+    assert served.run("msg", "import", file).exit_code == 2
+    imported(served, file, *(f"--ignore-field={name}" for name in foreign))
+    assert exported_roles(served) == [{}]
 
 
 def exported_roles(served: Served) -> list[dict[str, Any]]:
@@ -81,20 +77,17 @@ def exported_roles(served: Served) -> list[dict[str, Any]]:
     return [{name: each[name] for name in names if name in each} for each in lines]
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_roles_are_imported_once_the_cluster_has_them(served: Served, tmp_path: Path, level: int) -> None:
-    served.node.node.told.feature_level = level
+def test_roles_are_imported(served: Served, tmp_path: Path) -> None:
+    served.node.node.told.feature_level = features.LATEST
     for user_id in ("alice", "bob"):
         served.run("device", "add", user_id, "main")
     served.run("group", "create", "family", "alice", "bob")
     roles = [{"reply_to": 7}, {"silent": True, "scope_group": "family"}, {"silent": True}, {"system": True}]
     lines = [line(number, **each) for number, each in enumerate(roles)]
-    lines[2]["scope_group"] = "x" * 65
     lines[3] |= {"to": None, "group": "family", "silent": False}
     result = served.run("msg", "import", write(tmp_path / "f", *lines))
     assert result.exit_code == 0
-    assert sorted(exported_roles(served), key=str) == (sorted(roles, key=str) if level == 4 else [{}] * 4)
-    assert ("needs feature level 4" in result.stderr) == (level == 3)
+    assert sorted(exported_roles(served), key=str) == sorted(roles, key=str)
 
 
 def test_import_registers_users_and_sends_in_file_order(served: Served, tmp_path: Path) -> None:
@@ -181,6 +174,19 @@ def test_import_stops_at_a_full_queue_or_skips_it(served: Served, tmp_path: Path
     error = json.loads(result.stderr)["error"]
     assert (error["reason"], error["line"], error["done"]) == ("QUEUE_FULL", 3, 2)
     assert imported(served, file, "--full-queues", "skip")["skipped"] == 2
+
+
+@pytest.mark.usefixtures("small_queues")
+@pytest.mark.parametrize(("policy", "exit_code"), [("stop", 5), ("wait", 5), ("skip", 0)])
+def test_a_device_with_a_full_queue_is_skipped_only_on_request(
+    served: Served, tmp_path: Path, policy: str, exit_code: int
+) -> None:
+    served.run("device", "add", "bob", "tablet")
+    imported(served, write(tmp_path / "f", line(1), line(2)))
+    served.run("device", "add", "bob", "main")
+    result = served.run("msg", "import", write(tmp_path / "f", line(3)), f"--full-queues={policy}")
+    assert result.exit_code == exit_code
+    assert "line 1: it was accepted, but has missed the full queues of bob/tablet" in result.stderr
 
 
 @pytest.mark.usefixtures("small_queues")
@@ -288,10 +294,9 @@ def test_checkpoint_does_not_skip_lines_of_another_input(served: Served, tmp_pat
 def test_import_reports_everything_it_omits(served: Served, tmp_path: Path) -> None:
     served.run("device", "add", "carol", "main")
     served.run("contact", "block", "carol", "alice")
-    lines = line(1, subject="a"), line(2, to="x" * 999), line(3, to="carol"), line(4, id="x" * 99), line(5)
+    lines = line(1), line(2, to="x" * 999), line(3, to="carol"), line(4, id="x" * 99), line(5)
     result = served.run("msg", "import", write(tmp_path / "f", *lines), "--bad-lines=SKIP")
     for text in (
-        "`subject` is not imported",
         "2 is skipped",
         "3 was accepted but not queued",
         "4 is skipped",

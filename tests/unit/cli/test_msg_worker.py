@@ -115,10 +115,10 @@ def test_an_operator_of_the_shell_consumes_nothing(served: Served, command: str)
     assert served.run(*RECEIVE, "--exec", "true '|' \"a&b\" \\;").exit_code == 0
 
 
-def test_watch_only_warns_about_an_operator(served: Served) -> None:
+def test_watch_refuses_an_operator(served: Served) -> None:
     served.run("put", "k", "v")
     result = served.run("watch", "k", "--start-revision=1", "--exec", "false | cat")
-    assert (result.exit_code, "without a shell" in result.stderr) == (7, True)
+    assert (result.exit_code, "without a shell" in result.stderr) == (2, True)
 
 
 @pytest.mark.parametrize("options", [["--retry-delay", "1"], ["--count", "0"], ["--exec", ""]])

@@ -52,23 +52,36 @@ def _certificates(directory: Path) -> tuple[Path, list[str]]:
     return server, [f"--source-{name}-file={directory / name}" for name in ("ca", "cert", "key")]
 
 
-def test_no_key_expires_early_without_a_warning(served: Served) -> None:
-    def load(days: float, *flags: str) -> tuple[float | None, str]:
-        line = json.dumps({"key": "k", "value": "", "ttl_s": days * 86_400}).encode()
-        stderr = served.run("import", "-", *flags, stdin=line).stderr
-        ttl_s = _stored(served)[b"k"][1]
-        return ttl_s and round(ttl_s / 86_400, 2), stderr
+def _import_ttl(served: Served, days: float, *flags: str) -> int:
+    line = json.dumps({"key": "k", "value": "", "ttl_s": days * 86_400}).encode()
+    return served.run("import", "-", *flags, stdin=line).exit_code
 
-    for days in (340, 365, 366):
-        stored, stderr = load(days)
-        assert (days <= stored <= 366, stderr) == (True, "")
-    for flags, expected, text in (
-        ((), None, "stored without expiry"),
-        (("--long-ttl=reject",), None, "line 1: key b'k' has a TTL of 730.0 days"),
-        (("--long-ttl=cap",), 366, "expire early"),
-    ):
-        stored, stderr = load(730, *flags)
-        assert (stored, text in stderr) == (expected, True)
+
+@pytest.mark.parametrize("days", [340, 365, 366])
+def test_no_key_expires_early(served: Served, days: int) -> None:
+    _import_ttl(served, days)
+    assert days <= round(_stored(served)[b"k"][1] / 86_400, 2) <= 366
+
+
+def test_a_ttl_beyond_the_longest_lease_is_refused(served: Served) -> None:
+    assert _import_ttl(served, 400) == 2
+    assert _stored(served) == {}
+
+
+@pytest.mark.parametrize(("policy", "days"), [("persist", None), ("cap", 366)])
+def test_a_long_ttl_is_changed_on_request(served: Served, policy: str, days: int | None) -> None:
+    _import_ttl(served, 400, f"--long-ttl={policy}")
+    ttl_s = _stored(served)[b"k"][1]
+    assert (ttl_s and round(ttl_s / 86_400, 2)) == days
+
+
+def test_an_exported_key_still_expires_after_its_import(served: Served) -> None:
+    with served.client() as client:
+        client.kv.put(b"k", b"v", lease_id=client.lease.grant(600).lease_id)
+    exported = served.run("export").stdout_bytes
+    served.run("del", "k")
+    served.run("import", "-", stdin=exported)
+    assert 590 <= _stored(served)[b"k"][1] <= 660
 
 
 # --- Redis ----------------------------------------------------------------------------------------
@@ -131,7 +144,9 @@ def test_forbidden_keys_and_other_databases_are_reported(served: Served, redis: 
     result = served.run("import", redis.url("reader:pw@"))
     assert (result.exit_code, "key b'ends' is forbidden by the Redis ACL" in result.stderr) == (2, True)
     redis.move("a", 3)
-    assert "also keys in db3" in served.run("import", redis.url()).stderr
+    unnamed = served.run("import", redis.url())
+    assert unnamed.exit_code == 2
+    assert "also has keys in db3" in unnamed.stderr
     assert served.run("import", redis.url() + "/3").stdout == "1 keys stored, 0 skipped\n"
 
 
@@ -181,11 +196,17 @@ def test_invalid_import_source_is_reported(served: Served) -> None:
             "is not an etcd JSON gateway",
         ),  # it speaks gRPC alone
         (f"redis://{served.node.endpoints}/users", "not a database number"),
+        (f"etcd://{served.node.endpoints}/config/", "no path or query"),
         ("etcd://127.0.0.1:99999", "invalid address"),
         ("redis://127.0.0.1:many", "invalid address"),
     ):
         refused = served.run("import", url)
         assert (refused.exit_code, told in refused.stderr) == (2, True), refused.stderr
+
+
+def test_an_etcd_import_resumes_only_at_its_revision(served: Served) -> None:
+    result = served.run("import", f"etcd://{served.node.endpoints}", "--from-line=3")
+    assert "needs the --source-revision" in result.stderr
 
 
 # --- etcd -----------------------------------------------------------------------------------------

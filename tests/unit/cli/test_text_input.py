@@ -20,7 +20,7 @@ def test_txn_accepts_utf_16_input(served: Served) -> None:
 
 def test_a_stray_blank_line_in_a_transaction_is_reported(served: Served) -> None:
     assert "success branch is empty" in served.run("txn", stdin=b'missing("k")\n\n\nput k v\n').stderr
-    assert "failure branch never runs" in served.run("txn", stdin=b"\nput a 1\n\nput b 2\n").stderr
+    assert served.run("txn", stdin=b"\nput a 1\n\nput b 2\n").exit_code == 2
 
 
 def test_a_repeated_field_of_a_transaction_is_rejected(served: Served) -> None:

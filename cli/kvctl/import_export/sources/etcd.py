@@ -17,12 +17,12 @@ from http.client import HTTPException
 from typing import Any
 from urllib.parse import SplitResult, unquote, urlsplit
 
+import click
 import grpc
 from google.protobuf import json_format
 
 from kvctl.import_export.key_lines import Record
 from kvctl.import_export.sources.source import PAGE_KEYS, TIMEOUT_S, Options, Source, parsing_address
-from kvctl.printing.output import warn
 from kvraft.api import text_files
 from kvraft.client import KeyRange
 from kvraft.etcd.v3 import rpc_pb2
@@ -51,9 +51,9 @@ def open_etcd(url: str, options: Options) -> Iterator[Source]:
             raise ValueError("the host is missing")
         address = f"{f'[{host}]' if ':' in host else host}:{parts.port or 2379}"
     if parts.path.strip("/") or parts.query:
-        warn("the path and query of an etcd address are ignored; select keys with --prefix")
+        raise click.UsageError("an etcd address has no path or query; select keys with --prefix")
     if options.from_line > 1 and not options.revision:
-        warn("without --source-revision, --from-line misses keys if etcd has changed since the first run")
+        raise click.UsageError("--from-line needs the --source-revision that the first run printed")
     gateway = f"{parts.scheme.replace('etcd', 'http')}://{address}"
     with _grpc(address, options.tls) if options.tls.cert_file else _gateway(gateway, options.tls) as call:
         etcd = _Etcd(call, parts, options)

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from kvctl.import_export.json_lines import BadLineError, Fields, IgnoredFields, open_lines
+from kvctl.import_export.json_lines import BadLineError, Fields, open_lines
 from kvctl.import_export.key_lines import FIELDS, parse
 from kvctl.import_export.sources.source import Item, Options, Source
-from kvctl.printing.output import warn
 from kvctl.printing.progress import position_in, size_of
 
 
@@ -20,16 +19,15 @@ def open_file(name: str, options: Options) -> Iterator[Source]:
 
 
 def _items(lines: Iterable[str], options: Options) -> Iterator[Item]:
-    ignored = IgnoredFields(warn)
     for number, line in enumerate(lines, 1):
         if number < options.from_line or not line.strip():
             yield None
             continue
         try:
-            fields = Fields.parse(line, FIELDS)
+            fields = Fields.parse(line, FIELDS, options.ignored_fields)
             record = parse(fields)
         except BadLineError as error:
             yield error
         else:
-            ignored.report(number, fields)
+            fields.refuse_unknown(number)
             yield record if record.key.startswith(options.prefix) else None

@@ -22,7 +22,6 @@ from redis.exceptions import AskError, NoPermissionError, RedisError, ResponseEr
 from kvctl.import_export.json_lines import BadLineError
 from kvctl.import_export.key_lines import Record
 from kvctl.import_export.sources.source import PAGE_KEYS, TIMEOUT_S, Item, Options, Source, parsing_address
-from kvctl.printing.output import warn
 from kvraft.api import text_files
 from kvraft.tls.files import TlsFiles
 
@@ -81,7 +80,10 @@ class _Servers:
         if "db" not in settings:
             with suppress(ResponseError):
                 if others := sorted(set(self._seed.info("keyspace")) - {"db0"}):
-                    warn(f"only database 0 is imported; there are also keys in {', '.join(others)}")
+                    raise click.UsageError(
+                        f"Redis also has keys in {', '.join(others)}; end the address with the number of a "
+                        "database, such as /0"
+                    )
 
     def count(self) -> float | None:
         try:

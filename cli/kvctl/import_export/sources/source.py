@@ -25,6 +25,7 @@ class Options:
 
     prefix: bytes
     from_line: int
+    ignored_fields: tuple[str, ...]
     revision: int
     """The etcd revision; 0 for the current one."""
     tls: TlsFiles
