@@ -25,7 +25,7 @@ RELAY = ((RELAY_HEADER, "1"),)
 PROBE_LEASE_ID = 1
 """Read by clients to wait for an election and to detect a stalled node. That read has its own rate limit."""
 LEADER_PROBE_KEY = b"\x00"
-"""Read by released client libraries to wait for an election, and by gateways to detect disabled auth."""
+"""Read by clients to wait for an election, and by gateways to detect disabled auth."""
 AUTH_DISABLED_WARNING = (
     "TLS is on but auth is disabled, so every client that can connect has full access; run `kvctl auth "
     "enable`, and set `require_auth` to refuse requests in this state"

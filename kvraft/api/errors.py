@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from kvraft.api.copyable import Copyable
-from kvraft.api.reasons import DOMAIN as DOMAIN  # noqa: PLC0414 - public since 0.1.0
+from kvraft.api.reasons import DOMAIN as DOMAIN  # noqa: PLC0414 - it is public
 from kvraft.api.reasons import Applied, Reason
 
 _OUTCOMES: Mapping[Applied, str] = {

@@ -29,10 +29,7 @@ class Invitation:
 
     def encode(self) -> str:
         """Returns the text: letters, digits, hyphens and underscores."""
-        values = asdict(self)
-        if not self.cell:
-            del values["cell"]  # older versions reject unknown fields
-        fields = json.dumps(values, separators=(",", ":")).encode()
+        fields = json.dumps(asdict(self), separators=(",", ":")).encode()
         return _PREFIX + base64.urlsafe_b64encode(fields).decode().rstrip("=")
 
     @classmethod

@@ -5,15 +5,11 @@ from __future__ import annotations
 PREFIX = "/kvraft.relay/"
 """The path of such a call is PREFIX, the other node's client address, and the path of the method. A node that
 cannot relay therefore rejects it, instead of responding in the other's place."""
-LEVEL = 3
-"""The feature level from which all nodes relay and accept these calls."""
 STATUS = "/kvraft.v1.ClusterService/Status"
 OF_NODE = frozenset({STATUS, "/kvraft.v1.ClusterService/HashLog"})
 """A node accepts these in any state."""
 UNSHARDED = OF_NODE | {"/kvraft.v1.AdminService/GetErasure", "/kvraft.v1.ClusterService/ScanState"}
 """All that an unsharded cluster accepts. They change no data, and reveal no more than the log does."""
-UNSHARDED_LEVEL = 7
-"""A version without this feature level does not relay HashLog, and if unsharded accepts only STATUS."""
 METHODS = frozenset(
     {
         *UNSHARDED,

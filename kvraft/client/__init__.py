@@ -25,7 +25,6 @@ Modules:
     conversion           conversion of protobuf messages to results
     consistency          read consistency levels
     arguments            argument validation based on type annotations
-    coercions            other argument types, accepted for compatibility
     lazily, releases     import of services on first use; release of held resources
     cluster, rates       status, membership, maintenance and throughput
     cells, shard_map     cells and shard moves

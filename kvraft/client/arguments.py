@@ -4,7 +4,6 @@
 wrong type is a TypeError, a value that no message can hold a ValueError, both in words and before anything
 is queued or sent. What is right but not in its plain form (a bytearray, the text of an enum, any iterable
 for a sequence) is turned into that. A new method or field is covered by its annotation.
-`coercions` lists the other types that are accepted.
 """
 
 from __future__ import annotations
@@ -18,13 +17,12 @@ import operator
 import re
 import sys
 import types
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from typing import Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
 import kvraft.client
 from kvraft.api import removed
-from kvraft.client.coercions import coerce
 
 ClassT = TypeVar("ClassT", bound=type)
 FunctionT = TypeVar("FunctionT", bound=Callable[..., Any])
@@ -165,22 +163,15 @@ class _Arguments:
 
 
 def _parameter_rule(annotation: Any, parameter: inspect.Parameter) -> Rule:
-    """Returns the rule of the annotation, with `coerce` as a fallback."""
+    """Returns the rule of the annotation, with a shortcut for the most frequent values."""
     rule = _rule(annotation)
-    is_sequence = get_origin(annotation) is Sequence
     may_be_infinite = parameter.name == "wait_s"
 
     def check(value: Any, where: str) -> Any:
         if type(value) is annotation and (annotation is bytes or (annotation is str and value.isascii())):
             return value
-        if is_sequence and isinstance(value, Iterator):
-            value = list(value)  # it may be read twice
         if may_be_infinite and value == math.inf:
             return value
-        try:
-            return rule(value, where)
-        except TypeError:
-            value = coerce(value, annotation, where, is_optional=parameter.default is not parameter.empty)
         return rule(value, where)
 
     return check

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TypeVar
 
 from kvraft.api.limits import PAGE_SIZE_MAX
-from kvraft.api.reasons import Reason
-from kvraft.client import Client, Contact, ConversationSettings, KvraftError, NotFound, PermissionDenied
+from kvraft.client import Client, Contact, ConversationSettings, NotFound, PermissionDenied
 
 ROWS_MAX = 100
 """Limit on the conversations with history, and again on those that have only settings."""
-_UNSUPPORTED = (Reason.FEATURE_LEVEL.name, Reason.UNIMPLEMENTED.name)
-
-ResultT = TypeVar("ResultT")
 
 
 @dataclass(slots=True)
@@ -41,33 +36,23 @@ class Row:
         self.disappear_after_s = settings.disappear_after_s
 
 
-async def if_supported(read: Awaitable[ResultT]) -> ResultT | None:
-    """Returns None if the cluster's feature level or version lacks the call."""
-    try:
-        return await read
-    except KvraftError as error:
-        if error.reason in _UNSUPPORTED:
-            return None
-        raise
-
-
 async def rows_of(client: Client, user_id: str, contacts: Sequence[Contact]) -> tuple[list[Row], bool]:
     """Returns the most recent conversations, then those that have only settings, and whether any are
     omitted."""
-    recent = await if_supported(client.history.conversations(user_id, page_size=ROWS_MAX))
-    configured = await if_supported(client.settings.conversations(user_id, page_size=PAGE_SIZE_MAX))
+    recent = await client.history.conversations(user_id, page_size=ROWS_MAX)
+    configured = await client.settings.conversations(user_id, page_size=PAGE_SIZE_MAX)
     rows: dict[tuple[str, str], Row] = {}
 
     def row_of(peer_id: str, group_id: str) -> Row:
         return rows.setdefault((peer_id, group_id), Row(peer_id, group_id))
 
-    for conversation in recent.conversations if recent else ():
+    for conversation in recent.conversations:
         row = row_of(conversation.peer_id, conversation.group_id)
         row.unread_count, row.is_incomplete = conversation.unread_count, conversation.unavailable
         row.active_time = conversation.last_entry.time if conversation.last_entry else None
         row.apply(conversation.settings)
     with_history = list(rows.values())
-    for item in configured.conversations if configured else ():
+    for item in configured.conversations:
         row_of(item.peer_id, item.group_id).apply(item.settings)
     for contact in contacts:
         row_of(contact.contact_id, "").mute(contact.mute_until)
@@ -79,7 +64,7 @@ async def rows_of(client: Client, user_id: str, contacts: Sequence[Contact]) -> 
     )
     for row in others:
         row.is_incomplete = bool(row.group_id)  # not read, because its cell may be down
-    has_more = len(others) > ROWS_MAX or any(page and page.next_page_token for page in (recent, configured))
+    has_more = len(others) > ROWS_MAX or any(page.next_page_token for page in (recent, configured))
     return with_history + others[:ROWS_MAX], has_more
 
 

@@ -8,10 +8,8 @@ from kvraft.client import PushOutcome, PushState, PushToken, PushTokenKind, Push
 from kvraft.console.values import printable
 
 
-def explain(device_id: str, push: PushTokenList | None, *, is_connected: bool, is_suspended: bool) -> str:
-    """Returns plain text. `push` is None if the cluster has no push feed."""
-    if push is None:
-        return "It cannot be notified, because push notifications need feature level 2."
+def explain(device_id: str, push: PushTokenList, *, is_connected: bool, is_suspended: bool) -> str:
+    """Returns plain text."""
     if is_suspended:
         return "It gets no alerts, because the user is suspended."
     token = next((token for token in push.tokens if token.device_id == device_id), None)

@@ -6,9 +6,6 @@ import asyncio
 from collections.abc import AsyncIterable, Callable, Coroutine
 from typing import Any
 
-import grpc
-import grpc.aio
-
 from kvraft.internal.v1.cell_peer_pb2 import CellEnvelope, CellReply, Frame
 from kvraft.node.cells.frames import LATE_S, Frames, Stream
 from kvraft.peers.streams import ACCEPTED, FrameQueue, read_each
@@ -37,12 +34,7 @@ async def call(
 
 
 async def _refusal(opened: Any) -> CellReply | None:
-    try:
-        frame = await opened.read()
-    except grpc.aio.AioRpcError as error:
-        if error.code() is not grpc.StatusCode.UNIMPLEMENTED:
-            raise
-        return None  # a node of 0.5.0 or earlier, which says nothing about its cell's health
+    frame = await opened.read()
     return frame.reply if isinstance(frame, Frame) else None
 
 

@@ -2,7 +2,7 @@
 
 What either end produces in one iteration of the event loop leaves in one frame. A call on the stream has the
 credentials, the handler and the outcomes of the unary call of that name. Unary calls are made while no stream
-is open, and so to nodes of 0.4.0 and earlier, which refuse it.
+is open.
 
 Calls are independent: each has its own deadline, and they end in any order. After a timeout or `CALLS_MAX`
 unanswered calls, a stream takes no more and closes after its last one. If it breaks, its unanswered proposals

@@ -38,7 +38,7 @@ def create_folder(path: Path) -> None:
     try:
         path.chmod(_FOLDER_MODE)
     except PermissionError:
-        # RestrictSUIDSGID, which units had before 0.9.0, refuses to set the bit, but a folder can inherit it.
+        # A unit with RestrictSUIDSGID refuses to set the bit, but a folder can inherit it.
         # That needs another umask, which all threads of a process share.
         path.rmdir()
         made = subprocess.run(["mkdir", path], umask=0o007, capture_output=True, check=False)  # noqa: S603, S607

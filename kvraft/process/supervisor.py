@@ -12,8 +12,7 @@ from collections.abc import Iterator
 import structlog
 
 WATCHDOG_VARIABLE = "KVRAFT_WATCHDOG_SEC"
-"""Replaces `WatchdogSec` in the units of gateways and push workers. With that option, systemd would keep
-killing a release before 0.9.0 after a rollback, because those never notify the watchdog."""
+"""The watchdog's timeout in the units of gateways and push workers."""
 _NOTIFY_INTERVAL_S = 0.5
 
 _log = structlog.get_logger(__name__)

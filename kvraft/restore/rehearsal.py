@@ -80,7 +80,7 @@ def run(*arguments: str) -> int:
 def _main(*arguments: str) -> int:
     os.nice(10)
     disable_core_dumps()
-    if stat.S_ISFIFO(os.fstat(0).st_mode):  # releases before 0.7.0 pass no pipe
+    if stat.S_ISFIFO(os.fstat(0).st_mode):
         children.exit_with_parent()
     structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
     return run(*arguments)

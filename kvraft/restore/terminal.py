@@ -20,6 +20,7 @@ from kvraft.config.settings import ServerConfig
 from kvraft.machine import features
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.media.settings import S3_SCHEME
+from kvraft.node.protocols import levels
 from kvraft.process import exit_codes
 from kvraft.raft.configuration import Configuration
 from kvraft.restore import point_in_time, restoring, survivors
@@ -33,6 +34,9 @@ WORDS = "acknowledged writes may be lost"
 """The confirmation that an operator must type to create a new cluster from a survivor."""
 _CHANGES_SHOWN = 50
 """Except in a dry run, which lists all."""
+_FINALIZE = """\
+This cell keeps the feature level of its data, which an earlier release wrote. Once all cells have rejoined
+and all their nodes are running, run `kvctl upgrade finalize`. Until then, the cell serves nothing."""
 _SHARDED_WARNING = """
 In a sharded cluster below feature level 3, lost changes can also stop delivery between this cell and the
 others. Prefer to restore all cells from a backup (docs/operating/recovery.md).
@@ -300,6 +304,8 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 This is cell {backup.cell.cell_id} of the cells {", ".join(map(str, backup.cell.cell_ids))}. Restore each of \
 them from this backup and start it. Then record the
 addresses of each cell other than 0 with `kvctl cell add CELL PEER_ADDRESS...`."""
+    if not levels.is_served(identity.founders.level):
+        text += f"\n\n{_FINALIZE}"
     if not config.cell and restored.origin.deployment_id == restored.origin.history_id:
         text += """
 
@@ -364,6 +370,7 @@ only that value:
         add = "Add the others as new nodes: kvctl member add CLIENT_ADDRESS PEER_ADDRESS"
     cell_id = founded.waiting_cell
     rejoin = "" if cell_id is None else f"{_how_to_rejoin(cell_id)}\nDo so before step 3.\n\n"
+    finalize = "" if levels.is_served(identity.founders.level) else f"\n\n{_FINALIZE}"
     return f"""\
 Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {identity.node_id} at revision \
 {founded.revision}.
@@ -371,4 +378,4 @@ Cluster {identity.cluster_name} ({identity.cluster_id:016x}) starts with node {i
 {rejoin}1. Move the data directories of all other old nodes aside, so that the old cluster cannot restart.
 2. {start}
 3. {add}
-4. Delete {founded.replaced}, which holds the previous data, when you no longer need it."""
+4. Delete {founded.replaced}, which holds the previous data, when you no longer need it.{finalize}"""

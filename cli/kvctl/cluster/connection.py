@@ -87,11 +87,10 @@ def _may_relay(settings: Settings, endpoints: str | None) -> bool:
 
 
 def _relaying(answers: Mapping[str, Status | KvraftError]) -> str:
-    """Returns a socket that can relay. During an upgrade there is none, and nodes are called directly."""
+    """Returns a socket that responds, and so can relay, or an empty string."""
     from kvctl.cluster.endpoints import answering
-    from kvraft.api.relay import LEVEL
 
-    return next((socket for socket, each in answering(answers).items() if each.feature_level >= LEVEL), "")
+    return next(iter(answering(answers)), "")
 
 
 def _via(settings: Settings, endpoints: str | None) -> str:

@@ -36,15 +36,6 @@ _COLUMNS: Columns[AuditEntry] = {
     "SUBJECT": lambda each: each.subject or each.user_id_sha256.hex()[:16],
     "NOTE": lambda each: each.note,
 }
-_USER = click.option("--user", "user_id", metavar="USER", help="Show only entries about this user.")
-_LIMIT = click.option(
-    "--limit",
-    type=POSITIVE,
-    default=100,
-    show_default=True,
-    metavar="N",
-    help="Maximum number of entries to show.",
-)
 
 
 @click.group(cls=CommandGroup)
@@ -64,8 +55,15 @@ def audit() -> None:
 
 
 @audit.command("list", cls=Command)
-@_USER
-@_LIMIT
+@click.option("--user", "user_id", metavar="USER", help="Show only entries about this user.")
+@click.option(
+    "--limit",
+    type=POSITIVE,
+    default=100,
+    show_default=True,
+    metavar="N",
+    help="Maximum number of entries to show.",
+)
 @cell_option
 @pass_settings
 def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int | None) -> None:
@@ -76,32 +74,6 @@ def list_(settings: Settings, *, user_id: str | None, limit: int, cell_id: int |
     \b
     kvctl audit list --user alice
     """
-    _list(settings, user_id, limit, cell_id, _COLUMNS)
-
-
-@click.command("audit", cls=Command, hidden=True)
-@_USER
-@_LIMIT
-@pass_settings
-def user_audit(settings: Settings, *, user_id: str | None, limit: int) -> None:
-    """List audit entries in the format of version 0.1.0.
-
-    This is a compatibility alias for 'kvctl audit list'.
-
-    \b
-    kvctl user audit --user alice
-    """
-    columns: Columns[AuditEntry] = {
-        **{name: _COLUMNS[name] for name in ("REVISION", "TIME", "ACTION")},
-        "USER SHA-256": lambda each: each.user_id_sha256.hex()[:16],
-        "NOTE": _COLUMNS["NOTE"],
-    }
-    _list(settings, user_id, limit, None, columns)
-
-
-def _list(
-    settings: Settings, user_id: str | None, limit: int, cell_id: int | None, columns: Columns[AuditEntry]
-) -> None:
     from kvraft.client import DeadlineExceeded, Unavailable
 
     wanted = None if user_id is None else hashlib.sha256(user_id.encode()).digest()
@@ -120,18 +92,18 @@ def _list(
                 unavailable.append(found_in)
     if len({found_in for found_in, _ in rows}) > 1:
         rows.sort(key=lambda row: row[1].time, reverse=True)
-    _show(settings, rows[:limit], columns)
+    _show(settings, rows[:limit])
     fail_if_incomplete(unavailable)
 
 
-def _show(settings: Settings, rows: Sequence[_Row], columns: Columns[AuditEntry]) -> None:
+def _show(settings: Settings, rows: Sequence[_Row]) -> None:
     if settings.as_json:
         show_each(settings, (exported(*row) for row in rows), {})
         return
     shown: dict[str, Callable[[_Row], object]] = {}
     if any(cell_id is not None for cell_id, _ in rows):
         shown["CELL"] = lambda row: row[0]
-    shown |= {name: partial(_of_entry, value_of) for name, value_of in columns.items()}
+    shown |= {name: partial(_of_entry, value_of) for name, value_of in _COLUMNS.items()}
     show_each(settings, rows, shown)
 
 

@@ -161,6 +161,8 @@ def rejoin(
             else:
                 restore = cell_rejoin.wait(client, cell_id, incarnations[cell_id], partial(approve, cell_id))
                 show(settings, restore, *cell_rejoin.report(restore))
+        if not no_wait and cell_rejoin.needs_finalization(client):
+            warn("a cell has the data of an earlier release, and serves only after `kvctl upgrade finalize`")
 
 
 @cell.command(cls=Command)

@@ -37,8 +37,8 @@ def check(settings: Settings, *, max_findings: int, cell_id: int | None) -> None
     one node. Prints one line per violated invariant and exits with code 1 if there are any. A violation is
     never expected; please report it as a bug.
 
-    On a sharded cluster at feature level 3, it also compares the references between cells, such as group
-    memberships and outbox positions. With --cell, it checks only within that cell and needs no other.
+    On a sharded cluster, it also compares the references between cells, such as group memberships and
+    outbox positions. With --cell, it checks only within that cell and needs no other.
 
     \b
     kvctl check -o json | jq .law

@@ -19,7 +19,7 @@ from kvctl.printing.progress import bar
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import endpoints_of
-from kvraft.api import relay, text_files
+from kvraft.api import text_files
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, Status
@@ -61,7 +61,7 @@ async def _verify_all(settings: Settings) -> None:
         return
     async with connect_async(settings) as client:
         own = await client.cluster.status()
-        cells = (await client.cells.shard_map(linearizable=False)).live_cells if own.feature_level > 1 else ()
+        cells = (await client.cells.shard_map(linearizable=False)).live_cells
     if not cells:
         started = (each.client_address for each in own.members if each.incarnation or not each.learner)
         await _verify(settings, ",".join(filter(None, started)), None)
@@ -89,8 +89,6 @@ async def _verify(settings: Settings, endpoints: str | None, cell_id: int | None
             if len(sound) < 2 or _common_entries(sound) or time.monotonic() > deadline:
                 break  # a node that has just started has nothing in common with the others yet
             await asyncio.sleep(_PAUSE_S)
-        if settings.via:
-            _check_relayed(found)
         compared = await _compare(client, found)
         if compared.difference is None and 2 <= len(sound) < len(found):
             # A damaged node applies no further entries, so the others have more in common.
@@ -151,15 +149,6 @@ def _check_alarms(found: dict[str, Status], in_cell: dict[str, Any], *, is_compl
             reason="DIVERGED",
             members=fenced,
             **in_cell,
-        )
-
-
-def _check_relayed(found: dict[str, Status]) -> None:
-    """Raises Failure if a node would refuse a relayed HashLog, whose exit code could pass for a mismatch."""
-    if old := [address for address, each in found.items() if each.feature_level_max < relay.UNSHARDED_LEVEL]:
-        raise unavailable_error(
-            f"the admin socket cannot compare the log of {old[0]} before it is upgraded; list all nodes in "
-            "--endpoints"
         )
 
 

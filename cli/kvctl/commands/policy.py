@@ -19,8 +19,6 @@ from kvraft.api.units import size_text
 if TYPE_CHECKING:
     from kvraft.client import LifetimePolicyPreview, SyncClient
 
-POLICY_LEVEL = 4
-
 
 @click.group(cls=CommandGroup)
 def policy() -> None:
@@ -50,7 +48,7 @@ def show_(settings: Settings) -> None:
 
 @policy.command("set", cls=Command)
 @click.argument("name", type=click.Choice(["standard", "legacy"]))
-@click.option("--no-quotas", is_flag=True, help="Also disable all quotas, which 0.3.0 did not have.")
+@click.option("--no-quotas", is_flag=True, help="Also disable all quotas.")
 @click.option("--dry-run", is_flag=True, help="Only show what would be deleted.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @pass_settings
@@ -68,15 +66,13 @@ def set_(settings: Settings, *, name: str, no_quotas: bool, dry_run: bool, yes: 
 
     with connect(settings) as client:
         current = client.admin.lifetime_policy().policy.value
-        is_finalized = client.cluster.status().feature_level >= POLICY_LEVEL
-        is_deleting = (current, name) == ("legacy", "standard") and (is_finalized or dry_run)
+        is_deleting = (current, name) == ("legacy", "standard")
         preview = _preview(settings, client) if is_deleting else None
         counts = {} if preview is None else asdict(preview)
         summary = "Nothing is deleted." if preview is None else _summary(preview)
         quotas = "\nAll quotas would be disabled." * no_quotas
         if dry_run:
-            hint = "" if is_finalized else "\nRun `kvctl upgrade finalize` before you change the policy."
-            show(settings, {"policy": current, **counts}, summary + quotas + hint)
+            show(settings, {"policy": current, **counts}, summary + quotas)
             return
         if preview is not None:
             click.echo(summary, err=True)

@@ -20,6 +20,7 @@ from kvctl.printing.output import show
 from kvctl.process import children
 from kvctl.process.signals import run as run_async
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api import upgrades
 
 if TYPE_CHECKING:
     from kvraft.client import Client, KvraftError, Status
@@ -77,6 +78,8 @@ async def _restart_all(settings: Settings, command: Sequence[str], pause_s: floa
     async with connect_async(settings) as client:
         authorized(await client.cluster.status_of_all())
         before = await _healthy(client, 0)
+        if (level := max(each.feature_level for each in before.values())) < upgrades.SERVED_LEVEL:
+            raise Failure(upgrades.needs_downtime(level), exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
         for member_id in _order(before):
             found = await _healthy(client, 0)
             if any(each.header.leader_id == member_id for each in found.values()) and len(found) > 1:

@@ -352,7 +352,7 @@ def status(settings: Settings, *, top: int | None, by: str) -> None:
         cells = client.cells.list()
         usages = shard_usage.available(client, cells)
     if top is not None and not usages:
-        refuse("no cell reports the size and load of its shards, which needs feature level 3", "NOT_MEASURED")
+        refuse("no cell reports the size and load of its shards", "NOT_MEASURED")
     figures, tables = shard_usage.report(shard_map, usages, top, by)
     ranges = list(shard_plan.ranges_of(shard_map.owners))
     owners = Table(

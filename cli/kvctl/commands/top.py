@@ -125,7 +125,7 @@ def _statuses_with_load(clients: list[SyncClient]) -> Mapping[str, Status]:
     found = answering(answers)
     if not found:
         raise next(each for each in answers.values() if isinstance(each, KvraftError))
-    return {endpoint: each for endpoint, each in found.items() if each.load is not None}  # older versions
+    return dict(found)
 
 
 def _doing(before: Status, now: Status, seconds: float, cell_id: int | None) -> _Doing:

@@ -82,7 +82,7 @@ def status(settings: Settings) -> None:
 @click.option("--dry-run", is_flag=True, help="Show the resulting feature level without changing it.")
 @pass_settings
 def finalize(settings: Settings, *, dry_run: bool) -> None:
-    """Raise the feature level to enable new features.
+    """Raise the feature level to complete an upgrade.
 
     This is irreversible: nodes with the old version can no longer start. The request is rejected while any
     member runs the old version. In a sharded cluster it raises all cells, which must be available.

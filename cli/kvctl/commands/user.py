@@ -53,7 +53,7 @@ _NOTE = click.option(
 )
 
 
-@click.group(cls=CommandGroup, lazily={"audit": "audit.user_audit"})
+@click.group(cls=CommandGroup)
 def user() -> None:
     """Suspend users, and export or erase their data.
 

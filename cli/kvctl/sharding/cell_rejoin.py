@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from kvctl.printing.output import warn
 from kvctl.sharding.shard_plan import ids_text
 from kvraft.api.shard_ranges import format_ranges
+from kvraft.api.upgrades import SERVED_LEVEL
 
 if TYPE_CHECKING:
     from kvraft.client import CellRestore, SyncClient
@@ -28,7 +29,8 @@ def check_reachable(client: SyncClient) -> None:
 
 
 def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[], object]) -> CellRestore:
-    """Returns once the cell serves and every available cell has repaired its references."""
+    """Returns once the cell serves and every available cell has repaired its references, or once only a
+    finalization is missing for that."""
     from kvraft.client import DeadlineExceeded, Unavailable
 
     reminder_s = time.monotonic() + REMINDER_S
@@ -38,7 +40,7 @@ def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[
             restore = client.cells.last_restore(cell_id)
         if restore is not None and (restore.waiting or restore.incarnation < incarnation):
             restore = None
-        if restore is not None and not restore.repairing_cell_ids:
+        if restore is not None and (not restore.repairing_cell_ids or needs_finalization(client)):
             return restore
         if time.monotonic() >= reminder_s:
             with suppress(Unavailable, DeadlineExceeded):
@@ -50,6 +52,15 @@ def wait(client: SyncClient, cell_id: int, incarnation: int, approve: Callable[[
                 _remind(cell_id, restore, [each for each in down if each != cell_id])
             reminder_s = time.monotonic() + REMINDER_S
         time.sleep(POLL_S)
+
+
+def needs_finalization(client: SyncClient) -> bool:
+    """Returns whether a cell is known to be below the feature level from which it serves and repairs."""
+    from kvraft.client import DeadlineExceeded, Unavailable
+
+    with suppress(Unavailable, DeadlineExceeded):
+        return any(0 < each.feature_level < SERVED_LEVEL for each in client.cells.list())
+    return False
 
 
 def _remind(cell_id: int, restore: CellRestore | None, down: list[int]) -> None:
@@ -82,4 +93,4 @@ def report(restore: CellRestore) -> Iterator[str]:
     repairs = ", ".join(f"{kind} {count:,}" for kind, count in restore.repairs.items())
     yield f"repaired: {repairs or 'nothing'}"
     if restore.repairing_cell_ids:
-        yield f"cells that finish the repair once all are available: {ids_text(restore.repairing_cell_ids)}"
+        yield f"cells that finish the repair once all are serving: {ids_text(restore.repairing_cell_ids)}"

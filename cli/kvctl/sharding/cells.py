@@ -43,7 +43,7 @@ def map_if_available(
     """Returns an endpoint's copy of the map, without delaying the status of a cluster that is down."""
     from kvraft.client import KvraftError, ShardMap
 
-    if not any(each.feature_level > 1 for each in answering(answers).values()):
+    if not answering(answers):
         return ShardMap()
     try:
         return (client if is_required else client.with_timeout(PROBE_S)).cells.shard_map(linearizable=False)

@@ -28,8 +28,6 @@ POLL_S = 0.05
 HEALTH_S = 2.0
 """Interval between health checks."""
 SPACE_ALARMS = ("space-low", "no-space")
-SHEDDING_LEVEL = 3
-"""From this feature level on, a move needs no space in its source."""
 
 move_shards_option = click.option(
     "--shards-per-move",
@@ -92,8 +90,7 @@ class Mover:
         if self._safety.ignore_alarms or time.monotonic() - self._checked_s < HEALTH_S:
             return
         statuses = self._client.cells.list()
-        outdated = {each.cell.cell_id for each in statuses if 0 < each.feature_level < SHEDDING_LEVEL}
-        growing = _growing(shard_map, moves, outdated)
+        growing = _growing(shard_map, moves)
         for status in statuses:
             ignored = () if status.cell.cell_id in growing else SPACE_ALARMS
             problem = f"is unreachable: {status.error}" if status.error else self._alarm(status.cell, ignored)
@@ -172,14 +169,10 @@ def _left(shard_map: ShardMap, destinations: dict[int, int]) -> int:
     return sum(shard_map.owners[shard] != cell_id for shard, cell_id in destinations.items())
 
 
-def _growing(shard_map: ShardMap, moves: Sequence[PlannedMove], outdated: set[int]) -> set[int]:
-    """Returns the destinations of the remaining moves, and their sources if either cell is `outdated`."""
+def _growing(shard_map: ShardMap, moves: Sequence[PlannedMove]) -> set[int]:
+    """Returns the destinations of the remaining moves."""
     pairs = {(shard_map.owners[shard], move.destination) for move in moves for shard in move.shards}
-    growing: set[int] = set()
-    for source, destination in pairs:
-        if source != destination:
-            growing.update((source, destination) if outdated & {source, destination} else (destination,))
-    return growing
+    return {destination for source, destination in pairs if source != destination}
 
 
 def _running(shard_map: ShardMap, destinations: dict[int, int]) -> bool:

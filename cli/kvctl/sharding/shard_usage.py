@@ -16,8 +16,6 @@ from kvraft.api.units import size_text
 if TYPE_CHECKING:
     from kvraft.client import CellStatus, CellUsage, ShardMap, SyncClient
 
-USAGE_LEVEL = 3
-"""The feature level from which cells report their usage."""
 MEASURES = {
     "bytes": Measure("SIZE", "size_bytes", lambda value: size_text(round(value)), "", negligible=1 << 20),
     "load": Measure("COMMANDS/S", "commands_per_second", "{:,.1f}".format, " commands/s", negligible=10),
@@ -61,12 +59,11 @@ def available(client: SyncClient, cells: Sequence[CellStatus]) -> list[CellUsage
     from kvraft.client import KvraftError
 
     usages = []
-    if all(each.error or each.feature_level >= USAGE_LEVEL for each in cells):
-        for cell_id in (each.cell.cell_id for each in cells if not each.error):
-            try:
-                usages.append(client.cells.usage(cell_id))
-            except KvraftError as error:
-                warn(f"cannot read the size and load of cell {cell_id} ({error.reason})")
+    for cell_id in (each.cell.cell_id for each in cells if not each.error):
+        try:
+            usages.append(client.cells.usage(cell_id))
+        except KvraftError as error:
+            warn(f"cannot read the size and load of cell {cell_id} ({error.reason})")
     return usages
 
 

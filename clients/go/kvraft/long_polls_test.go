@@ -64,21 +64,22 @@ func TestEachAttemptOfALongPollOutlastsItsWait(t *testing.T) {
 	}
 }
 
-// oldNode has version 0.6.0, whose rate limits count GetLease. It can hang after its first Status.
-type oldNode struct {
+// hangingNode can hang once it has received a pull.
+type hangingNode struct {
 	hangs  bool
 	isHung atomic.Bool
 }
 
-func (n *oldNode) serve(_ any, stream grpc.ServerStream) error {
+func (n *hangingNode) serve(_ any, stream grpc.ServerStream) error {
 	method, _ := grpc.MethodFromServerStream(stream)
-	if method == kvraftv1.ClusterService_Status_FullMethodName && !n.isHung.Swap(n.hangs) {
-		return stream.SendMsg(&kvraftv1.StatusResponse{Header: &kvraftv1.ResponseHeader{LeaderId: 1}, Version: "0.6.0"})
+	if method == kvraftv1.ClusterService_Status_FullMethodName && !n.isHung.Load() {
+		return stream.SendMsg(&kvraftv1.StatusResponse{Header: &kvraftv1.ResponseHeader{LeaderId: 1}})
 	}
 	if method == kvraftv1.LeaseService_GetLease_FullMethodName && !n.isHung.Load() {
 		return stream.SendMsg(&kvraftv1.GetLeaseResponse{})
 	}
 	if n.hangs {
+		n.isHung.Store(true)
 		<-stream.Context().Done()
 	}
 	return stream.SendMsg(&kvraftv1.PullMessagesResponse{})
@@ -86,7 +87,7 @@ func (n *oldNode) serve(_ any, stream grpc.ServerStream) error {
 
 func TestLongPollFailsOverFromAHungNode(t *testing.T) {
 	var endpoints []string
-	for _, each := range []*oldNode{{hangs: true}, {}} {
+	for _, each := range []*hangingNode{{hangs: true}, {}} {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)

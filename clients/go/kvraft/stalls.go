@@ -2,7 +2,6 @@ package kvraft
 
 import (
 	"context"
-	"regexp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,15 +19,12 @@ const (
 	confirmAfter  = time.Second            // the node's remaining time to respond once another has responded
 )
 
-var oldVersion = regexp.MustCompile(`^0\.[0-6]\.`)
-
 // monitor detects a stalled node: one that cannot serve a linearizable read while another node can. Its
 // streams look idle, and share one probe.
 type monitor struct {
 	mu      sync.Mutex
 	streams map[*func()]struct{}
 	stop    context.CancelFunc
-	isNew   atomic.Bool // whether the node is known not to have an oldVersion
 }
 
 // onStall calls interrupt whenever a node is found stalled, until the returned function is called.
@@ -71,7 +67,7 @@ func (n *nodes) isStalled(ctx context.Context, at *node) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
-		if at.serves(ctx) {
+		if at.read(ctx, probeTimeout) == nil {
 			cancel()
 		}
 	}()
@@ -102,18 +98,6 @@ func (n *nodes) isStalled(ctx context.Context, at *node) bool {
 	defer fresh.conn.Close()
 	timeout := confirmAfter + 4*time.Duration(roundTrip.Load())
 	return fresh.read(ctx, timeout, grpc.WaitForReady(true)) != nil && ctx.Err() == nil
-}
-
-// serves is the periodic probe. Before 0.7.0, GetLease uses up the caller's rate limit, but Status does not.
-func (at *node) serves(ctx context.Context) bool {
-	if !at.monitor.isNew.Load() {
-		status, err := at.status(ctx)
-		if oldVersion.MatchString(status.GetVersion()) {
-			return true
-		}
-		at.monitor.isNew.Store(status != nil || (err != nil && !err.isRetryable()))
-	}
-	return at.read(ctx, probeTimeout) == nil
 }
 
 // read returns why a node cannot serve a linearizable read. GetLease is the one that needs no permission.

@@ -1,4 +1,3 @@
-import { rpcError } from "./errors.js";
 import type { Node } from "./node.js";
 import { sleep } from "./waiting.js";
 
@@ -8,7 +7,6 @@ const PROBE_MS = 5_000;
 const SUSPECT_MS = 500;
 /** The node's remaining time to respond once another has responded, plus the round trips of a new connection. */
 const CONFIRM_MS = 1_000;
-const OLD_VERSION = /^0\.[0-6]\./;
 
 /**
  * Detects a stalled node: one that cannot serve a linearizable read while another node can. Its streams look idle, and
@@ -16,8 +14,6 @@ const OLD_VERSION = /^0\.[0-6]\./;
  */
 export class Stalls {
   readonly #monitors = new Map<Node, { streams: Set<() => void>; over: AbortController }>();
-  /** The nodes that are known not to have an old version. */
-  readonly #upgraded = new Set<Node>();
 
   constructor(
     private readonly endpointNodes: readonly Node[],
@@ -49,21 +45,6 @@ export class Stalls {
     };
   }
 
-  /** The periodic probe. Before 0.7.0, GetLease uses up the caller's rate limit, but Status does not. */
-  async #probe(at: Node, signal: AbortSignal): Promise<void> {
-    if (!this.#upgraded.has(at)) {
-      try {
-        const { version, header } = await at.cluster.status({}, { signal, timeoutMs: PROBE_MS });
-        if (!OLD_VERSION.test(version)) this.#upgraded.add(at);
-        else if (header?.leaderId) return;
-      } catch (error) {
-        if (!rpcError(error, at.address).repeats) this.#upgraded.add(at);
-      }
-    }
-    signal.throwIfAborted();
-    await at.read(PROBE_MS, signal);
-  }
-
   /** Probes a node, and compares it with the others if it is slow. */
   async #isStalled(at: Node, others: Node[], over: AbortSignal): Promise<boolean> {
     const ended = new AbortController();
@@ -71,7 +52,7 @@ export class Stalls {
     const end = (): void => ended.abort();
     let fresh: Node | undefined;
     over.addEventListener("abort", end);
-    this.#probe(at, signal).then(end, () => undefined);
+    at.read(PROBE_MS, signal).then(end, () => undefined);
     try {
       await sleep(SUSPECT_MS, signal);
       if (signal.aborted) return false;

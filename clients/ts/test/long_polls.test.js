@@ -6,7 +6,6 @@ import { durationMs } from "@bufbuild/protobuf/wkt";
 import { Code, ConnectError } from "@connectrpc/connect";
 import { connectNodeAdapter } from "@connectrpc/connect-node";
 import { Client } from "kvraft";
-import { ClusterService } from "kvraft/v1/cluster";
 import { LeaseService } from "kvraft/v1/lease";
 import { MessageService } from "kvraft/v1/message";
 
@@ -39,20 +38,22 @@ test("each attempt of a long poll outlasts its wait", async (context) => {
 test("a long poll fails over from a hung node", async (context) => {
   /** @returns {Promise<never>} */
   const hang = () => new Promise(() => undefined);
-  let statuses = 0;
-  // The rate limits of 0.6.0 count GetLease. This node hangs after its first Status.
-  const old = connectNodeAdapter({
+  let isHung = false;
+  const pull = () => {
+    isHung = true;
+    return hang();
+  };
+  const hung = connectNodeAdapter({
     routes: (router) =>
       router
-        .rpc(MessageService.method.pullMessages, hang)
-        .rpc(ClusterService.method.status, () => (statuses++ ? hang() : { header: { leaderId: 1n }, version: "0.6.0" }))
-        .rpc(LeaseService.method.getLease, () => (statuses ? hang() : {})),
+        .rpc(MessageService.method.pullMessages, pull)
+        .rpc(LeaseService.method.getLease, () => (isHung ? hang() : {})),
   });
   const healthy = connectNodeAdapter({
     routes: (router) =>
       router.rpc(MessageService.method.pullMessages, () => ({})).rpc(LeaseService.method.getLease, () => ({})),
   });
-  const nodes = [createServer(old), createServer(healthy)];
+  const nodes = [createServer(hung), createServer(healthy)];
   await Promise.all(nodes.map((node) => once(node.listen(0, "127.0.0.1"), "listening")));
   const ports = nodes.map((node) => /** @type {import("node:net").AddressInfo} */ (node.address()).port);
   const client = new Client({ endpoints: ports.map((port) => `127.0.0.1:${port}`) });

@@ -16,7 +16,7 @@ from typing import Any
 
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX
 from kvraft.client.arguments import check_number, checked
-from kvraft.client.cluster import QUOTAS, require_level
+from kvraft.client.cluster import QUOTAS
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.errors import KvraftError
@@ -42,7 +42,6 @@ _LOOKUP = Method("/kvraft.v1.AdminService/LookupMessage", admin_pb2.LookupMessag
 _UNDELIVERED = Method(
     "/kvraft.v1.AdminService/GetUndeliveredMessages", admin_pb2.GetUndeliveredMessagesResponse.FromString
 )
-_EVICTION_LEVEL, _ABSENCE_LEVEL = 5, 6
 _POLICY = Method("/kvraft.v1.AdminService/GetLifetimePolicy", admin_pb2.GetLifetimePolicyResponse.FromString)
 _PREVIEW = Method(
     "/kvraft.v1.AdminService/PreviewLifetimePolicy", admin_pb2.PreviewLifetimePolicyResponse.FromString
@@ -408,10 +407,8 @@ class Admin:
                 "absent_after_s", absent_after_s, int(absent_after_s != 0), ABSENT_AFTER_MS_MAX // 1_000
             )
             request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
-            await require_level(self._failover, _ABSENCE_LEVEL, "the policy for absent devices needs")
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
-            await require_level(self._failover, _EVICTION_LEVEL, "the eviction of reactions needs")
         if not request.ListFields():
             raise ValueError("the update of the quotas sets no fields")
         header, response = await write(self._pipeline, "update_quotas", request)

@@ -7,7 +7,6 @@ All streams at a node share one probe. If no node can serve, as during an electi
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress
 from contextvars import Context
@@ -21,7 +20,7 @@ from kvraft.client.wire.attempts import is_retried
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.status import error_of_attempt
-from kvraft.v1 import cluster_pb2, lease_pb2
+from kvraft.v1 import lease_pb2
 
 INTERVAL_S = 1.5
 SUSPECT_S = 0.5
@@ -30,8 +29,6 @@ CONFIRM_S = 1.0
 """The time that a node has left once another has responded, besides the round trips of a new connection."""
 PROBE_S = 5.0
 _GET_LEASE = Method("/kvraft.v1.LeaseService/GetLease", lease_pb2.GetLeaseResponse.FromString, FIND_LEADER)
-_STATUS = Method("/kvraft.v1.ClusterService/Status", cluster_pb2.StatusResponse.FromString)
-_OLD_VERSION = re.compile(r"0\.[0-6]\.")
 
 Probed = Callable[[], tuple[Endpoint, Sequence[Endpoint]]]
 """Returns the node of a stream, and the nodes to compare it with."""
@@ -47,12 +44,12 @@ async def probe(endpoint: Endpoint, timeout_s: float = PROBE_S) -> KvraftError |
     return None
 
 
-async def _is_stalled(monitor: _Monitor, endpoint: Endpoint, endpoints: Sequence[Endpoint]) -> bool:
+async def _is_stalled(endpoint: Endpoint, endpoints: Sequence[Endpoint]) -> bool:
     """Probes a node, and compares it with the others if it is slow."""
     others = [each for each in endpoints if each.address != endpoint.address]
     if not others:
         return False
-    own = asyncio.create_task(monitor.probe(endpoint))
+    own = asyncio.create_task(probe(endpoint))
     tasks: list[asyncio.Task[float | None]] = []
 
     def has_served() -> bool:
@@ -96,27 +93,13 @@ class _Monitor:
     def __init__(self) -> None:
         self.streams: dict[Callable[[], object], Probed] = {}
         self.task: asyncio.Task[None] | None = None
-        self._may_be_old = True
-
-    async def probe(self, endpoint: Endpoint) -> KvraftError | None:
-        """The periodic probe. Before 0.7.0, GetLease uses up the caller's rate limit, but Status does not."""
-        if self._may_be_old:
-            try:
-                status = await endpoint.unary(_STATUS, cluster_pb2.StatusRequest(), PROBE_S)
-            except grpc.aio.AioRpcError as failure:
-                self._may_be_old = is_retried(error_of_attempt(failure, _STATUS, endpoint.address))
-            else:
-                self._may_be_old = bool(_OLD_VERSION.match(status.version))
-                if self._may_be_old and status.header.leader_id:
-                    return None
-        return await probe(endpoint)
 
     async def run(self) -> None:
         with suppress(ClientClosed, grpc.aio.UsageError):
             while True:
                 await asyncio.sleep(INTERVAL_S)
                 # In a gateway, the newest stream is the most likely to have a valid token.
-                if await _is_stalled(self, *next(reversed(self.streams.values()))()):
+                if await _is_stalled(*next(reversed(self.streams.values()))()):
                     for interrupt in list(self.streams):
                         interrupt()
 

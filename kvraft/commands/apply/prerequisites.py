@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
+from kvraft.api import upgrades
 from kvraft.commands.apply import wheels as packaged
 from kvraft.commands.apply.agent import checks, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
@@ -130,8 +131,11 @@ class Prerequisites:
             )
         if all(each["id"] != id_of(plan) for each in leader["members"]):
             return f"it is no longer a member; uninstall it, and delete {target.directory}"
-        if leader["feature_level"] > self._wheels.feature_level:
-            level = leader["feature_level"]
+        level = leader["feature_level"]
+        is_upgrade = leader["feature_level_max"] <= upgrades.SERVED_LEVEL < self._wheels.feature_level
+        if is_upgrade and level < upgrades.SERVED_LEVEL:
+            return upgrades.needs_downtime(level)
+        if level > self._wheels.feature_level:
             return f"the upgrade to feature level {level} was finalized, so {self._wheels.version} cannot run"
         return None
 

@@ -16,10 +16,13 @@ from kvraft.commands.init.unit_storage import DISABLED, allow_storage, directori
 _RELEASED = {
     "4ed5a78d99ca1df9",  # kvraft.service of 0.4.0
     "b43f365bc0de9bde",  # 0.5.0 to 0.8.0
+    "e9984f3b51e4bc17",  # 0.9.0
     "66b06774d4b94d4c",  # kvraft-gateway.service of 0.4.0
     "8cf1292170c55c2f",  # 0.5.0 to 0.7.0
     "bceeb1ffd66b0b45",  # 0.8.0
+    "a2e6d0059c329510",  # 0.9.0
     "495e42d96bbd55b7",  # kvraft-push.service of 0.6.0 to 0.8.0
+    "623c90ee4f9c0b83",  # 0.9.0
 }
 """The result of `_digest` for the units of earlier releases."""
 _WRITABLE = "ReadWritePaths="

@@ -16,8 +16,8 @@ from kvraft.storage.data_directory import write_atomically
 from kvraft.version import __version__
 
 _PATTERN = "kvraft-*.whl"
-_OLDEST = "0.8.0"
-"""Earlier releases cannot check a gateway's configuration."""
+_OLDEST = "0.9.0"
+"""The oldest release that can share a cluster with this one."""
 
 
 def release_of(version: str) -> tuple[int, ...]:

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta
 from starlette.exceptions import HTTPException
 
 from kvraft.client import Access, Grant, NotFound, Users
-from kvraft.console.conversations import if_supported, rows_of
+from kvraft.console.conversations import rows_of
 from kvraft.console.notifications import explain
 from kvraft.console.page_request import PageRequest, link
 from kvraft.console.pages.queues import user_write
@@ -36,20 +36,20 @@ async def user(request: PageRequest) -> Mapping[str, object]:
     contacts = [contact async for contact in client.contacts.all(name)]
     blocked = [block async for block in client.contacts.all_blocked(name)]
     sessions = {session.device_id: session for session in (await client.sessions.list(user_id=name)).sessions}
-    push = await if_supported(client.push.tokens(name))
-    status = await if_supported(client.admin.user_status(name))
-    is_suspended = status is not None and status.suspension_end_time is not None
+    push = await client.push.tokens(name)
+    status = await client.admin.user_status(name)
+    is_suspended = status.suspension_end_time is not None
     conversations, has_more = await rows_of(client, name, contacts)
     is_admin = await request.is_allowed(user_admin(user=name))
     return {
         "user": name,
-        "undelivered": await if_supported(client.admin.undelivered_messages(name)) if is_admin else None,
+        "undelivered": await client.admin.undelivered_messages(name) if is_admin else None,
         "devices": devices,
         "sessions": sessions,
         "status": status,
-        "unread": await if_supported(client.history.unread_total(name)),
-        "media": await if_supported(client.media.list(name, page_size=LISTED_MAX)),
-        "tokens": {token.device_id: token for token in push.tokens} if push else {},
+        "unread": await client.history.unread_total(name),
+        "media": await client.media.list(name, page_size=LISTED_MAX),
+        "tokens": {token.device_id: token for token in push.tokens},
         "notifications": {
             device.device_id: explain(
                 device.device_id, push, is_connected=device.device_id in sessions, is_suspended=is_suspended

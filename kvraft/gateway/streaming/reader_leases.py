@@ -1,6 +1,6 @@
 """The session of an SSE reader on a lease of its own, in cell 0.
 
-It serves clusters below feature level 3, and users whose leader this gateway cannot reach directly.
+It serves users whose leader this gateway cannot reach directly.
 """
 
 from __future__ import annotations

@@ -26,8 +26,8 @@ from kvraft.v1.gateway_pb2 import MultiplexRequest
 PROBE_INTERVAL_S = 2.0
 """Interval of comments on such a stream. Over HTTP/1.1, only a write detects that the reader has left."""
 _RETRY_S = (2.0, 8.0)
-_NEEDS_OWN_LEASE = (Reason.FEATURE_LEVEL, Reason.UNIMPLEMENTED, Reason.SHARD_MOVED, Reason.NO_LEADER)
-"""The last two include leaders that this gateway can reach only through other nodes."""
+_NEEDS_OWN_LEASE = (Reason.SHARD_MOVED, Reason.NO_LEADER)
+"""These include leaders that this gateway can reach only through other nodes."""
 _START_S = 1.0
 """How long a stream waits for its session before it begins without one."""
 

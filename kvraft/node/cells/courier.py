@@ -1,5 +1,5 @@
 """Delivers a cell's outbox to one other cell, or to itself, on its leader. It takes the entries that `frames`
-have not: those from before a failure or an election, and all for a cell of 0.5.0 or earlier.
+have not: those from before a failure or an election.
 
 Entries are sent until the destination has applied them, and only then deleted. The destination discards
 duplicates by their position in the channel.

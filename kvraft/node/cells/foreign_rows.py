@@ -239,7 +239,7 @@ def _add_rows(part: Part, rows: remote_rows.RemoteRows) -> None:
     command = part.command
     command.foreign_revision = max(command.foreign_revision, rows.revision)
     for key, row in rows.used.items():
-        if shards.location(key) != part.shard:  # a node of release 0.3.0 returns the contents
+        if shards.location(key) != part.shard:
             command.foreign_rows.add(key=key, value=without_content(key, row))
 
 

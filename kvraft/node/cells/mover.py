@@ -175,7 +175,7 @@ async def _attempt(host: Host, move: ShardMove) -> None:
 
 
 def _room_bytes(destination: DescribeResponse) -> float:
-    """Returns how many bytes of rows fit into a cell. Earlier releases do not report it."""
+    """Returns how many bytes of rows fit into a cell. A node that has not measured its disk reports none."""
     return destination.room_bytes / _ROOM_PER_BYTE if destination.HasField("room_bytes") else math.inf
 
 

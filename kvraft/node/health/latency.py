@@ -5,7 +5,7 @@ if another voter is several times faster: there is no better place for leadershi
 
 A slow leader's successor may turn just as slow, if leading is the cause. It therefore *inherits* that
 latency, and does not count it as a reason to hand over again. Latencies are in milliseconds, and 0 means
-unknown, as for a peer before 0.8.0.
+unknown.
 """
 
 from __future__ import annotations

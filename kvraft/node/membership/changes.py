@@ -301,7 +301,7 @@ class Members:
     @property
     def must_set_first_level(self) -> bool:
         """Whether this node leads a new cluster and has yet to record its own build, which sets the first
-        feature level. Requests wait for that entry, or they would get the results of the first release."""
+        feature level. Requests wait for that entry, or they would get the results of level 1."""
         replica = self._replica
         return not replica.raft.configuration.level and replica.leads and replica.node_id in self._identities
 

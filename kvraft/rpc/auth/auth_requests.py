@@ -41,7 +41,7 @@ _RESOURCES = (
 
 @validator(auth_pb2.UpdateRoleRequest)
 def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
-    """Checks an UpdateRole, and resolves the placeholders of old clients."""
+    """Checks an UpdateRole."""
     role = request.role
     _check_name("role.name", role.name)
     if role.name in BUILT_IN:

@@ -1,7 +1,7 @@
 """Qualifies the errors of single commands, because their batch may have been sent before.
 
 A client that `tracks_attempts` learns which errors are stored under the request ID, and so hold for every
-attempt. Older ones assume that of every error that is not retryable, so the node doubts on their behalf.
+attempt. Other clients assume that of every error that is not retryable, so the node doubts for them.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ class EarlierAttempts:
         return not self.has_responded and batch.request_id.client_id <= self._client_id_max
 
     def mark_stored(self, batch: WriteBatch, position: int, answer: Answer, error: PipelineError) -> None:
-        """Sets `stored` in the error of the command at `position`. Its absence would mean an older node."""
+        """Sets `stored` in the error of the command at `position`."""
         is_send = batch.commands[position].user_data.HasField("send_message")
         error.stored = (
             _has_id(batch)

@@ -111,7 +111,7 @@ class Proxy:
             tunnel.close()
 
     async def _tunnel_to_leader(self, first: TunnelRequest) -> Tunnel:
-        """Raises RequestError (NO_LEADER) after any refusal, such as that of an older version."""
+        """Raises RequestError (NO_LEADER) after any refusal."""
         cells, own = self._node.cells, self._headers.at(0)
         first.opening.follower_id, first.opening.cluster_id = own.member_id, own.cluster_id
         if address := cells.endpoint.leader_address:

@@ -45,7 +45,7 @@ async def settled_plan(node: Serving, *, is_cluster_wide: bool) -> tuple[dict[in
                 Reason.MEMBERS_CHANGING, "the leader has not recorded this node's version yet"
             )
         try:
-            return await plan(node.cells) if is_cluster_wide else _plan_own(node)
+            return await plan(node.cells) if is_cluster_wide and node.cells.is_sharded else _plan_own(node)
         except RequestError as error:
             if error.reason is not Reason.MEMBER_TOO_OLD:
                 raise

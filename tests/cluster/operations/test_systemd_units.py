@@ -145,24 +145,3 @@ def test_the_reload_of_a_node_fails_unless_it_is_applied(tmp_path: Path) -> None
             assert (code, problem in error) == (2, True)
         file.write_text("slow_call_ms = 1")
         assert service.run("ExecReload") == (0, "")
-
-
-@pytest.mark.parametrize("unit", ["kvraft.service", "kvraft-gateway.service"])
-def test_an_earlier_release_is_reloaded_by_sighup(tmp_path: Path, unit: str) -> None:
-    with socket.socket(socket.AF_UNIX) as systemd, subprocess.Popen(["cat"], stdin=subprocess.PIPE) as old:
-        assert Service(unit, tmp_path, systemd).run("ExecReload", "false", MAINPID=str(old.pid)) == (0, "")
-        assert old.wait(PATIENCE_S) == -1
-
-
-@pytest.mark.parametrize(("version", "is_reported"), [("0.8.0", True), ("0.9.0", False), ("0.10.0", False)])
-def test_the_unit_reports_readiness_only_for_an_earlier_push_worker(
-    tmp_path: Path, version: str, *, is_reported: bool
-) -> None:
-    for name, code in (("kvraft", f"echo {version}"), ("systemd-notify", 'echo "$1" >&2')):
-        (tmp_path / name).write_text(f"#!/bin/sh\n{code}\n")
-        (tmp_path / name).chmod(0o700)
-    with socket.socket(socket.AF_UNIX) as systemd:
-        service = Service("kvraft-push.service", tmp_path, systemd)
-        result = service.run("ExecStart", "kvraft", PATH=f"{tmp_path}:{os.environ['PATH']}")
-    assert result == (0, "--ready\n" if is_reported else "")
-    assert "\nWatchdogSec" not in service.text

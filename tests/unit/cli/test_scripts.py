@@ -56,7 +56,6 @@ WITHOUT_SCRIPT = {
     "session watch": "goes on",
     "diagnose": "writes what is measured",
     "top": "measures",
-    "user audit": "an alias of audit list: tests/compat",
     "user erasure": "needs a node with files",
     "user export": "is a document",
     "watch": "goes on",

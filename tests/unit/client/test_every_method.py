@@ -20,7 +20,6 @@ import pytest
 
 from kvraft.client import Client, ClientClosed, ContactUpdate, OutgoingMessage, SyncClient
 from kvraft.client.arguments import hints_of
-from kvraft.client.coercions import MAY_BE_UNSET
 from kvraft.client.lazily import lazily
 from tests.support.fakes.kv_server import FakeServer, dead_endpoint
 
@@ -111,16 +110,16 @@ def right(hint: Any, name: str) -> Any:
     return hint(**needed_by(hint.__init__))
 
 
-def wrong(hint: Any, *, may_be_unset: bool) -> list[Any]:
+def wrong(hint: Any) -> list[Any]:
     """Values of other types than what is annotated so."""
     found: list[Any] = [object(), 1.5 + 2j, Ellipsis]
     parts = typing.get_args(hint)
-    if type(None) not in parts and not may_be_unset:
+    if type(None) not in parts:
         found.append(None)
     if hint is bytes:
         found += ["k", 1, ["k"]]
     if hint is str:
-        found += [1, 1.5, True, ["k"]]
+        found += [1, 1.5, True, b"k", ["k"]]
     if hint is int:
         found += ["1", 1.5, True, b"1", [1]]
     if hint is float:
@@ -204,8 +203,7 @@ def test_method_discovery_covers_all_services() -> None:
 @pytest.mark.parametrize(("method", "name", "hint"), arguments(ASYNC))
 def test_a_wrong_type_is_a_type_error_that_names_the_argument(method: Found, name: str, hint: Any) -> None:
     call = method.of(PLAIN)
-    _, has_default = parameters_of(call)[name]
-    for value in wrong(hint, may_be_unset=has_default or f"{call.__qualname__}(): {name}" in MAY_BE_UNSET):
+    for value in wrong(hint):
         with pytest.raises(TypeError, match=rf"{method.name}\(\): {name}\b"):
             call(**(required(call) | {name: value}))
 

@@ -32,6 +32,8 @@ class Status(TypedDict):
     commit_index: int
     applied_index: int
     feature_level: int
+    feature_level_max: int
+    """The highest level that the node's version supports."""
     members: list[Member]
     alarms: list[str]
 
@@ -60,6 +62,7 @@ def query(socket: str) -> Status:
         commit_index=status.commit_index,
         applied_index=status.applied_index,
         feature_level=status.feature_level,
+        feature_level_max=status.feature_level_max,
         members=members,
         alarms=[each.message for each in status.alarms],
     )

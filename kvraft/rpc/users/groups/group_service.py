@@ -92,7 +92,7 @@ def _of_user(
     for group_id in group_rows.of_user(state, user_id, after):
         if unavailable and shard_of(group_id) in unavailable:
             joined = int.from_bytes(state.get(keys.user_group_key(user_id, group_id)) or b"")
-            # Released clients cannot decode an unspecified role.
+            # The libraries cannot decode an unspecified role.
             yield UserGroup(group_id=group_id, role=group_rows.MEMBER, join_revision=joined, unavailable=True)
         # A removal reaches the user's shard after the group's.
         elif (member := group_rows.member(state, group_id, user_id)) is not None:

@@ -13,7 +13,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.rpc.core.rules import invalid
 
 _PLAIN = 1
-"""The version of a cursor without the fields of a snapshot, which is the only one that 0.4.0 accepts."""
+"""The version of a cursor without the fields of a snapshot."""
 _POSITION_BYTES_MAX = 300
 # version, hash of the user ID, `since`, `deferred_since`, `after`'s revision, lengths of the shard sets
 _FIXED = struct.Struct(">B6Q2B")

@@ -14,7 +14,6 @@ import pytest
 from kvraft.client.wire import stalls
 from kvraft.client.wire.endpoint import failed
 from kvraft.client.wire.method import Method
-from kvraft.v1.cluster_pb2 import StatusResponse
 from tests.support.fakes.skipping_loop import SkippingLoop
 
 
@@ -26,20 +25,18 @@ class Node:
     backlog_s: float = 0
     """Delays responses on the shared connection only."""
     probes: int = 0
-    version: str = "0.7.0"
 
     @property
     def owner(self) -> Node:
         return self
 
-    async def unary(self, method: Method[Any], _request: object, timeout_s: float) -> StatusResponse:
+    async def unary(self, method: Method[Any], _request: object, timeout_s: float) -> None:
         self.probes += method.name == "GetLease"
         now_s, (start_s, end_s) = asyncio.get_running_loop().time(), self.outage_s
         delay_s = self.round_trip_s + self.backlog_s + (end_s - now_s if start_s <= now_s < end_s else 0)
         await asyncio.sleep(min(delay_s, timeout_s))
         if delay_s > timeout_s:
             raise failed(grpc.StatusCode.DEADLINE_EXCEEDED, "")
-        return StatusResponse(header={"leader_id": 1}, version=self.version)
 
     def unshared(self) -> Node:
         return Node(self.address, 4 * self.round_trip_s, self.outage_s)
@@ -82,12 +79,6 @@ def test_streams_stay_during_an_election(duration_s: float) -> None:
 @pytest.mark.parametrize("round_trip_s", [0.001, 0.8])
 def test_streams_stay_behind_a_large_message_on_a_slow_link(round_trip_s: float) -> None:
     assert not interruptions_s(Node("a", round_trip_s, backlog_s=30), Node("b", round_trip_s))
-
-
-def test_probes_spare_the_rate_limit_of_an_older_node_and_detect_its_hang() -> None:
-    old = Node("a", outage_s=(30, math.inf), version="0.6.0")
-    assert 30 < interruptions_s(old, Node("b"))[0] < 33.01
-    assert not old.probes
 
 
 def test_streams_share_a_probe_and_a_single_endpoint_needs_none() -> None:

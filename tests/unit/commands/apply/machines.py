@@ -30,6 +30,7 @@ from kvraft.commands.main import main
 from kvraft.machine import features
 from kvraft.storage.data_directory import DataDirectory
 from kvraft.storage.errors import DataDirectoryError
+from kvraft.version import __version__
 from tests.unit.commands.apply.systemd import EXIT_UNAVAILABLE, EXIT_USAGE, Process, Systemd
 
 CATCH_UP_S = 3.0
@@ -85,6 +86,10 @@ class Network:
         nodes = {each: self[f"10.0.0.{each}"].processes.get("kvraft.service") for each in self.members}
         return {each for each, node in nodes.items() if node and node.started_s + CATCH_UP_S <= self._now_s}
 
+    def version_of(self, node_id: int) -> str:
+        node = self[f"10.0.0.{node_id}"].processes.get("kvraft.service")
+        return node.version if node else ""
+
     def status(self, node_id: int) -> Status:
         healthy = self.healthy()
         has_majority = len(healthy) > len(self.members) // 2
@@ -98,6 +103,7 @@ class Network:
             commit_index=10,
             applied_index=10 if node_id in healthy else 0,
             feature_level=self.feature_level,
+            feature_level_max=features.LATEST if self.version_of(node_id) == __version__ else features.SERVED,
             members=[
                 Member(id=each, is_voter=True, is_joining=False, is_healthy=each in known)
                 for each in sorted(self.members)

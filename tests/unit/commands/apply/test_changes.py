@@ -180,16 +180,16 @@ def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
     new: Workstation, network: Network
 ) -> None:
     unit = "[Service]\nUser=kvraft\nReadWritePaths=-/mnt/backups\n"
-    old = new.wheels("0.8.0", {"commands/init/kvraft.service": unit, "machine/features.py": "LATEST = 7\n"})
+    old = new.wheels("0.9.0", {"commands/init/kvraft.service": unit, "machine/features.py": "LATEST = 8\n"})
     config = new.chat / "node1/kvraft.toml"
     config.write_text(config.read_text().replace("/mnt/backups", "/srv/backups"))
     new.append("node3/kvraft.service", "# mine")
     packaged = (new.chat / "node1/kvraft.service").read_text()
-    network.feature_level = 7
+    network.feature_level = 8
     for wheels, version, text in (
-        (old, "0.8.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+        (old, "0.9.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
         (new.wheels(), __version__, packaged),
-        (old, "0.8.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
+        (old, "0.9.0", unit.replace("-/mnt/backups", '"-/srv/backups"')),
     ):
         assert "node3/kvraft.service was edited, so it stays" in new.apply("--wheels", wheels)
         first, third = (network[NODES[each]].processes["kvraft.service"] for each in (0, 2))
@@ -200,8 +200,21 @@ def test_an_upgrade_and_its_rollback_switch_the_software_and_the_units(
     outdated = shutil.copytree(new.chat, new.chat.with_name("copy"))
     new.apply("--wheels", new.wheels())
     assert "choose with --wheels" in kvraft("apply", outdated, exit_code=2)
-    network.feature_level = 8
+    network.feature_level = 9
     assert "was finalized" in new.refused("--wheels", old)
+
+
+def test_a_cluster_below_level_8_is_upgraded_only_while_it_is_stopped(
+    new: Workstation, network: Network
+) -> None:
+    network.feature_level = 7
+    new.apply("--wheels", new.wheels("0.9.0", {"machine/features.py": "LATEST = 8\n"}))
+    assert "Stop all nodes" in new.refused("--wheels", new.wheels())
+
+    for host in NODES:
+        del network[host].processes["kvraft.service"]
+    new.apply("node1", "node2", "node3", "--wheels", new.wheels())
+    assert [network.version_of(each) for each in (1, 2, 3)] == [__version__] * 3
 
 
 def test_the_previous_build_stays_so_that_a_rollback_needs_no_index(
@@ -338,7 +351,7 @@ def test_the_way_back_from_an_interrupted_upgrade_restarts_all_processes_of_a_ma
     (new.chat / "gateway/host").write_text(NODES[0])
     new.apply("--wheels", current)
     machine.broken["systemctl stop"] = 1, "Connection timed out"
-    new.apply("node1", "gateway", "--wheels", new.wheels("0.8.0"), exit_code=1)
+    new.apply("node1", "gateway", "--wheels", new.wheels("0.9.0"), exit_code=1)
     machine.broken.clear()
     machine.stop("kvraft-gateway.service")  # it crashes, and returns with the other software
     machine.start("kvraft-gateway.service")

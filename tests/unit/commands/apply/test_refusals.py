@@ -36,10 +36,10 @@ def test_unusable_wheels_and_names_are_refused(new: Workstation) -> None:
     assert "give --wheels" in new.refused()
     assert "on the workstation first" in new.refused("--wheels", new.wheels("99.0.0"))
     assert "is none of node1, node2" in new.refused("--wheels", new.wheels(), "node4")
-    (new.wheels("0.8.0") / "kvraft-0.8.0-py3-none-any.whl").write_text("truncated")
-    assert "is damaged" in new.refused("--wheels", new.chat.with_name("dist-0.8.0"))
-    shutil.copy(next(new.wheels().iterdir()), new.wheels("0.8.0"))
-    assert "keep one version" in new.refused("--wheels", new.wheels("0.8.0"))
+    (new.wheels("0.9.0") / "kvraft-0.9.0-py3-none-any.whl").write_text("truncated")
+    assert "is damaged" in new.refused("--wheels", new.chat.with_name("dist-0.9.0"))
+    shutil.copy(next(new.wheels().iterdir()), new.wheels("0.9.0"))
+    assert "keep one version" in new.refused("--wheels", new.wheels("0.9.0"))
 
 
 def test_every_invalid_configuration_is_reported(installed: Workstation) -> None:
@@ -202,7 +202,7 @@ def test_the_software_does_not_change_under_a_running_process(new: Workstation) 
     (new.chat / "gateway/host").write_text(NODES[0])
     new.apply("--wheels", new.wheels())
     for words in ("gateway", "--no-start"):
-        assert "under its running kvraft.service" in new.refused(words, "--wheels", new.wheels("0.8.0"))
+        assert "under its running kvraft.service" in new.refused(words, "--wheels", new.wheels("0.9.0"))
 
 
 def test_a_gateway_is_not_installed_on_its_load_balancer(installed: Workstation, network: Network) -> None:

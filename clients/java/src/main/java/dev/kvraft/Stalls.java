@@ -24,8 +24,6 @@ final class Stalls {
 
     private final Nodes nodes;
     private final Map<Node, Set<Runnable>> streams = new HashMap<>();
-    /** The nodes that are known not to have an old version. */
-    private final Set<Node> upgraded = new HashSet<>();
 
     Stalls(Nodes nodes) {
         this.nodes = nodes;
@@ -51,7 +49,7 @@ final class Stalls {
             return;
         }
         CompletableFuture<Boolean> isStalled = new CompletableFuture<>();
-        probe(at).thenRun(() -> isStalled.complete(false));
+        nodes.read(at, PROBE).thenRun(() -> isStalled.complete(false));
         var suspicion = nodes.loop.schedule(() -> compare(at, isStalled), SUSPECT_MS, TimeUnit.MILLISECONDS);
         isStalled.thenAccept(stalled -> {
             suspicion.cancel(false);
@@ -60,22 +58,6 @@ final class Stalls {
             }
             schedule(at);
         });
-    }
-
-    /** The periodic probe. Before 0.7.0, GetLease uses up the caller's rate limit, but Status does not. */
-    private CompletableFuture<?> probe(Node at) {
-        if (upgraded.contains(at)) {
-            return nodes.read(at, PROBE);
-        }
-        CompletableFuture<Boolean> serves = nodes.status(at).handle((status, error) -> {
-            boolean isOld = status != null && status.getVersion().matches("0\\.[0-6]\\..*");
-            if (!isOld && !(error instanceof KvraftException failure && failure.isRetryable())) {
-                upgraded.add(at);
-            }
-            return isOld && status.getHeader().getLeaderId() != 0;
-        });
-        return serves.thenCompose(
-                isServing -> isServing ? serves : nodes.read(at, PROBE).thenApply(read -> true));
     }
 
     /** Compares a slow node with the others. */

@@ -48,8 +48,8 @@ class LongPollsTest {
         }
     }
 
-    /** Has version 0.6.0, whose rate limits count GetLease. It can hang after its first Status. */
-    private static final class OldNode
+    /** Can hang once it has received a pull. */
+    private static final class HangingNode
             implements MessageServiceGrpc.AsyncService, LeaseServiceGrpc.AsyncService, ClusterServiceGrpc.AsyncService {
         private volatile boolean hangs;
         private volatile boolean isHung;
@@ -66,9 +66,8 @@ class LongPollsTest {
 
         @Override
         public void pullMessages(PullMessagesRequest request, StreamObserver<PullMessagesResponse> observer) {
-            if (!hangs) {
-                respond(observer, PullMessagesResponse.getDefaultInstance());
-            }
+            isHung = hangs;
+            respond(observer, PullMessagesResponse.getDefaultInstance());
         }
 
         @Override
@@ -78,10 +77,9 @@ class LongPollsTest {
 
         @Override
         public void status(StatusRequest request, StreamObserver<StatusResponse> observer) {
-            var status = StatusResponse.newBuilder().setVersion("0.6.0");
+            var status = StatusResponse.newBuilder();
             status.getHeaderBuilder().setLeaderId(1);
             respond(observer, status.build());
-            isHung = hangs;
         }
 
         private <A> void respond(StreamObserver<A> observer, A response) {
@@ -95,8 +93,8 @@ class LongPollsTest {
     @Test
     @Timeout(45)
     void longPollFailsOverFromAHungNode() throws IOException {
-        Server hung = new OldNode().start(true);
-        Server healthy = new OldNode().start(false);
+        Server hung = new HangingNode().start(true);
+        Server healthy = new HangingNode().start(false);
         String[] endpoints = {"127.0.0.1:" + hung.getPort(), "127.0.0.1:" + healthy.getPort()};
         try (Client client = Client.builder(endpoints).build()) {
             client.messages()
