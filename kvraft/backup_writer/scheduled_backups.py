@@ -49,6 +49,7 @@ from kvraft.machine.machine import read_revision
 from kvraft.machine.users.auth import audit
 from kvraft.node.disk.jobs import Job
 from kvraft.node.disk.space import copy_bytes
+from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
 from kvraft.process.directories import share_disk
 from kvraft.rpc.cluster.backups import encoded_parts
@@ -163,6 +164,8 @@ class ScheduledBackups:
         node's disk stops the node."""
         # A fenced node, or an empty or outdated cell, must not replace good backups with its own.
         if not self._node.leader_id or self._node.refusal or self._node.cells.identity.refusal is not None:
+            return
+        if not levels.is_served(self._node.feature_level):
             return
         for duty, do in (
             ("updating the erasure list", self._note_erasures),

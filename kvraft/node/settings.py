@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
+from kvraft.machine import features
 from kvraft.node.protocols import levels
 from kvraft.raft.configuration import Build
 from kvraft.storage.interfaces import HistoryLimits
@@ -66,6 +67,8 @@ class NodeSettings:
     """The number of recent entries whose digest a node keeps for the divergence check."""
     build: Build = levels.OWN
     """This node's version and feature levels. Only tests override it."""
+    expiry_level: int = features.SERVED
+    """The feature level from which a leader runs the timers. Only the simulator lowers it."""
 
     def within_memory(self, limit_bytes: int) -> NodeSettings:
         """Returns the settings for a machine or a container with this much memory.

@@ -20,8 +20,7 @@ from urllib.parse import quote
 import pytest
 
 from kvraft.testing import LocalCluster
-from tests.cluster.support.fronts import Front, front, secured_front
-from tests.cluster.support.harness import Cluster
+from tests.cluster.support.fronts import Front, secured_front
 from tests.cluster.support.media_site import content
 from tests.compat.releases import unpack
 from tests.docs.blocks import ROOT
@@ -159,20 +158,6 @@ def test_the_released_sdk_uploads(site: UploadProject) -> None:
     unpack("0.4.0", site.project, BUNDLE)
     shutil.copy(site.project / BUNDLE, site.project / "released.mjs")
     assert site.upload("./released.mjs", content(300_000))["downloadedBytes"] == 300_000
-
-
-def test_the_sdk_uploads_before_an_upgrade_is_finalized(project: Path, tmp_path: Path) -> None:
-    async def story() -> None:
-        cluster = Cluster(tmp_path, nodes=1)
-        cluster.programs[1] = ["version.py", "3"]
-        async with cluster:
-            with front(cluster.endpoints) as gateway:
-                site = UploadProject(project, gateway)
-                site.register()
-                outcome = site.upload("./sdk.mjs", content(300_000))
-                assert (outcome["downloadedBytes"], site.delivered_name(outcome["mediaId"])) == (300_000, "")
-
-    asyncio.run(story())
 
 
 @pytest.mark.needs("node", "chromium")

@@ -242,7 +242,7 @@ class Host:
             settings = replace(settings, lease_reads=False)
         replica = Replica(
             node_id=self.node_id,
-            settings=replace(self.world.settings, build=self.build),
+            settings=replace(self.world.settings, build=self.build, expiry_level=1),
             raft_settings=settings,
             log=log,
             state=state,

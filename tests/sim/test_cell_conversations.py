@@ -310,16 +310,6 @@ async def test_a_batch_keeps_the_history_of_a_user_whom_it_registers_again(chat:
 
 
 @chatting
-async def test_below_level_3_a_send_with_history_does_not_need_its_senders_cell(chat: Chat) -> None:
-    for cell in chat.site.world.cells:
-        for node in cell.nodes:
-            node.feature_level = 2
-    chat.site.hang(2, 30)
-    assert succeeded(await chat.site.write(0, send(BOB, "1", CY, keep_history=True)))
-    assert chat.site.queue(BOB) == ["1"]
-
-
-@chatting
 async def test_concurrent_sends_do_not_each_deliver_the_others_copies(chat: Chat) -> None:
     count, size_bytes, proposed = 60, 16_000, [0]
     node = chat.site.node(1).cells

@@ -26,13 +26,13 @@ def test_a_move_to_a_lower_level_is_refused_or_waits() -> None:
 
         home, shard = site.node(0), shard_of(site.user(1))
         move = MoveShardsRequest(first_shard=shard, shard_count=1, destination=2)
-        set_levels(3, 3, 2)
-        with pytest.raises(RequestError, match="cell 2 is at feature level 2 and the cluster at 3"):
+        set_levels(9, 9, 8)
+        with pytest.raises(RequestError, match="cell 2 is at feature level 8 and the cluster at 9"):
             await CellServicer(home, None).MoveShards(move, None)
         await host.apply(home.cells, 0, CellCommand(change_map={"begin": move}))  # queued before the raise
         await asyncio.sleep(5)
         assert directory.read(home.state).owners[shard] == 1
-        set_levels(3, 3, 3)
+        set_levels(9, 9, 9)
         await asyncio.sleep(5)
         assert directory.read(home.state).owners[shard] == 2
 

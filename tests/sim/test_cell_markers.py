@@ -12,7 +12,6 @@ import pytest
 
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1.command_pb2 import Command
-from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.groups import memberships
@@ -228,15 +227,6 @@ async def long_backlog(team: Team) -> None:
     await team.expect(4, (4, recent.MESSAGES_MAX - 1))
 
 
-async def lower_feature_level(team: Team) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(features, "RECENT_MESSAGES", features.LATEST + 1)
-        await team.post(1)
-        await team.expect(0, (0, 4))
-    await team.post(1)
-    await team.expect(4, (4, 1))
-
-
 MUTANTS = {
     deletion: _edit(history, "note_deletion_in_view", "recent.forget", ""),
     deletion_during_a_backup: _edit(parts, "_is_local_marker", "hold_id_at(state, host.time_ms())", "0"),
@@ -262,7 +252,6 @@ MUTANTS = {
         own_deletions_with_a_slow_courier,
         retention_by_age,
         long_backlog,
-        lower_feature_level,
     ],
 )
 def test_read_marker_result_matches_the_log_order(steps) -> None:

@@ -7,6 +7,7 @@ import random
 
 import pytest
 
+from kvraft.machine import features
 from kvraft.machine.users.push import token_claims
 from kvraft.machine.users.queues import push_feed, queues
 from kvraft.rpc.commands.writes import Writes
@@ -83,12 +84,12 @@ def test_not_waiting_for_the_previous_token_holder_is_detected(monkeypatch: pyte
 @chatting
 async def test_a_token_from_level_2_is_taken_from_another_cell(chat: Chat) -> None:
     await chat.site.move(token_claims.digest(TOKEN).hex(), 0)
-    for level, user_id in ((2, BOB), (3, CY)):
+    for cell_id, level, user_id in ((1, 2, BOB), (2, features.LATEST, CY)):
         for cell in chat.site.world.cells:
             for node in cell.nodes:
                 node.feature_level = level
         await set_token(chat, user_id)
-        row = push_feed.find(chat.site.node(level - 1).state, user_id, "phone")
+        row = push_feed.find(chat.site.node(cell_id).state, user_id, "phone")
         assert push_feed.is_unclaimed(row) == (level == 2)
         await chat.send(ANN, BOB, f"at level {level}")
     assert await lease(chat) == []

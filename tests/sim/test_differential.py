@@ -1,8 +1,4 @@
-"""The differential test (`tests.sim.differential`), with fixed seeds.
-
-Some seeds must find the faults of feature level 2: a reply before its question, a message for the next owner
-of an erased ID, a lost file, and a file that a blocking member can read.
-"""
+"""The differential test (`tests.sim.differential`), with fixed seeds."""
 
 from __future__ import annotations
 
@@ -15,19 +11,11 @@ from tests.sim.catching_seeds import search
 from tests.sim.cells.mutants import Mutant
 from tests.sim.differential import steps
 from tests.sim.differential.__main__ import main
-from tests.sim.differential.checker import Kind
 from tests.sim.differential.mutants import MUTANTS
 from tests.sim.differential.script import Script, named
 from tests.sim.differential.simulation import run
 
-FAULTS_OF_LEVEL_2 = {
-    1: {Kind.REPLY_ORDER, Kind.OWN_WRITE},
-    58: {Kind.INHERITED},
-    45: {Kind.FILE_LOST},
-    8: {Kind.BLOCKER_READS_FILE, Kind.DIFFERENCE},
-}
-"""By seed. After a change to the generator, `make sim-differential LEVEL=2` lists the seeds of each kind."""
-SEEDS = sorted(FAULTS_OF_LEVEL_2)
+SEEDS = (1, 8, 45, 58)
 RELEASE_SEEDS = (46, 215, 7733017, 81204490, 320274346, 844434680)
 
 
@@ -45,14 +33,6 @@ def test_three_cells_behave_like_one(seed: int) -> None:
     assert not result.findings, result.describe()
     assert result.events["compared observation"] > 50
     assert result.events["React"] > 10
-
-
-@pytest.mark.parametrize(("seed", "kinds"), FAULTS_OF_LEVEL_2.items())
-def test_the_faults_of_feature_level_2_are_found(seed: int, kinds: set[Kind]) -> None:
-    result = run(seed, level=2)
-    assert kinds <= result.kinds, result.describe()
-    assert Kind.CRASH not in result.kinds, result.describe()
-    assert [each for each in result.findings if each.cells == 1] == []
 
 
 def test_a_recreated_group_has_no_unread_messages() -> None:

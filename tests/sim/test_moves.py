@@ -260,25 +260,6 @@ def test_a_body_that_changes_on_its_way_fails_the_verification(monkeypatch: pyte
     play(story)
 
 
-@pytest.mark.parametrize("destination_level", [2, 3])
-def test_a_cell_below_level_3_localizes_its_bodies(destination_level: int) -> None:
-    async def story(site: OfflineGroup) -> None:
-        for node in (node for cell in site.world.cells for node in cell.nodes):
-            node.feature_level = 2
-        site.create(MEMBERS[:3])
-        site.send(PAYLOADS[:3])
-        await site.add_cells()
-        for node in site.other.nodes:
-            node.feature_level = destination_level
-        await site.move([first_shard(MEMBERS[1])], 1)
-        assert site.steps[ShardCommand.STEP_LOCALIZE]
-        assert site.steps[ShardCommand.STEP_OPEN] == 1
-        assert body_count(site.other) == 0
-        assert site.queued(MEMBERS[1], "web") == PAYLOADS[:3]
-
-    play(story)
-
-
 @pytest.mark.parametrize(
     ("erasure", "is_rewritten"),
     [("none", False), ("completed", False), ("pending", True), ("during the copy", True)],

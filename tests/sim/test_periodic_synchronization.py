@@ -7,7 +7,6 @@ import asyncio
 import pytest
 
 from kvraft.api.limits import DAY_MS
-from kvraft.machine import features
 from kvraft.node.cells.remote_rows import RemoteRows
 from kvraft.v1.history_pb2 import SynchronizeRequest, SynchronizeResponse
 from tests.sim.cells.chatting import ANN, BOB, CY, Chat, chatting
@@ -130,7 +129,7 @@ async def test_changes_without_a_delivery_notify_and_chatting_does_not(chat: Cha
 
 
 @chatting
-async def test_a_watch_is_confirmed_only_at_its_feature_level(chat: Chat) -> None:
+async def test_a_watch_is_confirmed(chat: Chat) -> None:
     Connected(chat)
     node = chat.site.node(1)
     node.deliveries.watch = lambda device: device == (BOB, "phone")
@@ -140,6 +139,3 @@ async def test_a_watch_is_confirmed_only_at_its_feature_level(chat: Chat) -> Non
         response = await call(request, None)
         assert response.watching
         request.cursor = response.cursor
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(features, "JOURNAL_WATCHES", features.LATEST + 1)
-        assert not (await call(request, None)).watching

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features
 from kvraft.machine.users.messages.deduplication import SendRecord
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World
@@ -67,6 +68,7 @@ def test_a_delayed_attempt_of_an_erased_sender_is_not_a_message_of_the_new_owner
     cell_id: int, level: int, copies: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("tests.sim.cells.simulation.World", partial(World, level=level))
+    monkeypatch.setattr(features, "SERVED", level)  # as in the release that wrote such a log
 
     async def delayed(site: ThreeCells) -> None:
         sender, recipient, cell = site.user(1), site.user(cell_id, 1), site.world.cells[cell_id]

@@ -74,6 +74,7 @@ class Expiry:
         corrects: bool = False,
         answers_before: int = 0,
         level: int = 0,
+        is_paused: bool = False,
         slack_ms: int = 0,
     ) -> None:
         """Proposes expirations if this node leads and its last proposal has completed. `stamp_ms`: the
@@ -81,13 +82,13 @@ class Expiry:
         because followers report lease TTLs. `answers_before`: the revision before which stored responses
         about users are removed; 0: none. `level`: the feature level of the next entry. `corrects`: the next
         batch corrects calendar time, which tokens, moves and the archive need now. `slack_ms` extends
-        the grace period on slow disks."""
+        the grace period on slow disks. `is_paused`: holders cannot renew, as before a finalization."""
         self.due_ms = now_ms + CHECK_INTERVAL_MS
         # After an election or a stall, holders could not renew their leases, so a grace period begins.
         if self._led_ms is None or now_ms - self._led_ms > STALL_MS:
             self._grace_until_ms = now_ms + GRACE_MS + slack_ms
-        self._led_ms = now_ms if replica.knows_all_committed else None
-        if self._in_flight or not replica.knows_all_committed:
+        self._led_ms = now_ms if replica.knows_all_committed and not is_paused else None
+        if self._in_flight or self._led_ms is None:
             return
         # The time at which the entry will be applied. The state's own clock stands still while the cell is
         # idle.

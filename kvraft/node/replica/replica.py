@@ -452,6 +452,7 @@ class Replica:
         if now_ms >= self._expiry.due_ms:
             self._clock.pending, self._clock.is_reviewed = None, False
             stamp_ms = self._stamp_ms(now_ms, wall_ms) if self.leads else None
+            level = self.store.applied.configuration.level
             self._expiry.tick(
                 self,
                 now_ms,
@@ -459,7 +460,8 @@ class Replica:
                 leaps=self._clock.leaps,
                 corrects=self._clock.pending is not None,
                 answers_before=self.maintenance.erasures.sweep_revision(self.state, self.time_ms(now_ms)),
-                level=self.store.applied.configuration.level,
+                level=level,
+                is_paused=0 < level < self.settings.expiry_level,
                 slack_ms=self.health.latency.slack_ms,
             )
         if now_ms >= self.health.due_ms:

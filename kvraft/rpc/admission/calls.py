@@ -20,6 +20,7 @@ import structlog
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.caller import NOBODY
 from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS, DEADLINE, ConnectionLimit
 from kvraft.rpc.admission import connections
@@ -64,7 +65,7 @@ class Calls:
     def __init__(
         self,
         node_refusal: Callable[[], RequestError | None] = lambda: None,
-        level: Callable[[], int] = lambda: 0,
+        level: Callable[[], int] = lambda: features.LATEST,
         *,
         end_connection: Callable[[str], object] = connections.end,
     ) -> None:

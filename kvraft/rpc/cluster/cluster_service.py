@@ -17,7 +17,6 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.auth import rbac
 from kvraft.node.membership.changes import invited
 from kvraft.node.membership.initial_members import AddressBook
-from kvraft.node.protocols import levels
 from kvraft.node.replica.status import member_of
 from kvraft.node.scans import Scan
 from kvraft.node.serving import Serving
@@ -230,19 +229,8 @@ class ClusterServicer:
     ) -> cluster_pb2.FinalizeUpgradeResponse:
         """Raises the feature level, in a sharded cluster cell by cell from cell 0. A failure after the first
         cell has an unknown outcome; the call can be repeated."""
-        await self._node.fresh()
-        members, cells = self._node.members, self._node.cells
-        if levels.next_level(members) < self._node.status().feature_level_max:
-            # Otherwise the call would find nothing to do, and succeed at the old level.
-            raise RequestError.of(
-                Reason.MEMBERS_CHANGING, "the leader has not recorded this node's version yet"
-            )
-        if cells.is_sharded and not is_tunneled():
-            current, level = await upgrades.plan(cells)
-        else:
-            current, level = {cells.cell_id: members.level}, levels.next_level(members)
-            if level > members.level and (objection := levels.objection(members, level)) is not None:
-                raise objection
+        cells = self._node.cells
+        current, level = await upgrades.settled_plan(self._node, is_cluster_wide=not is_tunneled())
         behind = [] if request.dry_run else [cell_id for cell_id, each in current.items() if each < level]
         for raised, cell_id in enumerate(behind):
             try:

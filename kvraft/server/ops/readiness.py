@@ -4,6 +4,7 @@ liveness, a restart fixes none of these checks."""
 from __future__ import annotations
 
 from kvraft.node.node import Node
+from kvraft.node.protocols import levels
 from kvraft.raft.types import Fault
 
 
@@ -17,6 +18,7 @@ def checks(node: Node) -> dict[str, bool]:
         "member": node.node_id in node.replica.raft.configuration.voters,
         "state": node.refusal is None,
         "cell": node.cells.identity.refusal is None,
+        "feature-level": levels.is_served(node.feature_level),
         "caught-up": health.has_caught_up and health.fault is not Fault.BEHIND,
         "not-stopping": not node.is_stopping,
     }

@@ -14,7 +14,7 @@ import grpc.aio
 import pytest
 
 from bench.processes import resident_bytes
-from kvraft.client import AlarmKind, Client, RefusedError, SyncClient
+from kvraft.client import AlarmKind, Client, SyncClient
 from kvraft.local.child_nodes import environment, loopback_members, serve_command
 from kvraft.local.ports import free_ports
 from kvraft.machine import features
@@ -280,25 +280,6 @@ def test_a_restored_cluster_changes_the_store_only_after_adopting_it(tmp_path: P
                         assert not restored.upload("ann", b"new").duplicate
                         assert refusal(original.upload, "ann", b"new") == "MEDIA_STORE_MISCONFIGURED"
                         assert restored.findings() == []
-
-    asyncio.run(story())
-
-
-def test_feature_level_1_refuses_media(tmp_path: Path) -> None:
-    async def story() -> None:
-        cluster = Cluster(tmp_path, nodes=1)
-        cluster.programs[1] = ["version.py", "1"]
-        async with cluster:
-            # The client retries until the node has applied its level; the bare stub would get NO_LEADER.
-            async with cluster.client() as client:
-                with pytest.raises(RefusedError, match="feature level"):
-                    await client.settings.get("ann")
-            with stub_of(cluster, 1) as stub:
-                assert refusal(stub.send, [first_request("ann", DATA)]) == "FEATURE_LEVEL"
-                assert (
-                    refusal(stub.download, "ann", "f") == refusal(stub.delete, "ann", "f") == "FEATURE_LEVEL"
-                )
-            assert not (cluster.data_directory(1) / "media").exists()
 
     asyncio.run(story())
 

@@ -8,10 +8,7 @@ import json
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-import pytest
-
-from kvraft.client import Grant, RefusedError, SyncClient
-from tests.cluster.operations.test_upgrade import install, until_known
+from kvraft.client import Grant, SyncClient
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import PATIENCE_S, Cluster, restore, run, tls_flags, until
 
@@ -186,34 +183,5 @@ def test_messenger_data_survives_failover_and_restore_until_erasure(tmp_path: Pa
             assert not site.admin.push.tokens("ben").tokens
             assert len(site.admin.history.messages("ann", peer="ben").entries) == 6
             assert not any(each.findings for each in site.admin.admin.check())
-
-    asyncio.run(story())
-
-
-def test_every_new_field_and_call_waits_for_feature_level_2(tmp_path: Path) -> None:
-    async def story() -> None:
-        cluster = Cluster(tmp_path, nodes=1)
-        cluster.programs[1] = ["version.py", "1"]
-        async with cluster, cluster.client() as client:
-            await client.sessions.register_device("ann", "phone")
-            await until_known(cluster, 1, 1)
-            await install(cluster, 1, 2)
-            calls = (
-                lambda: client.messages.send("ann", to="ann", text="hi", keep_history=True, message_id="m"),
-                lambda: client.messages.send("ann", to="ann", text="hi", copy_to_sender=True),
-                lambda: client.messages.send("ann", to="ann", device_payloads={("ann", "phone"): b""}),
-                lambda: client.messages.edit("ann", "m", to="ann", text="hello"),
-                lambda: client.groups.create("g", "ann", membership_events=True),
-                lambda: client.history.conversations("ann"),
-                lambda: client.push.set_token("ann", "phone", "token"),
-                client.push.lease,
-                lambda: client.auth.update_role("worker", [Grant.parse("write:push-feed")]),
-            )
-            for call in calls:
-                with pytest.raises(RefusedError, match="feature level 2"):
-                    await call()
-            await client.cluster.finalize_upgrade()
-            for call in calls:
-                await call()
 
     asyncio.run(story())

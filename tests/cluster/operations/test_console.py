@@ -18,7 +18,6 @@ from kvraft.client import Access, Grant, KeyRange, NotFound, PushOutcome, Put, S
 from kvraft.testing import LocalCluster
 from tests.cluster.support.fronts import Front, front
 from tests.cluster.support.harness import until
-from tests.unit.cli.served import serving
 from tests.unit.cli.test_repeated_options import JWKS
 
 SECRET = "what ann writes to bob"
@@ -341,20 +340,6 @@ def test_a_user_is_suspended_for_a_time(client: SyncClient, visitor: Visitor) ->
     assert "because the user is suspended" in row_of(visitor.page, "Notifications", "phone")
     visitor.do("/do/unsuspend_user?user=lee")
     assert "Suspended until" not in visitor.go("/user?user=lee")
-
-
-def test_the_user_page_works_at_lower_feature_levels() -> None:
-    with (
-        serving() as served,
-        served.client() as client,
-        front(served.node.endpoints, command="console") as at,
-    ):
-        client.sessions.register_device("ann", "phone")
-        for level, state in ((1, "need feature level 2"), (2, "it has no push token")):
-            served.node.node.told.feature_level = level
-            page = Visitor(at).go("/user?user=ann")
-            assert state in row_of(page, "Notifications", "phone")
-            assert ("need feature level 3" in page, "/do/suspend_user" in page) == (True, False)
 
 
 def test_console_revokes_a_lease_with_its_keys(client: SyncClient, visitor: Visitor) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import subprocess
+import sys
 from pathlib import Path
 
 from kvraft.client import RefusedError
@@ -62,5 +64,40 @@ def test_new_features_wait_until_the_upgrade_is_finalized(tmp_path: Path) -> Non
             raised = await client.cluster.finalize_upgrade()
             assert (raised.previous_level, raised.feature_level) == (1, 2)
             await assert_no_way_back(cluster, 1)
+
+    asyncio.run(story())
+
+
+def test_an_old_cluster_waits_for_its_finalization(tmp_path: Path) -> None:
+    """It refuses clients and expires nothing, and a rolling restart names the procedure."""
+
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1)
+        cluster.programs[1] = ["version.py", "7"]
+        async with cluster, cluster.client() as client:
+            lease = (await client.lease.grant(2)).lease
+            await client.kv.put(b"kept", b"value")
+            await client.kv.put(b"leased", b"value", lease_id=lease.lease_id)
+            await cluster.kill(1)
+            del cluster.programs[1]
+            cluster.start(1)
+            assert await reason_of_compare_and_set(cluster, 1) == "FEATURE_LEVEL"
+            revision = (await client.cluster.status()).header.revision
+            await asyncio.sleep(3)
+            assert (await client.cluster.status()).header.revision == revision
+            command = [
+                sys.executable,
+                "-m",
+                "kvctl",
+                "--endpoints",
+                cluster.endpoints,
+                "rolling-restart",
+                "true",
+            ]
+            refused = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+            assert (refused.returncode, "Stop all nodes" in refused.stderr) == (1, True)
+
+            await client.cluster.finalize_upgrade()
+            assert (await client.kv.get(b"kept")).kv is not None
 
     asyncio.run(story())

@@ -1,7 +1,7 @@
 """python -m tests.sim.differential SEED [LEVEL]         one seed, with its trace
 python -m tests.sim.differential FIRST..LAST [LEVEL]  many seeds, with the findings by kind
 
-LEVEL is the feature level of the clusters, by default the newest."""
+LEVEL is the feature level of the clusters, from `features.SERVED` on; by default the newest."""
 
 from __future__ import annotations
 

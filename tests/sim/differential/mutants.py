@@ -30,7 +30,10 @@ MUTANTS = (
         "a reply overtakes the copy of its question",
         _edit(sends, "_follows", "if not message.group_id:", "if False:"),
     ),
-    _mutant("a write does not await its effects", _edit(urgent, "may_await", "host.feature_level", "0")),
+    _mutant(
+        "a write does not await its effects",
+        _edit(urgent, "may_await", "return bool(", "return False and bool("),
+    ),
     _mutant("reads omit pending effects", _edit(pending_effects, "including", "if not found:", "if True:")),
     _mutant(
         "a pending effect outlives its entry",

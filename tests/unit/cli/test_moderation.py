@@ -95,8 +95,6 @@ def test_reaction_eviction_is_configurable(served: Served, run: Run) -> None:
     assert "group-history 64 MiB" in run("quota set --queue-share 10")
     assert evicts()
     assert "oldest reactions" not in run("quota set --no-evict-reactions")
-    served.node.node.told.feature_level = 4
-    assert "feature level 5" in run("quota set --evict-reactions", 1)
     assert not evicts()
 
 
@@ -108,8 +106,6 @@ def test_absent_device_policy_is_configurable(served: Served, run: Run) -> None:
     assert "1s to 30d" in run("quota set --absent-after 31d", 2)
     assert json.loads(run("quota show -o json"))["absent_after_s"] == 7 * 86_400
     assert "absent" not in run("quota set --absent-after off")
-    served.node.node.told.feature_level = 5
-    assert "feature level 6" in run("quota set --absent-after 7d", 1)
 
 
 def test_group_options_are_set_and_shown(run: Run) -> None:

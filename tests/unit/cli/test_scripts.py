@@ -22,8 +22,7 @@ from tests.unit.cli.served import run_at, serving
 from tools.codegen.command_tree import commands, named
 
 SCRIPTS = sorted((Path(__file__).parent / "scripts").glob("*.txt"))
-AT_LATEST_LEVEL = {"lookup", "changes", "moderation", "replies"}
-"""The other scripts start at feature level 1."""
+AT_A_LEADER = {"lookup", "changes", "moderation", "replies"}
 BACKUP = "tests/cluster/backups/test_backup.py restores one"
 CHANCE = "a token is made by chance: tests/cluster/security/test_auth.py"
 MEDIA = "needs a media store: tests/cluster/api/test_client_streams.py"
@@ -95,8 +94,9 @@ def _cluster(script: Path, directory: Path) -> Iterator[str]:
             yield cells.endpoints
     else:
         with serving() as served:
-            if script.stem in AT_LATEST_LEVEL:
-                served.node.node.told.feature_level = features.LATEST
+            if script.stem in ("history_and_push", "upgrade"):
+                served.node.node.told.feature_level = features.SERVED
+            if script.stem in AT_A_LEADER:
                 served.node.node.lead()
             yield served.node.endpoints
 

@@ -81,8 +81,6 @@ def test_wait_shows_when_the_rewrite_is_due_and_now_forces_it(
     assert "rewrite is due at 2030-03-17" in served.run("user", "erase", "alice", "--yes", "--wait").stderr
     assert not rewrites.forced(node.state)[0]
     node.erasure = lambda _: CLEAN if rewrites.forced(node.state)[0] else due
-    assert "was erased, but" in served.run("user", "erasure", "5", "--now").stderr  # at feature level 1
-    node.told.feature_level = 3
     assert served.run("user", "erasure", "5", "--now").exit_code == 0
     assert rewrites.forced(node.state)[0]
 

@@ -305,7 +305,6 @@ def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     assert (found.name, found.audience, found.jwks_url) == ("https://login", "web", "https://login/k")
     assert (found.additional_audiences, found.login_time_claim) == (["ios"], "auth_time")
     assert found.required_claims == ["aal=aal2", "sts!=pending"]
-    assert initial_auth._level_of([update]) == 5
     assert ("k7" in found.jwks, enable.HasField("enable_auth")) == (True, True)
     assert not (tmp_path / "chat/service/issuer-key.pem").exists()
 

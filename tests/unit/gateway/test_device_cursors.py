@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from kvraft.machine import features
 from kvraft.node.cells.reaction_events import ReactionEvents
 from tests.unit.gateway.test_device_connections import Phone, Phones, phones
 from tests.unit.gateway.test_overload import Exchange, body
@@ -216,13 +215,9 @@ async def test_a_call_over_http_is_complete_because_it_can_overtake_deliveries(s
     assert [each["message"]["messageId"] for each in response["changes"][0]["entries"]] == ["a"]
 
 
-@pytest.mark.parametrize(
-    "cause", ["no option", "level", "connection", "window", "purge", "watch", "own write"]
-)
+@pytest.mark.parametrize("cause", ["no option", "connection", "window", "purge", "watch", "own write"])
 @story
-async def test_a_periodic_call_is_complete_after_a_gap(
-    site: Site, cause: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_periodic_call_is_complete_after_a_gap(site: Site, cause: str) -> None:
     hello = (
         RELEASED
         if cause == "no option"
@@ -232,9 +227,7 @@ async def test_a_periodic_call_is_complete_after_a_gap(
     cursor = ann.cursor
     revision = await bob.send("a", userId="ann")
     await bob.send("b", userId="ann")
-    if cause == "level":
-        monkeypatch.setattr(features, "ADVANCING_CURSORS", features.LATEST + 1)
-    elif cause == "connection":
+    if cause == "connection":
         ann = await site.app(**hello)
         await ann.synchronize()  # its response is lost
     elif cause == "purge":
@@ -326,19 +319,3 @@ async def test_the_new_fields_of_a_send_are_checked(site: Site) -> None:
     forged = sending("a", userId="bob", lastReceiptTime="2030-01-01T00:00:00Z")
     for request in (forged, sending("a", userId="bob") | {"firstReceiptOnly": True}):
         assert await ann.call("SendMessage", request) == "INVALID_ARGUMENT"
-
-
-@story
-async def test_a_lower_level_ignores_the_options_and_refuses_first_receipt_only(
-    site: Site, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(features, "RECEIPT_MARKERS", features.LATEST + 1)
-    (ann, bob), laptop = await site.pair(), await site.app("ann", "laptop")
-    assert (
-        await ann.call("SendMessage", sending("a", groupId="g") | {"firstReceiptOnly": True})
-        == "FEATURE_LEVEL"
-    )
-    revision = await bob.send("b", userId="ann")
-    await laptop.call("MarkRead", OWN | {"deviceId": "laptop", "throughRevision": revision})
-    event = (await ann.deliveries())[-1]
-    assert (list(event["message"]["event"]), event["seq"] != "0") == (["read"], True)

@@ -157,7 +157,7 @@ def test_the_usual_spellings_of_digests_times_and_key_sets_are_understood() -> N
     assert initial_auth.commands_of(document) == expected
 
 
-@pytest.mark.parametrize("level", [2, 3, 5, features.LATEST])
+@pytest.mark.parametrize("level", [features.SERVED, features.LATEST])
 def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int) -> None:
     async def story() -> None:
         node = new_leader(level=level)
@@ -165,21 +165,19 @@ def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int)
             initial_auth.apply(node, initial_auth.commands_of(extended(**services(250)))), 60
         )
         assert (rbac.is_enabled(node.state), len(list(node.state.scan(*keys.TOKENS)))) == (True, 252)
-        assert quotas.absent_after_ms(node.state) == (7 * 86_400_000 if level >= 6 else 0)
+        assert quotas.absent_after_ms(node.state) == 7 * 86_400_000
 
     asyncio.run(story())
 
 
-def test_waiting_for_a_feature_level_is_logged() -> None:
+def test_the_file_waits_for_the_finalization_of_an_old_cluster() -> None:
     async def story() -> None:
-        node, issuer = new_leader(level=2), {"name": "login", "audience": "a", "additional_audiences": ["b"]}
-        commands = initial_auth.commands_of(generate(timedelta(days=1), issuer).initial_auth)
-        with capture_logs() as lines:
-            applying = asyncio.create_task(initial_auth.apply(node, commands))
-            await asyncio.sleep(0)
-        assert "needs feature level 3, and the cluster is at 2" in lines[-1]["error"]
+        node = new_leader(level=7)
+        commands = initial_auth.commands_of(generate(timedelta(days=1), None).initial_auth)
+        applying = asyncio.create_task(initial_auth.apply(node, commands))
+        await asyncio.sleep(2 * initial_auth.POLL_S)
         assert node.state.get(keys.AUTH) is None
-        node.roster.configuration = replace(node.members, level=3)
+        node.told.feature_level = features.LATEST
         await applying
         assert rbac.is_enabled(node.state)
 

@@ -38,7 +38,6 @@ from kvraft.client import (
     UserSettings,
 )
 from kvraft.client.wire.status import error_from_status, error_of_batch, in_doubt
-from kvraft.machine import features
 from kvraft.v1 import message_pb2, message_pb2_grpc, pipeline_pb2
 from tests.support.fakes.one_node import one_node
 
@@ -46,11 +45,9 @@ PATIENCE_S = 20.0
 STALE = {("bob", "phone"): b"1", ("bob", 'old "watch"'): b"2"}
 
 
-def with_client(scenario: Callable[[Client], Awaitable[None]], level: int = 2) -> None:
+def with_client(scenario: Callable[[Client], Awaitable[None]]) -> None:
     async def run() -> None:
         async with asyncio.timeout(PATIENCE_S), one_node() as served, Client(served.endpoints) as client:
-            await client.cluster.finalize_upgrade()
-            served.node.told.feature_level = level
             served.node.lead()
             for user_id, device_id in (("ann", "phone"), ("ann", "laptop"), ("bob", "phone")):
                 await client.sessions.register_device(user_id, device_id)
@@ -166,7 +163,7 @@ def test_conversation_controls_apply_and_emit_events() -> None:
         with pytest.raises(ValueError, match="disappear_after_s is 0"):
             await chat("ann", peer="bob", disappear_after_s=0)
 
-    with_client(scenario, features.LATEST)
+    with_client(scenario)
 
 
 def test_synchronize_events_and_ephemeral_deliveries_are_recognized() -> None:

@@ -669,7 +669,6 @@ def test_client_manages_queues_and_dead_letters() -> None:
 
 def test_reply_silent_and_system_fields_round_trip() -> None:
     async def scenario(served: OneNode, client: Client) -> None:
-        served.node.told.feature_level = 4
         await client.sessions.register_device("alice", "laptop")
         await client.groups.create("team", "alice", member_ids=["bob"])
         notice = (await client.messages.send("app", group="team", text="hi", system=True)).header.revision
@@ -688,7 +687,6 @@ def test_reply_silent_and_system_fields_round_trip() -> None:
 @pytest.mark.parametrize("options", [{}, {"silent_messages": True}])
 def test_only_a_receiver_that_asks_gets_silent_messages(options: dict[str, Any]) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
-        served.node.told.feature_level = 4
         messages = client.messages
         await client.changes.subscribe("all", include_payloads=True)
         await messages.send("alice", to="bob", text="key", silent=True)

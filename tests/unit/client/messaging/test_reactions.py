@@ -82,7 +82,7 @@ def test_reactions_are_set_counted_and_listed() -> None:
         with pytest.raises(KvraftError, match="at most 128"):
             await history.react("ann", message, bytes(129), group="team")
 
-    with_client(scenario, features.LATEST)
+    with_client(scenario)
 
 
 def test_events_reach_the_connected_devices_that_ask_and_may_see_them() -> None:
@@ -120,7 +120,7 @@ def test_events_reach_the_connected_devices_that_ask_and_may_see_them() -> None:
             await client.admin.erase_user("eve")
             assert await events(client, "ann", devices["ann"]) == [SynchronizeRequired("", "", 0)]
 
-    with_client(scenario, features.LATEST)
+    with_client(scenario)
 
 
 def test_a_receiver_that_falls_behind_is_asked_to_synchronize(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -137,7 +137,7 @@ def test_a_receiver_that_falls_behind_is_asked_to_synchronize(monkeypatch: pytes
             kinds = [each.kind for each in await events(client, "bob", slow)]
             assert kinds == ["reacted", "reacted", "synchronize"]
 
-    with_client(scenario, features.LATEST)
+    with_client(scenario)
 
 
 def test_a_retry_has_the_reactions_although_its_stored_response_does_not() -> None:
@@ -153,13 +153,3 @@ def test_a_retry_has_the_reactions_although_its_stored_response_does_not() -> No
             assert not any(b"secret" in row for _, row in served.node.state.scan(b"\0", None))
 
     asyncio.run(scenario())
-
-
-def test_reactions_need_feature_level_4() -> None:
-    async def scenario(client: Client) -> None:
-        message = await team(client)
-        with pytest.raises(KvraftError, match="feature level 4"):
-            await client.history.react("ann", message, "a", group="team")
-        assert not (await client.history.synchronize("ann", reactions=True)).changes
-
-    with_client(scenario, 3)

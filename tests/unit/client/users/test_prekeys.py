@@ -8,7 +8,6 @@ from kvraft.client import (
     Client,
     DeviceListStaleError,
     DirectoryEntry,
-    FailedPrecondition,
     InvalidArgument,
     LowPrekeys,
     NotFound,
@@ -36,7 +35,7 @@ def test_a_directory_of_several_pages_serves_sends_and_edits(monkeypatch: pytest
             await client.messages.edit("bob", sent.message_id, **options)
 
     monkeypatch.setattr(directory_pages, "_USERS_MAX", 1)
-    with_client(scenario, level=4)
+    with_client(scenario)
 
 
 def test_a_device_receives_low_prekeys() -> None:
@@ -47,7 +46,7 @@ def test_a_device_receives_low_prekeys() -> None:
         (delivery,) = (await client.messages.pull("bob", "phone")).deliveries
         assert delivery.message.event == LowPrekeys()
 
-    with_client(scenario, level=4)
+    with_client(scenario)
 
 
 def test_invalid_prekey_requests_are_refused() -> None:
@@ -61,18 +60,4 @@ def test_invalid_prekey_requests_are_refused() -> None:
             with pytest.raises(InvalidArgument, match="directory_version"):
                 await client.messages.send("ann", to="bob", text="hi", **options)
 
-    with_client(scenario, level=4)
-
-
-def test_directories_need_feature_level_4() -> None:
-    async def scenario(client: Client) -> None:
-        for call in (
-            lambda: client.prekeys.directory("ann", peer="bob"),
-            lambda: client.prekeys.upload("bob", "phone", identity_key=b"key", low_prekey_threshold=0),
-            lambda: client.messages.send("ann", to="bob", text="hi", directory_version="v"),
-            lambda: client.messages.edit("ann", "m", to="bob", text="hi", directory_version="v"),
-        ):
-            with pytest.raises(FailedPrecondition, match="feature level 4"):
-                await call()
-
-    with_client(scenario, level=3)
+    with_client(scenario)

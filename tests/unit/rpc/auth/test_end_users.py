@@ -307,10 +307,6 @@ def test_another_members_message_is_deleted_only_in_the_subjects_name(node: Fake
     assert (request.sender_id, request.actor_id) == ("bob", "ann")
     assert not may(node, deletion(sender_id="bob", group_id="team", actor_id="bob"))
     assert not may(node, deletion(sender_id="bob", user_id="ann"))
-    node.told.feature_level = features.CONVERSATION_CONTROLS - 1
-    assert not may(node, deletion(sender_id="bob", group_id="team"))
-    assert may(node, request := deletion(group_id="team"))
-    assert (request.sender_id, request.actor_id) == ("ann", "")
 
 
 def test_every_omitted_actor_is_the_subject(node: FakeNode) -> None:

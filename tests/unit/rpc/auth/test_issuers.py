@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
-from structlog.testing import capture_logs
 
-from kvraft.client import FailedPrecondition, SyncClient, user_id_of
+from kvraft.client import user_id_of
 from kvraft.commands.init.secrets import generate
 from kvraft.machine import features
 from kvraft.machine.restored_state import begin_anew
@@ -125,7 +124,7 @@ def test_the_issuers_of_a_released_program_keep_working_with_an_alarm() -> None:
 
 
 @pytest.mark.parametrize("as_released", [True, False])
-def test_a_script_rotates_the_keys_of_two_issuers_through_an_upgrade(as_released: bool) -> None:
+def test_a_script_rotates_the_keys_of_two_overlapping_issuers(as_released: bool) -> None:
     async def rotate(port: SecuredPort) -> None:
         key = ec.generate_private_key(ec.SECP256R1())
         jwks = json.dumps({"keys": [jwk(ECAlgorithm.to_jwk(key.public_key()))]})
@@ -135,13 +134,7 @@ def test_a_script_rotates_the_keys_of_two_issuers_through_an_upgrade(as_released
 
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = 3
             port.node.do(update_issuer={"issuer": {**ISSUER_SETTINGS, "name": PARTNER}})
-            await rotate(port)
-            with capture_logs() as logged:  # an alarm would fail the checks of a rolling upgrade
-                assert overlaps(port) == []
-            assert [each["issuers"] for each in logged] == [[ISSUER, PARTNER]]
-            port.node.told.feature_level = 4
             await rotate(port)
             assert len(overlaps(port)) == 1
             assert await register(port, shared_users=True) == ""
@@ -219,7 +212,7 @@ def test_the_development_issuer_does_not_conflict(names: tuple[str, str]) -> Non
 def test_issuer_conflicts_at_level_4_match_the_release() -> None:
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = port.node.machine_level = 4
+            port.node.machine_level = 4
             assert await register(port, "kvraft-dev") == "ISSUER_CONFLICT"
             assert await register(port, as_released=True) == ""
             await remove(port, PARTNER)
@@ -277,14 +270,6 @@ def test_kvctl_explains_how_to_resolve_an_issuer_conflict() -> None:
         assert served.run(*second, "--user-id-prefix=partner:").exit_code == 0
         printed = served.run("issuer", "user-id", "partner", "a" * 65, "-o", "json").stdout
     assert json.loads(printed) == {"user_id": f"partner:{DIGEST}"}
-
-
-def test_the_library_does_not_send_a_prefix_that_a_released_node_would_ignore() -> None:
-    with serving() as served, SyncClient(served.node.endpoints) as client:
-        served.node.node.told.feature_level = 3
-        with pytest.raises(FailedPrecondition, match="feature level 4"):
-            client.auth.update_issuer("partner", JWKS.read_text(), audience="chat", user_id_prefix="partner:")
-        assert not client.auth.get().issuers
 
 
 def issued(port: SecuredPort, **claims: Any) -> str:
@@ -367,13 +352,10 @@ def test_jwt_signed_with_a_shared_secret_is_refused_with_that_cause() -> None:
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(("level", "reason"), [(3, "FEATURE_LEVEL"), (4, "")])
-def test_a_uuid_is_a_device_id_once_every_node_accepts_it(level: int, reason: str) -> None:
+def test_a_uuid_is_a_device_id() -> None:
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = level
             response = await port.ask(signed(dev=UUID), session_pb2.RegisterDeviceRequest(user_id="ann"))
-            assert getattr(response, "reason", "") == reason
-            assert reason or response.device.device_id == UUID
+            assert response.device.device_id == UUID
 
     asyncio.run(story())

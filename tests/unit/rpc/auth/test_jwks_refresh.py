@@ -210,21 +210,19 @@ def test_each_key_with_a_shared_kid_verifies(provider: Provider) -> None:
 
 
 @pytest.mark.parametrize(
-    ("published", "level", "cause"),
+    ("published", "cause"),
     [
-        ([], 3, "has no keys"),
-        ([{**NEW, "use": "enc"}], 3, "no usable signing key"),
-        ([NEW, *rsa_keys(1_000)], 3, "at most 1,000"),
-        ([NEW, *rsa_keys(10)], 2, "kvctl upgrade finalize"),
+        ([], "has no keys"),
+        ([{**NEW, "use": "enc"}], "no usable signing key"),
+        ([NEW, *rsa_keys(1_000)], "at most 1,000"),
     ],
-    ids=["empty", "unusable", "too many", "level 2"],
+    ids=["empty", "unusable", "too many"],
 )
 def test_a_key_is_withdrawn_even_by_a_set_that_cannot_be_stored(
-    provider: Provider, published: list[Any], level: int, cause: str
+    provider: Provider, published: list[Any], cause: str
 ) -> None:
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = level
             await port.ask("admin", provider.update(key_set(PUBLIC, NEW)))
             assert (await port.ask(old := signed(), WHO)).principal == "user:ann"
             provider.body = key_set(*published)
@@ -286,17 +284,12 @@ def test_a_slow_download_is_retryable(provider: Provider, monkeypatch: pytest.Mo
     asyncio.run(story())
 
 
-def test_several_audiences_and_large_sets_need_feature_level_3() -> None:
+def test_a_token_may_name_any_of_several_audiences() -> None:
     async def story() -> None:
         async with secured_port() as port:
             audiences = auth_pb2.UpdateIssuerRequest(
                 issuer={**ISSUER_SETTINGS, "additional_audiences": ["ios"]}
             )
-            large = auth_pb2.UpdateIssuerRequest(issuer={**ISSUER_SETTINGS, "jwks": key_set(*rsa_keys(11))})
-            port.node.told.feature_level = 2
-            for request in (audiences, large):
-                assert (await port.ask("admin", request)).reason == "FEATURE_LEVEL"
-            port.node.told.feature_level = 3
             await port.ask("admin", audiences)
             for audience in (AUDIENCE, "ios", ["other", "ios"]):
                 assert (await port.ask(signed(aud=audience), WHO)).principal == "user:ann"
@@ -317,11 +310,12 @@ def test_a_download_does_not_bring_back_a_deleted_issuer(provider: Provider) -> 
     asyncio.run(story())
 
 
-def test_a_url_needs_feature_level_2(provider: Provider) -> None:
+def test_keys_are_not_refreshed_below_the_served_level(provider: Provider) -> None:
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = 1
-            assert "level 2" in (await port.ask("admin", provider.update())).metadata["message"]
+            await port.ask("admin", provider.update(key_set(PUBLIC)))
+            port.node.told.feature_level, provider.body = 7, key_set(NEW)
+            assert (await port.ask(NEW_TOKEN, WHO)).reason == "JWKS_UNAVAILABLE"
 
     asyncio.run(story())
 

@@ -7,8 +7,6 @@ import json
 
 import pytest
 
-from kvraft.client import FailedPrecondition
-from kvraft.machine import features
 from kvraft.rpc.auth.required_claims import parse
 from kvraft.v1 import auth_pb2, session_pb2
 from tests.unit.cli.served import serving
@@ -98,11 +96,10 @@ def test_requirements_cover_cached_tokens_and_outlast_an_older_client() -> None:
     asyncio.run(story())
 
 
-def test_below_level_5_a_node_refuses_requirements_and_applies_them_as_released() -> None:
+def test_below_level_5_an_update_drops_the_requirements() -> None:
     async def story() -> None:
         async with secured_port() as port:
-            port.node.told.feature_level = port.node.machine_level = 4
-            assert await register(port, ISSUER, required_claims=["aal=aal2"]) == "FEATURE_LEVEL"
+            port.node.machine_level = 4
             port.node.do(update_issuer={"issuer": {**ISSUER_SETTINGS, "required_claims": ["unchecked"]}})
             assert await refusal(port, signed()) == "CREDENTIALS_INVALID"
             assert await register(port, ISSUER) == ""
@@ -111,19 +108,15 @@ def test_below_level_5_a_node_refuses_requirements_and_applies_them_as_released(
     asyncio.run(story())
 
 
-def test_kvctl_and_the_library_set_and_clear_required_claims() -> None:
-    with serving() as served, served.client() as client:
+def test_kvctl_sets_and_clears_required_claims() -> None:
+    with serving() as served:
 
         def required(*options: str, exit_code: int = 0) -> list[str]:
             done = served.run("issuer", "set", "own", str(JWKS), "--audience=chat", *options)
             assert done.exit_code == exit_code, done.stderr
             return json.loads(served.run("issuer", "list", "-o", "json").stdout)["required_claims"]
 
-        served.node.node.told.feature_level = 4
-        with pytest.raises(FailedPrecondition, match="required claims need feature level 5"):
-            client.auth.update_issuer("own", JWKS.read_text(), audience="chat", required_claims=["a=b"])
         assert required("--no-required-claims") == []
-        served.node.node.told.feature_level = features.LATEST
         assert required("--require-claim=a=b", "--require-claim", "c!=d") == required() == ["a=b", "c!=d"]
         assert "a=b c!=d" in served.run("issuer", "list").stdout
         assert required("--require-claim=e=f", "--no-required-claims", exit_code=2) == ["a=b", "c!=d"]

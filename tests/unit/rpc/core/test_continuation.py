@@ -1,4 +1,4 @@
-"""Batches beyond the budget of one log entry, sent as clients of the first release send them."""
+"""Batches beyond the budget of one log entry, sent without `allow_partial`."""
 
 from __future__ import annotations
 
@@ -17,11 +17,10 @@ from tests.support.fakes.one_node import one_node
 
 
 async def send(
-    commands: list[Any], *, attempts: int = 1, fails_at: int = 0, level: int = features.LATEST, **fields: Any
+    commands: list[Any], *, attempts: int = 1, fails_at: int = 0, **fields: Any
 ) -> list[pipeline_pb2.PipelineResponse]:
     """Sends one batch repeatedly under one request ID. The node refuses its `fails_at`-th proposal."""
     async with one_node() as served, grpc.aio.insecure_channel(served.endpoints) as channel:
-        served.node.told.feature_level = level
         client = await client_pb2_grpc.ClientServiceStub(channel).RegisterClient(
             client_pb2.RegisterClientRequest()
         )
@@ -67,9 +66,8 @@ def test_large_results_are_completed() -> None:
     assert versions(response) == list(range(100))
 
 
-@pytest.mark.parametrize("options", [{"allow_partial": True}, {"level": 1}], ids=str)
-def test_batch_tail_that_is_not_continued_fails_with_too_much_work(options: dict[str, Any]) -> None:
-    (response,) = asyncio.run(send(puts(100, bytes(20_000)), **options))
+def test_batch_tail_that_is_not_continued_fails_with_too_much_work() -> None:
+    (response,) = asyncio.run(send(puts(100, bytes(20_000)), allow_partial=True))
     assert versions(response)[-1] == "TOO_MUCH_WORK"
 
 

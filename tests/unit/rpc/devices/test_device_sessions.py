@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -15,11 +14,6 @@ from kvraft.v1 import session_pb2
 from tests.unit.rpc.conftest import Service
 
 LEASE = sessions.lease_of(b"k" * 32)
-
-
-@pytest.fixture(autouse=True)
-def at_level_3(service: Service) -> None:
-    service.node.told.feature_level = 3
 
 
 def connect(service: Service, **changes: Any) -> session_pb2.Session:
@@ -89,13 +83,3 @@ def test_a_registered_device_connects_while_the_disk_is_full(service: Service) -
     assert connect(service).epoch > first.epoch
     assert service.runner.run(sessions.renew(service.node, LEASE))
     assert refusal(service, device_id="watch").reason is Reason.NO_SPACE
-
-
-@pytest.mark.parametrize(("level", "reason"), [(0, Reason.NO_LEADER), (1, Reason.FEATURE_LEVEL)])
-def test_a_refusal_is_retryable_until_the_first_level_is_recorded(
-    service: Service, level: int, reason: Reason
-) -> None:
-    service.node.told.feature_level = 1
-    service.node.roster.configuration = replace(service.node.members, level=level)
-
-    assert refusal(service).reason is reason

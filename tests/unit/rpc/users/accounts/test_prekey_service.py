@@ -21,7 +21,6 @@ def test_an_end_user_who_reads_too_many_users_is_told_when_to_retry(
         request = prekey_pb2.GetDeviceDirectoryRequest(user_id=user_id, group_id="g")
         service.call(prekey_pb2_grpc.PrekeyServiceStub(service.channel).GetDeviceDirectory, request)
 
-    service.node.told.feature_level = 4
     service.node.lead()
     now, call = SimpleNamespace(s=0.0), SimpleNamespace(is_end_user=True)
     monkeypatch.setattr(prekey_service, "Pace", partial(Pace, clock_s=lambda: now.s))

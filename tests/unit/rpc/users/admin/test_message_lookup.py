@@ -346,7 +346,6 @@ def test_every_outcome_has_a_description() -> None:
 
 
 def test_replaced_messages_hide_no_undelivered_one(service: Service) -> None:
-    service.node.told.feature_level = 4
     do(service, register_device={"user_id": "bob", "device_id": "phone"})
     message: dict[str, Any] = {"user_id": "bob", "sender_id": "ada", "content_type": 1, "payload": b"hi"}
     for number in range(25):
@@ -361,7 +360,6 @@ def test_replaced_messages_hide_no_undelivered_one(service: Service) -> None:
 
 
 def test_a_lookup_is_audited_and_shows_no_content(service: Service) -> None:
-    service.node.told.feature_level = 4
     do(service, register_device={"user_id": "bob", "device_id": "phone"})
     name: dict[str, Any] = {"user_id": "bob", "sender_id": "ada", "message_id": "m"}
     do(service, send_message={"message": name | {"content_type": 1, "payload": b"secret"}})

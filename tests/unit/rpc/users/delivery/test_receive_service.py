@@ -13,9 +13,11 @@ from google.rpc import error_details_pb2
 from grpc_status import rpc_status
 
 from kvraft.api import errors
+from kvraft.internal.v1 import command_pb2
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.rpc.users.delivery import pulling
 from kvraft.v1 import lease_pb2, lease_pb2_grpc, message_pb2, message_pb2_grpc, session_pb2, session_pb2_grpc
+from kvraft.v1.admin_pb2 import LIFETIME_POLICY_LEGACY, LIFETIME_POLICY_STANDARD
 from tests.support.fakes.client_port import MEMBERS
 from tests.support.fakes.one_node import OneNode, one_node
 
@@ -273,12 +275,15 @@ def test_half_closed_stream_is_served_while_attached() -> None:
     with_world(scenario)
 
 
-@pytest.mark.parametrize(("level", "failures"), [(2, 1), (3, 0)])
+@pytest.mark.parametrize(
+    ("lifetimes", "failures"), [(LIFETIME_POLICY_LEGACY, 1), (LIFETIME_POLICY_STANDARD, 0)]
+)
 def test_a_broken_connection_counts_as_a_failure_only_under_the_legacy_policy(
-    level: int, failures: int
+    lifetimes: int, failures: int
 ) -> None:
     async def scenario(world: World) -> None:
-        world.node.told.feature_level = level
+        command = command_pb2.Command(user_data={"update_lifetime_policy": {"policy": lifetimes}})
+        await world.node.write(command.SerializeToString(), grows_state=False)
         epoch = await world.device("phone")
         await world.send()
         receiving = world.receive()

@@ -148,9 +148,7 @@ def test_a_slow_link_and_small_chunks_are_not_delayed(
     assert (site.offset, site.now_s) == (3 * MIB + 60 * size_bytes, 60 * gap_s)
 
 
-@pytest.mark.parametrize(
-    ("is_set", "level", "is_expiring"), [(True, 8, True), (True, 7, False), (False, 8, False)]
-)
+@pytest.mark.parametrize(("is_set", "level", "is_expiring"), [(True, 8, True), (False, 8, False)])
 def test_a_reservation_has_the_nodes_choice_of_expiry(*, is_set: bool, level: int, is_expiring: bool) -> None:
     async def reserve() -> None:
         CALL.set(Mock(level=lambda: level))

@@ -169,15 +169,6 @@ def test_presence_subscriptions_are_limited(
     run(service, story)
 
 
-def test_feature_level_1_refuses_a_subscription(service: Service) -> None:
-    async def story(it: Viewer, _: int) -> None:
-        service.node.told.feature_level = 1
-        with pytest.raises(grpc.aio.AioRpcError, match="needs feature level 2"):
-            await it.subscribe("ann")
-
-    run(service, story)
-
-
 @pytest.mark.parametrize("count", [0, 501])
 def test_presence_watch_validates_the_number_of_users(service: Service, count: int) -> None:
     async def story(it: Viewer, _: int) -> None:
