@@ -95,7 +95,7 @@ def test_an_old_cluster_waits_for_its_finalization(tmp_path: Path) -> None:
                 "true",
             ]
             refused = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
-            assert (refused.returncode, "Stop all nodes" in refused.stderr) == (1, True)
+            assert (refused.returncode, "Stop all nodes" in refused.stderr) == (5, True)
 
             await client.cluster.finalize_upgrade()
             assert (await client.kv.get(b"kept")).kv is not None
