@@ -410,8 +410,9 @@ class Reason(ReasonRow):
     )
     AUTH_DISABLED = _row(
         "UNAVAILABLE",
-        "auth is not enabled, and `require_auth` forbids serving without it",
-        "run `kvctl auth enable` through a node's `local_socket`, or with an administrator's token",
+        "auth is not enabled, which `require_auth` demands, by default beyond loopback",
+        "run `kvctl auth enable` through a node's admin socket; or, to serve anonymous callers, set "
+        "`require_auth = false` on the nodes and gateways",
         action="repeat elsewhere",
         retry_after_ms=1_000,
     )
@@ -466,6 +467,12 @@ class Reason(ReasonRow):
         "limit of {subject} reached (roles, principals, tokens, issuers or bytes of issuers' keys)",
         "delete unused ones",
         number=63,
+    )
+    CLUSTER_OPEN = _row(
+        "FAILED_PRECONDITION",
+        "auth is disabled, so finalizing the upgrade would lock out the anonymous clients beyond loopback",
+        "run `kvctl auth enable`, or restart the nodes with `require_auth = false`; gateways, etcd proxies "
+        "and consoles need that setting too",
     )
     NO_ADMIN = _row(
         "FAILED_PRECONDITION",

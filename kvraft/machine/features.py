@@ -181,3 +181,7 @@ LASTING_HISTORY = 9
 """History has no default retention, and its quotas refuse writes, unless the operator chooses otherwise."""
 SAFE_IMPORTS = 9
 """An import undoes no user's change, evicts only on request, and reports a read time that it cannot place."""
+ISSUER_DEFAULTS = 9
+"""A new issuer never shares users by accident, and has a rate limit, which an update without one keeps."""
+REVOKED_LOGINS = 9
+"""A device's logout or removal revokes its login, and an end user cannot register a removed device again."""

@@ -245,7 +245,7 @@ const CredentialsInvalid Reason = "CREDENTIALS_INVALID"
 // JwksUnavailable: the token's signing key is unknown, and the download of its issuer's keys is slow or has failed.
 const JwksUnavailable Reason = "JWKS_UNAVAILABLE"
 
-// AuthDisabled: auth is not enabled, and `require_auth` forbids serving without it.
+// AuthDisabled: auth is not enabled, which `require_auth` demands, by default beyond loopback.
 const AuthDisabled Reason = "AUTH_DISABLED"
 
 // Forbidden: the caller lacks the required permission.
@@ -283,6 +283,9 @@ const TokenNotFound Reason = "TOKEN_NOT_FOUND"
 
 // TooManyRights: limit of N reached (roles, principals, tokens, issuers or bytes of issuers' keys).
 const TooManyRights Reason = "TOO_MANY_RIGHTS"
+
+// ClusterOpen: auth is disabled, so finalizing the upgrade would lock out the anonymous clients beyond loopback.
+const ClusterOpen Reason = "CLUSTER_OPEN"
 
 // NoAdmin: no valid token with permission to manage auth would remain.
 const NoAdmin Reason = "NO_ADMIN"
