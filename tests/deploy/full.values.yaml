@@ -7,6 +7,7 @@ tls:
   enabled: true
   clients: {issuer: {name: callers}, callersNeedCertificate: false}
   peers: {issuer: {name: nodes}}
+auth: {enabled: false}
 networkPolicy:
   clients: [{podSelector: {matchLabels: {app: chat-service}}}]
   monitoring: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]

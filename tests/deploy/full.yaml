@@ -32,6 +32,8 @@ spec:
               app: chat-service
     - ports: [{port: ops}]
       from:
+        - podSelector:
+            matchLabels: {kvraft/guard: "chat"}
         - namespaceSelector:
             matchLabels:
               kubernetes.io/metadata.name: monitoring
@@ -86,7 +88,6 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 1.0.0
-  annotations: {kvraft.dev/postpones-flushes: "true"}
 stringData:
   pod-1.toml: |
     backup_directory = "/backups"
@@ -95,7 +96,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -104,6 +104,7 @@ stringData:
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
     peer_tls_key_file = "/etc/kvraft/peers/tls.key"
+    require_auth = false
     slow_call_ms = 200
     state_quota_bytes = 10000000000
     tls_cert_file = "/etc/kvraft/clients/tls.crt"
@@ -121,7 +122,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -130,6 +130,7 @@ stringData:
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
     peer_tls_key_file = "/etc/kvraft/peers/tls.key"
+    require_auth = false
     slow_call_ms = 200
     state_quota_bytes = 10000000000
     tls_cert_file = "/etc/kvraft/clients/tls.crt"
@@ -147,7 +148,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -156,6 +156,7 @@ stringData:
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
     peer_tls_key_file = "/etc/kvraft/peers/tls.key"
+    require_auth = false
     slow_call_ms = 200
     state_quota_bytes = 10000000000
     tls_cert_file = "/etc/kvraft/clients/tls.crt"
@@ -173,7 +174,6 @@ stringData:
     client_address = "0.0.0.0:7001"
     cluster_name = "chat"
     data_dir = "/data"
-    flush_replay_ms = "5s"
     local_socket = "/run/kvraft/admin.sock"
     log_format = "json"
     media_store = "s3://chat-media/files"
@@ -182,12 +182,27 @@ stringData:
     peer_tls_ca_file = "/etc/kvraft/peers/ca.crt"
     peer_tls_cert_file = "/etc/kvraft/peers/tls.crt"
     peer_tls_key_file = "/etc/kvraft/peers/tls.key"
+    require_auth = false
     slow_call_ms = 200
     state_quota_bytes = 10000000000
     tls_cert_file = "/etc/kvraft/clients/tls.crt"
     tls_key_file = "/etc/kvraft/clients/tls.key"
     join = "INVITATION"
 
+---
+# Source: kvraft/templates/gateway.yaml
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: chat-gateway
+  namespace: "messages"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+data:
+  gateway.toml: require_auth = false
 ---
 # Source: kvraft/templates/gateway.yaml
 apiVersion: v1
@@ -259,12 +274,16 @@ metadata:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 1.0.0
 spec:
+  # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
+  strategy: {rollingUpdate: {maxUnavailable: 0}}
   selector:
     matchLabels: {kvraft/gateway: "chat"}
   template:
     metadata:
       labels:
         kvraft/gateway: chat
+      annotations:
+        checksum/config: 46ebeaf9d5b66429f299c5c8799c4d3dcfc4d84f9a54492ba5ce004f9f0f5b53
     spec:
       automountServiceAccountToken: false
       containers:
@@ -275,8 +294,10 @@ spec:
         - --metrics-address=[::]:9601
         - --log-format=json
         - --connections-max=40960
+        - --memory-max=819MiB
         - --ca-file=/etc/kvraft/clients/ca.crt
         - --allow-origin=https://chat.example.org
+        - --config=/etc/kvraft/gateway/gateway.toml
         env:
         - name: KVRAFT_ENDPOINTS
           value: chat-1.chat-nodes.messages.svc:7001,chat-2.chat-nodes.messages.svc:7001,chat-3.chat-nodes.messages.svc:7001,chat-4.chat-nodes.messages.svc:7001
@@ -327,9 +348,14 @@ spec:
         - mountPath: /etc/kvraft/clients
           name: clients
           readOnly: true
+        - mountPath: /etc/kvraft/gateway
+          name: config
+          readOnly: true
       enableServiceLinks: false
       imagePullSecrets:
       - name: registry
+      nodeSelector:
+        disk: ssd
       securityContext:
         fsGroup: 65532
         fsGroupChangePolicy: OnRootMismatch
@@ -338,6 +364,11 @@ spec:
         runAsUser: 65532
         seccompProfile:
           type: RuntimeDefault
+      tolerations:
+      - effect: NoSchedule
+        key: dedicated
+        operator: Equal
+        value: kvraft
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:
@@ -359,6 +390,9 @@ spec:
           - key: ca.crt
             path: ca.crt
           secretName: chat-clients-tls
+      - configMap:
+          name: chat-gateway
+        name: config
 ---
 # Source: kvraft/templates/autoscaler.yaml
 apiVersion: autoscaling/v2
@@ -401,7 +435,8 @@ metadata:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 1.0.0
   annotations: # for checks.yaml and the guard Job
-    kvraft/template: "164f14c9531aa3819292d14762b84efc29fd7beaf34262b5f33516e2728e5ca9"
+    kvraft/template: "32280a56a07008d2e2b13370daf805fa11f6fef46636872e20b760aa3e15a04d"
+    kvraft/auth: "false"
     kvraft/owner: "chat/kvraft"
 spec:
   replicas: 4
@@ -423,7 +458,7 @@ spec:
         app.kubernetes.io/name: kvraft
         app.kubernetes.io/version: 1.0.0
       annotations:
-        kvraft/config: 6e6e32e4e9b00ec9
+        kvraft/config: 49b6fbb5b0011e61
     spec:
       affinity:
         podAntiAffinity:
@@ -460,6 +495,7 @@ spec:
             path: /livez
             port: ops
           periodSeconds: 10
+          timeoutSeconds: 10
         name: kvraft
         ports:
         - containerPort: 7001
@@ -478,7 +514,7 @@ spec:
           limits:
             memory: 2Gi
           requests:
-            cpu: "1"
+            cpu: 250m
             memory: 1Gi
         securityContext:
           allowPrivilegeEscalation: false
@@ -1022,3 +1058,585 @@ spec:
       app.kubernetes.io/instance: "chat"
       kvraft/scraped: "true"
   endpoints: [{port: ops}]
+---
+# Source: kvraft/templates/guard.yaml
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  annotations:
+    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "-1"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+  name: chat-guard
+  namespace: messages
+---
+# Source: kvraft/templates/guard.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  annotations:
+    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "-1"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+  name: chat-guard
+  namespace: messages
+rules:
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+---
+# Source: kvraft/templates/guard.yaml
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  annotations:
+    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-weight: "-1"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+  name: chat-guard
+  namespace: messages
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chat-guard}
+subjects: [{kind: ServiceAccount, name: chat-guard, namespace: "messages"}]
+---
+# Source: kvraft/templates/guard.yaml
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: chat-pre-rollback
+  namespace: "messages"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels:
+        kvraft/guard: chat
+      annotations:
+        linkerd.io/inject: disabled
+        sidecar.istio.io/inject: "false"
+    spec:
+      automountServiceAccountToken: true
+      containers:
+      - command:
+        - python
+        - -c
+        - |
+          """The guard Job: fails if its revision of the release would stop the service or split the cluster.
+      
+          It runs in that revision's image, before a rollback or a synchronization changes any object.
+          """
+      
+          import json
+          import os
+          import re
+          import ssl
+          import sys
+          import urllib.parse
+          import urllib.request
+          from collections.abc import Iterator
+          from concurrent.futures import ThreadPoolExecutor
+          from contextlib import closing
+          from dataclasses import dataclass
+          from http.client import HTTPConnection, HTTPException
+          from pathlib import Path
+          from typing import Any
+      
+          from kvraft.machine.features import LATEST
+      
+          ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+          TIMEOUT_S = 5.0
+          ROLLING_LEVEL_MIN = 8
+          """Below this feature level, an upgrade needs a stop."""
+      
+      
+          @dataclass(frozen=True)
+          class Cell:
+              """A StatefulSet of the running release."""
+      
+              name: str
+              replicas: int
+              has_tls: bool
+              image: str
+              ready: list[int]
+              """The ordinals of its ready pods."""
+              metrics: str
+              """Those of all pods that respond."""
+      
+              @property
+              def shards(self) -> int | None:
+                  """The number that it owns, if a pod reports it."""
+                  return self._highest(r"^kvraft_cell_shards (\d+)")
+      
+              @property
+              def feature_level(self) -> int | None:
+                  """Its level, if a pod reports it."""
+                  return self._highest(r'^kvraft_build_info{.*feature_level="(\d+)"')
+      
+              def _highest(self, pattern: str) -> int | None:
+                  return max(map(int, re.findall(pattern, self.metrics, re.MULTILINE)), default=None)
+      
+      
+          def listed(group: str, kind: str, selector: str = "") -> list[dict[str, Any]]:
+              """Returns the namespace's objects of a kind. Exits if they cannot be read."""
+              host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+              server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+              query = urllib.parse.urlencode({"labelSelector": selector})
+              request = urllib.request.Request(
+                  f"https://{server}/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{kind}?{query}",
+                  headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
+              )
+              context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
+              try:
+                  with urllib.request.urlopen(request, timeout=30, context=context) as response:
+                      return list(json.load(response)["items"])
+              except OSError as error:
+                  sys.exit(f"the release could not be checked, because its {kind} cannot be listed: {error}")
+      
+      
+          def metrics_of(pod: dict[str, Any]) -> str:
+              """Returns a node's metrics, or nothing if it does not respond."""
+              if not (host := pod["status"].get("podIP")):
+                  return ""
+              (port,) = (
+                  each["containerPort"] for each in pod["spec"]["containers"][0]["ports"] if each["name"] == "ops"
+              )
+              try:
+                  with closing(HTTPConnection(host, port, timeout=TIMEOUT_S)) as connection:
+                      connection.request("GET", "/metrics")
+                      return connection.getresponse().read().decode()
+              except (OSError, HTTPException) as error:
+                  print(f"cannot ask {pod['metadata']['name']} for its shards and feature level: {error}", flush=True)
+                  return ""
+      
+      
+          def is_ready(pod: dict[str, Any]) -> bool:
+              """Returns whether a pod passes its readiness probe."""
+              conditions = pod["status"].get("conditions", ())
+              return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+      
+      
+          def has_tls(stateful_set: dict[str, Any]) -> bool:
+              """Returns whether a cell's nodes use TLS."""
+              return any(volume["name"] == "peers" for volume in stateful_set["spec"]["template"]["spec"]["volumes"])
+      
+      
+          def instance_of(stateful_set: dict[str, Any]) -> str | None:
+              """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
+              labels = stateful_set["spec"]["selector"].get("matchLabels", {})
+              is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
+              return labels.get("app.kubernetes.io/instance") if is_kvraft else None
+      
+      
+          def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+              """Yields the instances of this installation that are not the target's."""
+              alias = target["owner"].partition("/")[2]
+              for each in stateful_sets:
+                  instance = instance_of(each)
+                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+                  owner = each["metadata"].get("annotations", {}).get("kvraft/owner", f"{instance}/{alias}")
+                  if instance and instance != target["instance"] and owner == target["owner"]:
+                      yield instance
+      
+      
+          def unchosen(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+              """Yields the values whose defaults would lock out the clients of the running release."""
+              for each in stateful_sets:
+                  if instance_of(each) == target["instance"]:
+                      # Without the annotation, the release is of a chart in which these values gave it no auth.
+                      has_auth = each["metadata"].get("annotations", {}).get("kvraft/auth") == "true"
+                      enabled = {"tls": has_tls(each), "auth": has_auth}
+                      yield from (f"{key}.enabled" for key in target["unchosen"] if not enabled[key])
+      
+      
+          def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
+              """Yields the cells of an instance."""
+              found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
+              pods = {each["metadata"]["name"]: each for each in found}
+              for each in stateful_sets:
+                  if instance_of(each) != instance:
+                      continue
+                  name, spec = each["metadata"]["name"], each["spec"]
+                  ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
+                  own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
+                  with ThreadPoolExecutor(32) as pool:
+                      metrics = "\n".join(pool.map(metrics_of, own.values()))
+                  ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
+                  image = spec["template"]["spec"]["containers"][0]["image"]
+                  yield Cell(name, spec["replicas"], has_tls(each), image, ready, metrics)
+      
+      
+          def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
+              """Yields the reasons why a cell cannot be changed to the target revision."""
+              wanted = target["cells"].get(cell.name)
+              if wanted is None:
+                  # The nodes of a removed cell stay ready, but they own no shard.
+                  if cell.shards or (cell.ready and cell.shards is None):
+                      yield (
+                          f"{cell.name} is still serving. First run `kvctl cell drain` and `kvctl cell remove`, and "
+                          f"then `kubectl delete statefulset {cell.name}`"
+                      )
+                  return
+              if wanted["pause"]:
+                  is_intended = wanted["pause"] == "stop" and not target["isRollback"]
+                  if 2 * len(cell.ready) > cell.replicas and not is_intended:
+                      yield f"{cell.name} has a quorum, but this revision would {wanted['pause']} it"
+                  return
+              for pod in (f"{cell.name}-{ordinal}" for ordinal in cell.ready if ordinal > wanted["replicas"]):
+                  yield f"{pod} is still a member. Run `kvctl member remove {pod}`, and wait until it is not ready"
+              if cell.replicas > 1 and cell.has_tls != target["hasTls"]:
+                  yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
+              if (level := cell.feature_level) and level > LATEST:
+                  yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
+              if level and level < ROLLING_LEVEL_MIN and cell.image != target["image"]:
+                  yield f"{cell.name} is at feature level {level}, so its upgrade needs stopped=true first"
+              if level is None and cell.ready and cell.image != target["image"]:
+                  yield (
+                      f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
+                      "able to reach their ops port"
+                  )
+      
+      
+          def main(target: dict[str, Any]) -> None:
+              """Exits with all problems."""
+              stateful_sets = listed("apis/apps/v1", "statefulsets")
+              found = [
+                  f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
+                  for name in sorted(set(other_names(stateful_sets, target)))
+              ]
+              found += [
+                  f"{value} defaults to true, but the release may run without it: set it to true or false"
+                  for value in sorted(set(unchosen(stateful_sets, target)))
+              ]
+              for cell in running_cells(stateful_sets, target["instance"]):
+                  found.extend(problems(cell, target))
+              if found:
+                  sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes-maintenance.md)"]))
+      
+      
+          if __name__ == "__main__":
+              main(json.loads(os.environ["TARGET"]))
+        env:
+        - name: TARGET
+          value: '{"cells":{"chat":{"pause":"","replicas":4}},"hasTls":true,"image":"registry.example.org/kvraft:1.0.0","instance":"chat","isRollback":true,"owner":"chat/kvraft","unchosen":[]}'
+        image: registry.example.org/kvraft:1.0.0
+        name: guard
+        resources:
+          limits:
+            memory: 512Mi
+          requests:
+            cpu: 100m
+            memory: 128Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+      enableServiceLinks: false
+      imagePullSecrets:
+      - name: registry
+      nodeSelector:
+        disk: ssd
+      restartPolicy: Never
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: chat-guard
+      tolerations:
+      - effect: NoSchedule
+        key: dedicated
+        operator: Equal
+        value: kvraft
+---
+# Source: kvraft/templates/guard.yaml
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: chat-pre-upgrade
+  namespace: "messages"
+  labels:
+    app.kubernetes.io/instance: chat
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: kvraft
+    app.kubernetes.io/version: 1.0.0
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    helm.sh/hook-output-log-policy: hook-failed
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels:
+        kvraft/guard: chat
+      annotations:
+        linkerd.io/inject: disabled
+        sidecar.istio.io/inject: "false"
+    spec:
+      automountServiceAccountToken: true
+      containers:
+      - command:
+        - python
+        - -c
+        - |
+          """The guard Job: fails if its revision of the release would stop the service or split the cluster.
+      
+          It runs in that revision's image, before a rollback or a synchronization changes any object.
+          """
+      
+          import json
+          import os
+          import re
+          import ssl
+          import sys
+          import urllib.parse
+          import urllib.request
+          from collections.abc import Iterator
+          from concurrent.futures import ThreadPoolExecutor
+          from contextlib import closing
+          from dataclasses import dataclass
+          from http.client import HTTPConnection, HTTPException
+          from pathlib import Path
+          from typing import Any
+      
+          from kvraft.machine.features import LATEST
+      
+          ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+          TIMEOUT_S = 5.0
+          ROLLING_LEVEL_MIN = 8
+          """Below this feature level, an upgrade needs a stop."""
+      
+      
+          @dataclass(frozen=True)
+          class Cell:
+              """A StatefulSet of the running release."""
+      
+              name: str
+              replicas: int
+              has_tls: bool
+              image: str
+              ready: list[int]
+              """The ordinals of its ready pods."""
+              metrics: str
+              """Those of all pods that respond."""
+      
+              @property
+              def shards(self) -> int | None:
+                  """The number that it owns, if a pod reports it."""
+                  return self._highest(r"^kvraft_cell_shards (\d+)")
+      
+              @property
+              def feature_level(self) -> int | None:
+                  """Its level, if a pod reports it."""
+                  return self._highest(r'^kvraft_build_info{.*feature_level="(\d+)"')
+      
+              def _highest(self, pattern: str) -> int | None:
+                  return max(map(int, re.findall(pattern, self.metrics, re.MULTILINE)), default=None)
+      
+      
+          def listed(group: str, kind: str, selector: str = "") -> list[dict[str, Any]]:
+              """Returns the namespace's objects of a kind. Exits if they cannot be read."""
+              host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
+              server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+              query = urllib.parse.urlencode({"labelSelector": selector})
+              request = urllib.request.Request(
+                  f"https://{server}/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{kind}?{query}",
+                  headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
+              )
+              context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
+              try:
+                  with urllib.request.urlopen(request, timeout=30, context=context) as response:
+                      return list(json.load(response)["items"])
+              except OSError as error:
+                  sys.exit(f"the release could not be checked, because its {kind} cannot be listed: {error}")
+      
+      
+          def metrics_of(pod: dict[str, Any]) -> str:
+              """Returns a node's metrics, or nothing if it does not respond."""
+              if not (host := pod["status"].get("podIP")):
+                  return ""
+              (port,) = (
+                  each["containerPort"] for each in pod["spec"]["containers"][0]["ports"] if each["name"] == "ops"
+              )
+              try:
+                  with closing(HTTPConnection(host, port, timeout=TIMEOUT_S)) as connection:
+                      connection.request("GET", "/metrics")
+                      return connection.getresponse().read().decode()
+              except (OSError, HTTPException) as error:
+                  print(f"cannot ask {pod['metadata']['name']} for its shards and feature level: {error}", flush=True)
+                  return ""
+      
+      
+          def is_ready(pod: dict[str, Any]) -> bool:
+              """Returns whether a pod passes its readiness probe."""
+              conditions = pod["status"].get("conditions", ())
+              return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
+      
+      
+          def has_tls(stateful_set: dict[str, Any]) -> bool:
+              """Returns whether a cell's nodes use TLS."""
+              return any(volume["name"] == "peers" for volume in stateful_set["spec"]["template"]["spec"]["volumes"])
+      
+      
+          def instance_of(stateful_set: dict[str, Any]) -> str | None:
+              """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
+              labels = stateful_set["spec"]["selector"].get("matchLabels", {})
+              is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
+              return labels.get("app.kubernetes.io/instance") if is_kvraft else None
+      
+      
+          def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+              """Yields the instances of this installation that are not the target's."""
+              alias = target["owner"].partition("/")[2]
+              for each in stateful_sets:
+                  instance = instance_of(each)
+                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+                  owner = each["metadata"].get("annotations", {}).get("kvraft/owner", f"{instance}/{alias}")
+                  if instance and instance != target["instance"] and owner == target["owner"]:
+                      yield instance
+      
+      
+          def unchosen(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+              """Yields the values whose defaults would lock out the clients of the running release."""
+              for each in stateful_sets:
+                  if instance_of(each) == target["instance"]:
+                      # Without the annotation, the release is of a chart in which these values gave it no auth.
+                      has_auth = each["metadata"].get("annotations", {}).get("kvraft/auth") == "true"
+                      enabled = {"tls": has_tls(each), "auth": has_auth}
+                      yield from (f"{key}.enabled" for key in target["unchosen"] if not enabled[key])
+      
+      
+          def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
+              """Yields the cells of an instance."""
+              found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
+              pods = {each["metadata"]["name"]: each for each in found}
+              for each in stateful_sets:
+                  if instance_of(each) != instance:
+                      continue
+                  name, spec = each["metadata"]["name"], each["spec"]
+                  ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
+                  own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
+                  with ThreadPoolExecutor(32) as pool:
+                      metrics = "\n".join(pool.map(metrics_of, own.values()))
+                  ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
+                  image = spec["template"]["spec"]["containers"][0]["image"]
+                  yield Cell(name, spec["replicas"], has_tls(each), image, ready, metrics)
+      
+      
+          def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
+              """Yields the reasons why a cell cannot be changed to the target revision."""
+              wanted = target["cells"].get(cell.name)
+              if wanted is None:
+                  # The nodes of a removed cell stay ready, but they own no shard.
+                  if cell.shards or (cell.ready and cell.shards is None):
+                      yield (
+                          f"{cell.name} is still serving. First run `kvctl cell drain` and `kvctl cell remove`, and "
+                          f"then `kubectl delete statefulset {cell.name}`"
+                      )
+                  return
+              if wanted["pause"]:
+                  is_intended = wanted["pause"] == "stop" and not target["isRollback"]
+                  if 2 * len(cell.ready) > cell.replicas and not is_intended:
+                      yield f"{cell.name} has a quorum, but this revision would {wanted['pause']} it"
+                  return
+              for pod in (f"{cell.name}-{ordinal}" for ordinal in cell.ready if ordinal > wanted["replicas"]):
+                  yield f"{pod} is still a member. Run `kvctl member remove {pod}`, and wait until it is not ready"
+              if cell.replicas > 1 and cell.has_tls != target["hasTls"]:
+                  yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
+              if (level := cell.feature_level) and level > LATEST:
+                  yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
+              if level and level < ROLLING_LEVEL_MIN and cell.image != target["image"]:
+                  yield f"{cell.name} is at feature level {level}, so its upgrade needs stopped=true first"
+              if level is None and cell.ready and cell.image != target["image"]:
+                  yield (
+                      f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
+                      "able to reach their ops port"
+                  )
+      
+      
+          def main(target: dict[str, Any]) -> None:
+              """Exits with all problems."""
+              stateful_sets = listed("apis/apps/v1", "statefulsets")
+              found = [
+                  f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
+                  for name in sorted(set(other_names(stateful_sets, target)))
+              ]
+              found += [
+                  f"{value} defaults to true, but the release may run without it: set it to true or false"
+                  for value in sorted(set(unchosen(stateful_sets, target)))
+              ]
+              for cell in running_cells(stateful_sets, target["instance"]):
+                  found.extend(problems(cell, target))
+              if found:
+                  sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes-maintenance.md)"]))
+      
+      
+          if __name__ == "__main__":
+              main(json.loads(os.environ["TARGET"]))
+        env:
+        - name: TARGET
+          value: '{"cells":{"chat":{"pause":"","replicas":4}},"hasTls":true,"image":"registry.example.org/kvraft:1.0.0","instance":"chat","isRollback":false,"owner":"chat/kvraft","unchosen":[]}'
+        image: registry.example.org/kvraft:1.0.0
+        name: guard
+        resources:
+          limits:
+            memory: 512Mi
+          requests:
+            cpu: 100m
+            memory: 128Mi
+        securityContext:
+          allowPrivilegeEscalation: false
+          capabilities:
+            drop:
+            - ALL
+          readOnlyRootFilesystem: true
+      enableServiceLinks: false
+      imagePullSecrets:
+      - name: registry
+      nodeSelector:
+        disk: ssd
+      restartPolicy: Never
+      securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
+        runAsNonRoot: true
+        runAsUser: 65532
+        seccompProfile:
+          type: RuntimeDefault
+      serviceAccountName: chat-guard
+      tolerations:
+      - effect: NoSchedule
+        key: dedicated
+        operator: Equal
+        value: kvraft
+

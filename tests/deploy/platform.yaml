@@ -1,9 +1,7 @@
 # With full.values.yaml and the manual's files, this sets every value of the chart.
-defaults: 0.8
-image: {tag: 0.8.1, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", pullPolicy: Always}
+image: {tag: 1.0.1, digest: "sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef", pullPolicy: Always}
 enabled: true
 fullnameOverride: chat
-strictChecks: true
 guardJob: true
 startupProbe: {failureThreshold: 720}
 livenessProbe: {timeoutSeconds: 20}
@@ -14,13 +12,12 @@ replicas: 5
 cells: 2
 perCell: {1: {founders: 3, config: {slow_call_ms: 100}}}
 balance: {schedule: "17 * * * *", by: bytes, tolerancePercent: 20, tokenSecret: token}
-config: {backup_s3_region: eu-west-1, pace_writes: false}
+config: {backup_s3_region: eu-west-1, thrift_ms: 0}
 resources: {requests: {cpu: "2", memory: 4Gi}, limits: {memory: 8Gi}}
 tls:
   clients: {issuer: {name: company, kind: ClusterIssuer}, dnsNames: [kvraft.example.org]}
   peers: {issuer: {kind: Issuer}}
   existingSecrets: {}
-  watchAuthorities: true
 clusterDomain: cluster.example.org
 auth:
   enabled: true
@@ -32,7 +29,6 @@ auth:
     userIdPrefix: "partner:"
     sharedUsers: true
     operationsPerSecond: 0
-setupJob: true
 trustedCa: {configMap: private-ca, key: bundle.pem}
 networkPolicy: {enabled: true}
 backups: {archive: "s3://vault", credentialsSecret: s3, keySecret: own-backup-key}
@@ -47,9 +43,8 @@ gateway:
   workers: 2
   memoryMaxPercent: 90
   connectionsMax: 20000
-  hook: {url: "https://backend.example.org/hook", secret: hook, timeout: 1s, content: true, failOpen: false, failOpenOnOutage: true}
+  hook: {url: "https://backend.example.org/hook", secret: hook, timeout: 1s, content: true, failOpenOnOutage: true}
   resources: {requests: {cpu: "2", memory: 1Gi}, limits: {memory: 2Gi}}
-  inheritScheduling: true
   podAnnotations: {scrape: true}
   podLabels: {tier: edge}
   serviceAccountName: edge
@@ -61,7 +56,7 @@ push:
   keysSecret: push-keys
   tokenSecret: token
   ttl: 2h
-  settings: {per_conversation: false}
+  settings: {badge_excludes_muted: false}
   env: [{name: TZ, value: UTC}]
   resources: {requests: {cpu: 200m, memory: 256Mi}, limits: {memory: 512Mi}}
 service: {type: LoadBalancer, annotations: {internal: true}, appProtocol: tls}

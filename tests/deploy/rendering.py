@@ -15,6 +15,7 @@ from tests.docs.blocks import ROOT, blocks_of
 CHART = ROOT / "deploy" / "helm" / "kvraft"
 KUBERNETES = "1.34"
 OF_OPERATORS = {"Certificate", "Issuer", "PodMonitor", "PrometheusRule", "ServiceMonitor"}
+OPEN = "tls.enabled=false,auth.enabled=false"
 Objects = dict[str, Any]
 """By KIND/NAME."""
 

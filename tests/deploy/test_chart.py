@@ -5,7 +5,7 @@ What it makes of each `*.values.yaml` lies beside it; `make chart` writes it ane
 
 from __future__ import annotations
 
-import base64
+import json
 import re
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,16 @@ from kvraft.config.values import KEYS
 from kvraft.push import config as push_config
 from kvraft.push import keys
 from kvraft.restore.commands import restore
-from tests.deploy.rendering import KUBERNETES, OF_OPERATORS, notes, rendered_with, template
+from tests.deploy.rendering import (
+    KUBERNETES,
+    OF_OPERATORS,
+    OPEN,
+    Objects,
+    notes,
+    rendered,
+    rendered_with,
+    template,
+)
 
 HERE = Path(__file__).parent
 VALUES = sorted(HERE.glob("*.values.yaml"))
@@ -55,27 +64,24 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
             "pod 4 joins an existing cluster: set invitations.4 to what `kvctl member add chat-4.chat",
         ),
         ("tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=a", "tls needs two issuers"),
-        ("defaults=99.0", "has no defaults of release 99.0"),
-        ("defaults=0.8,image.tag=0.7.0", "need an image of 0.8.0 or later"),
-        ("defaults=0.8,tls.enabled=false", "auth.enabled needs tls.enabled"),
-        ("defaults=0.8,tls.clients.callersNeedCertificate=false", "auth.enabled needs tls.enabled"),
-        ("auth.issuer.name=login,auth.issuer.generateKey=true", "auth.issuer needs auth.enabled"),
-        ("defaults=0.8,auth.issuer.name=login", "one of generateKey, jwks and jwksUrl"),
-        ("defaults=0.8,auth.issuer.generateKey=true", "auth.issuer needs a name"),
-        ("defaults=0.8,auth.issuer.name=a,auth.issuer.generateKey=true,setupJob=false", "needs setupJob"),
-        ("gateway.replicas=1,gateway.ingress.host=chat.test", "can serve anonymous callers"),
+        ("tls.enabled=false", "auth.enabled needs tls.enabled"),
+        ("tls.clients.callersNeedCertificate=false", "auth.enabled needs tls.enabled"),
+        (f"{OPEN},auth.issuer.name=login,auth.issuer.generateKey=true", "auth.issuer needs auth.enabled"),
+        ("auth.issuer.name=login", "one of generateKey, jwks and jwksUrl"),
+        ("auth.issuer.generateKey=true", "auth.issuer needs a name"),
+        (f"{OPEN},gateway.replicas=1,gateway.ingress.host=chat.test", "can serve anonymous callers"),
         ("gateway.replicas=1,gateway.config.listen=:80", "gateway.config.listen is set by the chart"),
         ("serviceAccount.annotations.role=a", "needs serviceAccount.create"),
         ("replicas=0", "To stop the nodes, set stopped=true"),
-        ("defaults=0.8,replicas=1", "run `kvctl member remove` for each pod that leaves"),
-        ("defaults=0.8,invitations.4=kvraft1-a", "invitations.4 is set, but replicas is 3"),
+        ("replicas=1", "run `kvctl member remove` for each pod that leaves"),
+        ("invitations.4=kvraft1-a", "invitations.4 is set, but replicas is 3"),
         ("stopped={1}", "names cell 1, but cells is 1"),
         ("restore.dryRun=true", "needs restore.until or restore.file"),
         (
             "cells=2,stopped=true,restore.cell=1,restore.file=monday,backups.claimName=a",
             "but all are stopped",
         ),
-        ("defaults=0.8,gateway.ingress.host=a.test,gateway.config.require_auth=false", "can serve anonymous"),
+        ("gateway.ingress.host=a.test,gateway.config.require_auth=false", "can serve anonymous"),
         ("recover.pod=4", "the cell has 3 pods"),
         (
             "recover.pod=1,recover.acceptDataLoss=00029d99c3f632f7,invitations.3=kvraft1-a",
@@ -90,7 +96,6 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
         ("restore.file=monday.kvraft", "set backups.claimName"),
         ("restore.until=latest", "set backups.archive"),
         ("restore.until=latest,restore.file=monday", "not both"),
-        ("restore.until=latest,backups.archive=saved", "create a Secret from your copy of the key"),
         ("backups.archive=saved,backups.claimName=other", "name different claims"),
         ("backups.credentialsSecret=aws,media.credentialsSecret=other", "must name the same Secret"),
         ("config.cell=1", "config.cell is set by the chart"),
@@ -99,16 +104,19 @@ def test_checked_in_manifests_match_the_chart(values: Path) -> None:
             "cells=2,perCell.1.replicas=4",
             "set perCell.1.invitations.4 to what `kvctl member add chat-cell1-4.",
         ),
-        ("gateway.autoscaling.maxReplicas=4", "gateway.replicas is the autoscaler's minimum"),
+        (
+            "gateway.replicas=0,gateway.autoscaling.maxReplicas=4",
+            "gateway.replicas is the autoscaler's minimum",
+        ),
         (f"{SCALED},gateway.resources.requests.cpu=null", "needs gateway.resources.requests.cpu"),
         ("balance.schedule=@hourly", "needs more than one cell"),
-        ("cells=2,balance.schedule=@hourly,balance.tokenSecret=token", "needs tls.enabled"),
+        (f"{OPEN},cells=2,balance.schedule=@hourly,balance.tokenSecret=token", "needs tls.enabled"),
         ("cells=2,restore.file=monday,restore.cell=2", "restore.cell is 2, but cells is 2"),
         ("enabled=false", "give its dependency `condition: kvraft.enabled`"),
-        ("tls.existingSecrets.peers=own", "needs tls.enabled"),
+        (f"{OPEN},tls.existingSecrets.peers=own", "needs tls.enabled"),
         ("tls.enabled=true,tls.existingSecrets.peers=own,tls.existingSecrets.clients=own", "two Secrets"),
         (
-            "defaults=0.9,tls.existingSecrets.clients=own",
+            "tls.existingSecrets.clients=own",
             "set tls.existingSecrets.admin, or tls.clients.issuer",
         ),
         ("tls.peers.issuer.kind=AWSPCAIssuer", "must be one of 'Issuer', 'ClusterIssuer'"),
@@ -135,9 +143,8 @@ def test_every_node_accepts_its_rendered_configuration(values: Path, tmp_path: P
     (container,) = nodes["template"]["spec"]["containers"]
     environment = {each["name"]: each.get("value", "") for each in container["env"]}
     assert environment["KVRAFT_CONFIG"] == "/etc/kvraft/config/pod-$(POD).toml"
-    # An earlier image would refuse `backup_volume` in its file.
     assert environment.keys().isdisjoint(environment_variable(key) for key in KEYS if key != "backup_volume")
-    assert files.keys() == {f"pod-{n}.toml" for n in range(1, nodes["replicas"] + 1)}
+    assert files.keys() - {"initial-auth.json"} == {f"pod-{n}.toml" for n in range(1, nodes["replicas"] + 1)}
     mounts = {each["mountPath"] for each in container["volumeMounts"]}
     ports = {each["name"]: each["containerPort"] for each in container["ports"]}
     for node_id in range(1, nodes["replicas"] + 1):
@@ -176,9 +183,9 @@ def _loaded(text: str, node_id: int, directory: Path) -> ServerConfig:
         peer_address=f"chat-{node_id}.chat-nodes.messages.svc:7002",
     )
     text = text.replace("INVITATION", invitation.encode()).replace("/etc/kvraft/", f"{directory}/")
-    for folder in ("clients", "peers", "backups"):
+    for folder in ("clients", "peers", "backups", "authorities", "config"):
         (directory / folder).mkdir(exist_ok=True)
-        for name in ("tls.crt", "tls.key", "ca.crt", "key"):
+        for name in ("tls.crt", "tls.key", "ca.crt", "key", "clients.crt", "peers.crt", "initial-auth.json"):
             (directory / folder / name).touch()
     file = directory / "kvraft.toml"
     file.write_text(text)
@@ -209,7 +216,7 @@ def test_chart_configures_peer_discovery_probes_and_a_disruption_budget(values: 
 @pytest.mark.needs("helm")
 def test_command_line_values_reach_the_node(tmp_path: Path) -> None:
     found = rendered_with(
-        "replicas=1,podAntiAffinity=required,podAnnotations.scrape=true,config.data_dir=/elsewhere",
+        "founders=1,replicas=1,podAntiAffinity=required,podAnnotations.scrape=true,config.data_dir=/elsewhere",
         "config.ops_address=0.0.0.0:9700,config.log_format=text,config.thrift_ms=0",
         "config.tracing_ratio=0.1,config.state_quota_bytes=1e10",
         "config.history_bytes_max=10Gi,config.history_age_ms_max=24h",
@@ -246,7 +253,9 @@ def test_the_gateway_gets_a_client_certificate() -> None:
 
 
 @pytest.mark.needs("helm")
-@pytest.mark.parametrize("tls", ["false", "true,tls.clients.issuer.name=a,tls.peers.issuer.name=b"])
+@pytest.mark.parametrize(
+    "tls", ["false,auth.enabled=false", "true,tls.clients.issuer.name=a,tls.peers.issuer.name=b"]
+)
 def test_gateway_gets_the_hook_flags_and_secret(tls: str) -> None:
     values = f"tls.enabled={tls},gateway.replicas=1,gateway.hook.url=https://app.test/hook"
     assert "needs both url and secret" in template("--set", values).stderr
@@ -256,14 +265,17 @@ def test_gateway_gets_the_hook_flags_and_secret(tls: str) -> None:
     pod = found["Deployment/chat-gateway"]["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     mounts = {mount["name"]: mount["mountPath"] for mount in container["volumeMounts"]}
-    secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
-    assert (secrets.keys(), secrets["hook"]) == (mounts.keys(), "signing")
+    secrets = {
+        volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"] if "secret" in volume
+    }
+    assert secrets.keys() == mounts.keys() - {"config"}
+    assert secrets["hook"] == "signing"
     assert [flag for flag in container["args"] if flag.startswith("--hook")] == [
         "--hook-url=https://app.test/hook",
         f"--hook-secret-file={mounts['hook']}/secret",
         "--hook-timeout=2s",
         "--hook-content",
-        "--hook-fail-open",
+        "--hook-fail-open-on-outage",
     ]
 
 
@@ -283,7 +295,7 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
         "push.replicas=2,push.keysSecret=keys,push.tokenSecret=pusher,push.providers.web.type=webpush",
         "push.providers.web.key_file=vapid.pem,push.providers.web.subject=mailto:ops@example.org",
         "push.providers.web.allowed_hosts[0]=push.example.org",
-        "push.settings.per_conversation=true,push.env[0].name=HTTPS_PROXY,push.env[0].value=http://proxy.test",
+        "push.settings.badge_excludes_muted=false,push.env[0].name=HTTPS_PROXY,push.env[0].value=http://proxy.test",
     )
     pod = found["Deployment/chat-push"]["spec"]["template"]
     (container,), volumes = pod["spec"]["containers"], {each["name"]: each for each in pod["spec"]["volumes"]}
@@ -293,7 +305,7 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
     keys.create_p256(mounts["config"] / "vapid.pem")
     config = push_config.read(tmp_path / container["args"][1].removeprefix("--config=/"))
     assert config.providers["web"].allowed_hosts == ("push.example.org",)
-    assert config.policy.per_conversation
+    assert not config.badge_excludes_muted
     assert container["env"] == [{"name": "HTTPS_PROXY", "value": "http://proxy.test"}]
     assert config.endpoints.split(",")[2] == "chat-3.chat-nodes.messages.svc:7001"
     assert config.metrics_address.endswith(f":{container['ports'][0]['containerPort']}")
@@ -305,11 +317,18 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
     assert found["PodMonitor/chat-push"]["spec"]["selector"] == selector
 
 
+def created_claims(found: Objects) -> dict[str, Any]:
+    """Returns the claims that the setup Job creates, by name."""
+    (job,) = (each for name, each in found.items() if name.startswith("Job/chat-setup"))
+    steps = json.loads(job["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"])
+    return {each["object"]["metadata"]["name"]: each["object"] for each in steps if each.keys() == {"object"}}
+
+
 @pytest.mark.needs("helm")
 def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
     found = rendered_with("restore.file=monday.kvraft,backups.claimName=saved,backups.keySecret=key")
     nodes, pod = found["StatefulSet/chat"]["spec"], found["Job/chat-restore"]["spec"]["template"]["spec"]
-    claim = found["PersistentVolumeClaim/data-chat-1"]
+    claim = created_claims(found)["data-chat-1"]
     assert nodes["replicas"] == 0
     assert claim["spec"] == nodes["volumeClaimTemplates"][0]["spec"]
     assert claim["metadata"]["annotations"].items() >= KEPT.items()
@@ -327,7 +346,14 @@ def test_a_restore_fills_the_first_volume_while_no_node_runs() -> None:
 @pytest.mark.needs("helm")
 def test_a_further_cell_restarts_no_existing_node() -> None:
     secured = "tls.enabled=true,tls.clients.issuer.name=a,tls.peers.issuer.name=b,gateway.replicas=1"
-    one, two, three = (rendered_with(secured, f"cells={count}") for count in (1, 2, 3))
+    one, two, three = (
+        {
+            name: each
+            for name, each in rendered_with(secured, f"cells={count}").items()
+            if each["kind"] != "Job"
+        }
+        for count in (1, 2, 3)
+    )
     changed = {name for name in one if one[name] != two[name]}
     assert changed == {"NetworkPolicy/chat", "Deployment/chat-gateway"}
     assert two.items() <= three.items()
@@ -390,7 +416,7 @@ def test_all_cells_are_restored_together() -> None:
     found = rendered_with("cells=2,backups.claimName=saved,restore.file=monday")
     for name in ("chat", "chat-cell1"):
         assert found[f"StatefulSet/{name}"]["spec"]["replicas"] == 0
-        assert f"PersistentVolumeClaim/data-{name}-1" in found
+        assert f"data-{name}-1" in created_claims(found)
         assert found[f"Job/{name}-restore"]["spec"]["template"]["spec"]["containers"][0]["args"][1:] == [
             "/backups/monday",
             "--config=/etc/kvraft/config/pod-1.toml",
@@ -410,7 +436,7 @@ def test_one_cell_is_restored_while_the_others_run(
         f"cells=2,backups.claimName=saved,restore.file=monday,restore.cell={cell},restore.takeShards={taken}"
     )
     assert [found[f"StatefulSet/{each}"]["spec"]["replicas"] for each in (restored, running)] == [0, 3]
-    assert [name for name in found if name.startswith("Job/")] == [f"Job/{restored}-restore"]
+    assert [name for name in found if name.endswith("-restore")] == [f"Job/{restored}-restore"]
     (container,) = found[f"Job/{restored}-restore"]["spec"]["template"]["spec"]["containers"]
     given, extra, _ = restore.make_parser(click.Context(restore)).parse_args(container["args"][1:])
     assert (given["erasures"], given["rejoin"], given["taken"], extra) == (["/backups"], True, taken, [])
@@ -441,22 +467,6 @@ def test_the_autoscaler_owns_the_number_of_gateways() -> None:
     assert scaler["behavior"]["scaleDown"]["policies"] == [{"type": "Pods", "value": 1, "periodSeconds": 300}]
 
 
-@pytest.mark.needs("helm")
-@pytest.mark.parametrize(
-    ("word", "postpones"),
-    [
-        ("--set=cells=2", True),
-        ("--is-upgrade", False),
-        ("--set=image.tag=0.6.0", False),
-        ("--set=config.flush_replay_ms=0", False),
-        ("--set=config.flush_interval_ms=1s", False),
-    ],
-)
-def test_only_a_new_installation_postpones_flushes_by_default(word: str, postpones: bool) -> None:
-    rendered = template(word)
-    assert (rendered.returncode, 'flush_replay_ms = "5s"' in rendered.stdout) == (0, postpones)
-
-
 def gateway_container(*settings: str) -> dict[str, Any]:
     return rendered_with(*settings)["Deployment/chat-gateway"]["spec"]["template"]["spec"]["containers"][0]
 
@@ -479,7 +489,7 @@ def connections_max(*settings: str) -> int:
 def test_idle_devices_reach_the_memory_target_before_the_connection_limit(
     setting: str, workers: int, target_mib: int
 ) -> None:
-    limit = connections_max(SCALED, setting, f"gateway.workers={workers}")
+    limit = connections_max(SCALED, setting, "gateway.memoryMaxPercent=0", f"gateway.workers={workers}")
     full_mib = 80 * workers + limit * IDLE_DEVICE_KIB / 1_024
     assert 1.2 < full_mib / target_mib < 1.5, "an autoscaler ignores an excess of 10 %"
 
@@ -496,10 +506,9 @@ def test_the_connection_limit_leaves_space_for_the_stream_target_unless_it_is_se
 @pytest.mark.parametrize(
     ("setting", "flags"),
     [
-        ("defaults=0.9", ["--memory-max=819MiB"]),
-        ("defaults=0.9,gateway.memoryMaxPercent=0", []),
-        ("defaults=0.9,gateway.resources.limits=null", []),
-        ("defaults=0.8", []),
+        ("gateway.workers=1", ["--memory-max=819MiB"]),
+        ("gateway.memoryMaxPercent=0", []),
+        ("gateway.resources.limits=null", []),
     ],
 )
 def test_a_gateway_refuses_streams_below_its_memory_limit(setting: str, flags: list[str]) -> None:
@@ -509,7 +518,7 @@ def test_a_gateway_refuses_streams_below_its_memory_limit(setting: str, flags: l
 @pytest.mark.needs("helm")
 @pytest.mark.parametrize("request_of_memory", ["1Gi", "null"])
 def test_a_memory_target_that_the_gateways_cannot_exceed_is_refused(request_of_memory: str) -> None:
-    values = f"{SCALED},defaults=0.9,gateway.resources.requests.memory={request_of_memory}"
+    values = f"{SCALED},gateway.resources.requests.memory={request_of_memory}"
     refused = template(f"--set={values},gateway.autoscaling.memoryPercent=80")
     assert (refused.returncode, "memoryPercent to at most 63," in refused.stderr) == (1, True)
     assert template(f"--set={values},gateway.autoscaling.memoryPercent=63").returncode == 0
@@ -526,7 +535,7 @@ def test_a_full_or_busy_gateway_passes_its_probes() -> None:
 @pytest.mark.needs("helm")
 @pytest.mark.parametrize("release", ["2026", "chat.eu", "no"])
 def test_every_release_name_gives_valid_names_and_labels(release: str) -> None:
-    for each in rendered_with("cells=2,gateway.replicas=2", release=release).values():
+    for each in rendered_with("cells=2,gateway.replicas=2,auth.enabled=false", release=release).values():
         assert re.fullmatch(r"[a-z]([a-z0-9-]{0,61}[a-z0-9])?", each["metadata"]["name"])
         assert each["metadata"]["labels"]["app.kubernetes.io/instance"] == release
 
@@ -547,9 +556,6 @@ def test_a_drain_leaves_a_gateway_and_taints_leave_no_pod_pending() -> None:
 )
 def test_one_value_archives_every_cell_under_one_key(archive: str, location: str, tmp_path: Path) -> None:
     found = rendered_with(f"cells=2,backups.archive={archive}")
-    secret = found["Secret/chat-backup-key"]
-    assert len(base64.b64decode(secret["data"]["key"])) >= 32
-    assert secret["metadata"]["annotations"].items() >= KEPT.items()
     for name in ("chat", "chat-cell1"):
         config = _loaded(found[f"Secret/{name}-config"]["stringData"]["pod-1.toml"], 1, tmp_path)
         assert (config.archive_location, config.backup_archive_interval_ms) == (location, 10_000)
@@ -587,10 +593,10 @@ def test_an_installation_without_backups_warns(archive: str, tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("values", "is_open"),
     [
-        ("tls.enabled=true,gateway.replicas=1", True),
-        ("defaults=0.8,auth.enabled=false", True),
-        ("config.require_auth=true", False),
-        ("defaults=0.8", False),
+        (OPEN, True),
+        ("auth.enabled=false", True),
+        ("auth.enabled=false,config.require_auth=true", False),
+        ("replicas=3", False),
     ],
 )
 def test_an_open_release_warns_also_without_helm_install(values: str, is_open: bool, tmp_path: Path) -> None:
@@ -624,12 +630,17 @@ def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
     values: str, replicas: list[int], jobs: set[str]
 ) -> None:
     found = rendered_with(
-        "defaults=0.8,cells=2,backups.archive=saved,auth.issuer.name=login,auth.issuer.generateKey=true",
+        "cells=2,backups.archive=saved,auth.issuer.name=login,auth.issuer.generateKey=true",
         values,
     )
     assert [found[f"StatefulSet/{each}"]["spec"]["replicas"] for each in ("chat", "chat-cell1")] == replicas
     names = {re.sub(r"-[0-9a-f]{5}$", "", name) for name in found}
-    assert {name[4:] for name in names if name.startswith("Job/")} == {"chat-setup", *jobs}
+    assert {name[4:] for name in names if name.startswith("Job/")} == {
+        "chat-setup",
+        "chat-pre-rollback",
+        "chat-pre-upgrade",
+        *jobs,
+    }
     stored = {name for name in names if name.startswith(("Secret/", "PersistentVolumeClaim/"))}
     assert stored == {"Secret/chat-config", "Secret/chat-cell1-config"}
     for job in (each for name, each in found.items() if "dry-run" in name):
@@ -639,12 +650,50 @@ def test_no_step_of_a_restore_or_recovery_has_a_manifest_with_data_or_a_key(
 
 
 @pytest.mark.needs("helm")
-@pytest.mark.parametrize("values", ["defaults=0.8", "config.require_auth=true"])
+@pytest.mark.parametrize("values", ["auth.enabled=true", "auth.enabled=false,config.require_auth=true"])
 def test_the_ingress_reaches_only_gateways_that_require_auth(values: str) -> None:
-    before = rendered_with("gateway.replicas=1")
+    before = rendered_with(OPEN, "gateway.replicas=1")
     after = rendered_with("gateway.replicas=1,gateway.ingress.host=chat.test", values)
     (path,) = after["Ingress/chat-gateway"]["spec"]["rules"][0]["http"]["paths"]
     selector = after[f"Service/{path['backend']['service']['name']}"]["spec"]["selector"]
     pods = [each["Deployment/chat-gateway"]["spec"]["template"] for each in (before, after)]
     assert [selector.items() <= each["metadata"]["labels"].items() for each in pods] == [False, True]
     assert "require_auth = true" in after["ConfigMap/chat-gateway"]["data"]["gateway.toml"]
+
+
+@pytest.mark.needs("helm")
+def test_a_release_has_mtls_auth_and_two_gateways_by_default(tmp_path: Path) -> None:
+    found = rendered()
+    config = _loaded(found["Secret/chat-config"]["stringData"]["pod-1.toml"], 1, tmp_path)
+    assert config.require_auth
+    assert config.tls_client_ca_file
+    assert config.peer_tls_ca_file
+    assert found["Deployment/chat-gateway"]["spec"]["replicas"] == 2
+    assert "require_auth = true" in found["ConfigMap/chat-gateway"]["data"]["gateway.toml"]
+
+
+@pytest.mark.needs("helm")
+def test_an_installation_without_certificates_names_the_choices() -> None:
+    cluster = "--api-versions=apps/v1/StatefulSet"
+    refusal = template(cluster).stderr
+    for choice in ("install cert-manager", "tls.existingSecrets", OPEN):
+        assert choice in refusal
+    holders = ("clients", "peers", "gateway", "admin", "service")
+    own = ",".join(f"tls.existingSecrets.{each}={each}" for each in holders)
+    for remedy in ("--api-versions=cert-manager.io/v1", f"--set={own}", f"--set={OPEN}"):
+        assert template(cluster, remedy).returncode == 0, remedy
+
+
+@pytest.mark.needs("helm")
+def test_the_notes_name_each_removed_value_once(tmp_path: Path) -> None:
+    values = {
+        "defaults": "0.9",
+        "setupJob": "false",
+        "strictChecks": "false",
+        "tls.watchAuthorities": "true",
+        "gateway.inheritScheduling": "false",
+        "gateway.hook.failOpen": "true",
+    }
+    text = notes(tmp_path / "set", *(f"--set={name}={value}" for name, value in values.items()))
+    assert {name: text.count(name) for name in values} == dict.fromkeys(values, 1)
+    assert "removed" not in notes(tmp_path / "unset")

@@ -19,7 +19,6 @@ from tests.docs.blocks import PAGES, blocks_of
 pytestmark = pytest.mark.needs("helm")
 
 VALUES = {
-    "defaults": "0.9",
     "cells": 2,
     "auth": {"issuer": {"name": "login", "generateKey": True}},
     "backups": {"archive": "backups"},
@@ -80,7 +79,7 @@ def test_no_command_of_the_manual_selects_an_object_of_the_parent() -> None:
 
 
 def test_the_manual_still_deletes_the_jobs_of_all_cells() -> None:
-    objects = rendered("--set=defaults=0.9,cells=2,backups.archive=saved,restore.until=latest")
+    objects = rendered("--set=cells=2,backups.archive=saved,restore.until=latest")
     jobs = [each["metadata"]["labels"] for each in objects.values() if each["kind"] == "Job"]
     (selector,) = {selector_of(words) for words in commands() if words[:2] == ["delete", "job"]}
     assert [selects(selector, each) for each in jobs] == len(jobs) * [True]

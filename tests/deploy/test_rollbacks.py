@@ -13,7 +13,7 @@ import pytest
 from kvraft.machine.features import LATEST
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import script
-from tests.deploy.rendering import Objects, rendered, validated
+from tests.deploy.rendering import OPEN, Objects, rendered, validated
 from tests.deploy.upgrades import running
 
 pytestmark = pytest.mark.needs("helm")
@@ -25,7 +25,7 @@ Guard = Callable[..., str]
 
 @cache
 def revision(values: str = "") -> Objects:
-    return rendered(f"--set=defaults=0.9,{values}")
+    return rendered(f"--set={values}")
 
 
 @pytest.fixture
@@ -56,13 +56,13 @@ def guard(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Guard:
     [
         (FOUR_NODES, "", "chat-4 is still a member"),
         ("cells=2", "", "chat-cell1 is still serving"),
-        ("", "tls.enabled=false,auth.enabled=false", "with and without TLS"),
+        ("", OPEN, "with and without TLS"),
         ("", "stopped=true", "this revision would stop it"),
         ("", RESTORE, "this revision would restore it"),
         ("", "recover.pod=2", "this revision would recover it"),
         ("", "", ""),
         ("", FOUR_NODES, ""),
-        ("stopped=true", "tls.enabled=false,auth.enabled=false", ""),
+        ("stopped=true", OPEN, ""),
         ("stopped=true", RESTORE, ""),
     ],
 )
@@ -90,13 +90,13 @@ def test_an_image_below_the_finalized_level_is_refused(guard: Guard) -> None:
     ("metrics", "is_refused"), [("", True), (f'kvraft_build_info{{feature_level="{LATEST}"}} 1.0', False)]
 )
 def test_another_image_needs_a_readable_level(metrics: str, is_refused: bool, guard: Guard) -> None:
-    found = guard(running(revision("image.tag=1.0.0")), "", metrics=metrics)
+    found = guard(running(revision("image.tag=1.0.1")), "", metrics=metrics)
     assert (bool(found), "no pod of chat reports its feature level" in found) == (is_refused, is_refused)
 
 
 def test_an_image_that_does_not_start_can_be_rolled_back(guard: Guard) -> None:
     pods = {f"Pod/chat-{ordinal}": {"status": {"phase": "Pending"}} for ordinal in (1, 2, 3)}
-    assert guard(running(revision("image.tag=1.0.0")) | pods, "") == ""
+    assert guard(running(revision("image.tag=1.0.1")) | pods, "") == ""
 
 
 def test_another_release_is_ignored(guard: Guard) -> None:
@@ -127,8 +127,34 @@ def test_a_sync_is_checked_too_but_may_stop_the_nodes(target: str, is_refused: b
     assert bool(guard(running(revision("cells=2")), target, hook="pre-upgrade")) == is_refused
 
 
-def test_the_guard_is_opt_in_and_can_reach_the_nodes() -> None:
-    assert [name for name in rendered("--set=defaults=0.8") if "guard" in name or "/chat-pre-" in name] == []
+@pytest.mark.parametrize(
+    ("current", "target", "problem"),
+    [
+        (OPEN, "", "auth.enabled defaults to true"),
+        (f"{OPEN},founders=1,replicas=1", "auth.enabled=false", "tls.enabled defaults to true"),
+        ("auth.enabled=false", "", "auth.enabled defaults to true"),
+        ("auth.enabled=false", "auth.enabled=true", ""),
+        (OPEN, OPEN, ""),
+        ("", "", ""),
+    ],
+)
+def test_a_sync_secures_a_release_only_on_request(
+    current: str, target: str, problem: str, guard: Guard
+) -> None:
+    found = guard(running(revision(current)), target, hook="pre-upgrade")
+    assert problem in found if problem else not found
+
+
+def test_a_sync_does_not_roll_an_image_into_a_cluster_below_level_8(guard: Guard) -> None:
+    installed, metrics = running(revision("image.tag=0.8.0")), 'kvraft_build_info{feature_level="7"} 1.0'
+    assert "needs stopped=true" in guard(installed, "", hook="pre-upgrade", metrics=metrics)
+
+
+def test_a_release_without_the_guard_has_no_role() -> None:
+    assert [name for name in revision("guardJob=false") if name.startswith("Role")] == []
+
+
+def test_the_guard_can_reach_the_nodes() -> None:
     objects = validated(revision("networkPolicy.monitoring[0].ipBlock.cidr=10.0.0.0/8"))
     labels = objects["Job/chat-pre-rollback"]["spec"]["template"]["metadata"]["labels"]
     assert {"podSelector": {"matchLabels": labels}} in objects["NetworkPolicy/chat"]["spec"]["ingress"][-1][

@@ -16,13 +16,15 @@ from kvraft.config.settings import load_config
 from kvraft.server.tls import NodeTls
 from tests.deploy.api_server import api_server
 from tests.deploy.containers import Release, script
-from tests.deploy.rendering import objects_of, rendered, template, validated
+from tests.deploy.rendering import OPEN, objects_of, rendered, template, validated
 from tests.deploy.upgrades import READY, checked, running
 from tests.support.certificates import issue
 
 pytestmark = pytest.mark.needs("helm")
 
-BACKUPS = "defaults=0.8,backups.archive=saved"
+SECURED = "tls.enabled=true,auth.enabled=true"
+ONE = "founders=1,replicas=1"
+BACKUPS = "backups.archive=saved"
 KEYS = f"{BACKUPS},auth.issuer.name=login,auth.issuer.generateKey=true"
 AFTER_A_DRY_RUN = f"{BACKUPS},restore.until=latest,restore.dryRun=true,stopped=true"
 RECOVERY = "recover.pod=2,recover.acceptDataLoss=00029d99c3f632f7"
@@ -31,10 +33,12 @@ SURVIVOR = {"PersistentVolumeClaim/data-chat-2": {"spec": {}}}
 FENCED = {"PersistentVolumeClaim/data-chat-3": {"spec": {}}}
 
 
-def nodes(replicas: int, ready: int, *, tls: bool = False, name: str = "chat") -> dict[str, Any]:
-    pod = {"spec": {"volumes": [{"name": "config"}, *tls * [{"name": "peers"}]]}}
+def nodes(replicas: int, ready: int, *, is_open: bool = False, name: str = "chat") -> dict[str, Any]:
+    pod = {"spec": {"volumes": [{"name": "config"}, *([] if is_open else [{"name": "peers"}])]}}
     stateful_set = {"spec": {"replicas": replicas, "template": pod}, "status": {"readyReplicas": ready}}
-    return {f"StatefulSet/{name}": stateful_set} | {f"Pod/{name}-{pod + 1}": READY for pod in range(ready)}
+    config = {"data": {"pod-1.toml" if is_open else "initial-auth.json": "e30="}}
+    pods = {f"Pod/{name}-{pod + 1}": READY for pod in range(ready)}
+    return {f"StatefulSet/{name}": stateful_set, f"Secret/{name}-config": config} | pods
 
 
 def job(name: str, state: str) -> dict[str, Any]:
@@ -45,29 +49,25 @@ def job(name: str, state: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("installed", "values", "problem"),
     [
-        (nodes(3, 3), "tls.enabled=true", "all must restart together"),
-        (nodes(3, 3), "defaults=0.8", "all must restart together"),
-        (nodes(3, 3, tls=True), "tls.enabled=false", "all must restart together"),
-        (nodes(3, 3), "defaults=0.8,stopped=true", None),
-        (nodes(0, 0), "defaults=0.8", None),
-        (nodes(1, 1), "tls.enabled=true,replicas=1", None),
-        (nodes(3, 3), "replicas=1", "chat-2 is still a member"),
-        (nodes(3, 1), "replicas=1", None),
-        (nodes(4, 4), "replicas=3", None),  # as in 0.7.0, because a quorum remains
-        (nodes(4, 4, tls=True), "defaults=0.8", "chat-4 is still a member"),
-        (nodes(4, 3, tls=True), "defaults=0.8", None),
-        (
-            nodes(3, 1) | nodes(3, 3, name="chat-cell1"),
-            "cells=2,replicas=1",
-            "chat-cell1-2 is still a member",
-        ),
-        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "strictChecks=true", "chat-cell1 is still serving"),
+        (nodes(3, 3, is_open=True), SECURED, "all must restart together"),
+        (nodes(3, 3), OPEN, "all must restart together"),
+        (nodes(3, 3, is_open=True), f"{SECURED},stopped=true", None),
+        (nodes(0, 0, is_open=True), SECURED, None),
+        (nodes(1, 1, is_open=True), f"{SECURED},{ONE}", None),
+        (nodes(1, 1, is_open=True), ONE, f"set {OPEN}."),
+        (nodes(3, 3, is_open=True), "stopped=true", f"set {OPEN}."),
+        (nodes(3, 3), ONE, "chat-2 is still a member"),
+        (nodes(3, 1), ONE, None),
+        (nodes(4, 4), "replicas=3", "chat-4 is still a member"),
+        (nodes(4, 3), "replicas=3", None),
+        (nodes(3, 1) | nodes(3, 3, name="chat-cell1"), f"cells=2,{ONE}", "chat-cell1-2 is still a member"),
+        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "cells=1", "chat-cell1 is still serving"),
+        (nodes(3, 3) | nodes(3, 3, name="chat-cell1"), "strictChecks=false", "chat-cell1 is still serving"),
         (
             nodes(3, 3) | nodes(3, 0, name="chat-cell1") | nodes(3, 3, name="chat-cell2"),
-            "strictChecks=true",
+            "cells=1",
             "chat-cell2 is still serving",
         ),
-        (nodes(4, 4, tls=True), "defaults=0.8,strictChecks=false", None),
         (nodes(3, 2), "recover.pod=2", "has a quorum"),
         (nodes(3, 0), "recover.pod=2", None),
         (nodes(0, 0) | CLAIMS, RECOVERY, "data-chat-1 must be deleted"),
@@ -80,10 +80,9 @@ def job(name: str, state: str) -> dict[str, Any]:
             f"{BACKUPS},restore.until=latest",
             "set stopped=true first",
         ),
-        (nodes(3, 0, tls=True), "defaults=0.8", "a rolling restart cannot finish"),
-        (nodes(3, 0), "replicas=3", None),
-        (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest", "data-chat-2 must be deleted"),
-        (nodes(3, 3, tls=True) | CLAIMS, f"{BACKUPS},restore.until=latest,restore.dryRun=true", None),
+        (nodes(3, 0), "replicas=3", "a rolling restart cannot finish"),
+        (nodes(3, 3) | CLAIMS, f"{BACKUPS},restore.until=latest", "data-chat-2 must be deleted"),
+        (nodes(3, 3) | CLAIMS, f"{BACKUPS},restore.until=latest,restore.dryRun=true", None),
         (nodes(0, 0) | job("chat-restore", "failed"), BACKUPS, "has not succeeded"),
         (nodes(0, 0) | job("chat-restore", "failed"), f"{BACKUPS},stopped=true", None),
         (nodes(0, 0) | job("chat-restore", "succeeded"), BACKUPS, None),
@@ -138,44 +137,37 @@ def test_the_setup_job_does_not_replace_a_deleted_key(tmp_path: Path) -> None:
     assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
     for key in ("signing", "backup"):
         del cluster[f"Secret/chat-{key}-key"]
-        result = set_up(cluster, f"{KEYS},guardJob=true", tmp_path / key)
+        result = set_up(cluster, KEYS, tmp_path / key)
         assert (result.returncode, f"chat-{key}-key no longer exists" in result.stderr) == (1, True)
         assert f"Secret/chat-{key}-key" not in cluster
 
 
-def test_a_new_installation_with_released_values_generates_new_keys(tmp_path: Path) -> None:
-    cluster = {}
-    assert set_up(cluster, KEYS, tmp_path / "first").returncode == 0
-    del cluster["Secret/chat-backup-key"], cluster["Secret/chat-signing-key"]
-    assert checked(cluster, KEYS, is_install=True).returncode == 0
-    assert "no longer exists" in checked(cluster, f"{KEYS},guardJob=true", is_install=True).stderr
-    result = set_up(cluster, KEYS, tmp_path / "second")
-    assert (result.returncode, "WARNING: the Secret chat-backup-key" in result.stdout) == (0, True)
-    assert {"Secret/chat-backup-key", "Secret/chat-signing-key"} <= cluster.keys()
+def test_a_new_installation_does_not_replace_a_deleted_key() -> None:
+    cluster = {"ConfigMap/chat-backup-key": {"data": {}}}
+    assert "no longer exists" in checked(cluster, KEYS, is_install=True).stderr
 
 
 @pytest.mark.parametrize(
     ("before", "changes", "after", "lost"),
     [
-        pytest.param("backups.archive=saved", {}, "backups.archive=saved", "backup", id="without the Job"),
+        pytest.param("backups.archive=saved", {}, "backups.archive=saved", "backup", id="running"),
         pytest.param(KEYS, {"Secret/chat-backup-key": {"data": {}}}, KEYS, "signing", id="without a record"),
         pytest.param(
             "stopped=true", {"ConfigMap/chat-backup-key": {"data": {}}}, KEYS, "backup", id="recorded"
         ),
-        pytest.param("defaults=0.8", {}, KEYS, None, id="new keys"),
+        pytest.param("replicas=3", {}, KEYS, None, id="new keys"),
     ],
 )
 def test_an_upgrade_does_not_replace_a_deleted_key(
     before: str, changes: dict[str, Any], after: str, lost: str | None
 ) -> None:
     installed = running(rendered(f"--set={before}"))
-    installed.pop("Secret/chat-backup-key", None)
     result = checked(installed | changes, after)
     assert (result.returncode != 0, f"chat-{lost}-key no longer exists" in result.stderr) == 2 * (bool(lost),)
 
 
 def test_an_installation_whose_setup_job_failed_can_be_corrected() -> None:
-    installed = {name: each | {"status": {}} for name, each in rendered(f"--set={KEYS}").items()}
+    installed = {name: each | {"status": {}} for name, each in running(rendered(f"--set={KEYS}")).items()}
     result = checked(installed, f"{KEYS},stopped=true")
     assert result.returncode == 0, result.stderr
 
@@ -237,7 +229,7 @@ def test_after_a_failed_restore_no_empty_cluster_starts(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("port", ["clients", "peers"])
 def test_a_node_notices_that_its_ca_was_replaced(port: str, tmp_path: Path) -> None:
-    release = Release(validated(rendered("--set=defaults=0.9")), tmp_path)
+    release = Release(validated(rendered()), tmp_path)
     node = release.container("StatefulSet/chat", 1)
     config, _ = load_config(file=node.root / "etc/kvraft/config/pod-1.toml", environment={}, flags={})
     tls = NodeTls(config)
@@ -252,7 +244,7 @@ def test_a_node_notices_that_its_ca_was_replaced(port: str, tmp_path: Path) -> N
 
 
 def test_only_the_charts_own_cas_are_watched() -> None:
-    objects = rendered("--set=defaults=0.9,cells=2,tls.peers.issuer.name=mine")
+    objects = rendered("--set=cells=2,tls.peers.issuer.name=mine")
     volumes = objects["StatefulSet/chat-cell1"]["spec"]["template"]["spec"]["volumes"]
     (sources,) = (each["projected"]["sources"] for each in volumes if each["name"] == "authorities")
     assert [(each["secret"]["name"], each["secret"]["optional"]) for each in sources] == [
@@ -263,10 +255,10 @@ def test_only_the_charts_own_cas_are_watched() -> None:
 @pytest.mark.parametrize(
     ("owner", "values", "is_handed_over"),
     [
-        ({}, "defaults=0.9,gateway.autoscaling.maxReplicas=10", True),
-        ({"subresource": "scale"}, "defaults=0.9,gateway.autoscaling.maxReplicas=10", False),
-        ({}, "defaults=0.9", False),
-        ({}, "defaults=0.8,gateway.autoscaling.maxReplicas=10", False),
+        ({}, "gateway.autoscaling.maxReplicas=10", True),
+        ({"subresource": "scale"}, "gateway.autoscaling.maxReplicas=10", False),
+        ({}, "replicas=3", False),
+        ({}, "guardJob=false,gateway.autoscaling.maxReplicas=10", False),
     ],
 )
 def test_the_upgrade_that_enables_the_autoscaler_keeps_the_gateways(

@@ -18,14 +18,11 @@ import yaml
 from click.testing import CliRunner
 
 from kvctl.commands.issuer import set_ as issuer_set
-from kvraft.api import recommended
 from kvraft.api.invitation import Invitation
 from kvraft.commands.main import main
-from kvraft.config.settings import load_config
 from kvraft.config.values import KEYS
-from kvraft.push import config as push_config
 from tests.deploy.containers import Container, Release
-from tests.deploy.rendering import CHART, Objects, manual_values, rendered, validated
+from tests.deploy.rendering import CHART, OPEN, Objects, manual_values, rendered, validated
 from tests.docs.blocks import PAGES, blocks_of
 
 pytestmark = pytest.mark.needs("helm")
@@ -146,7 +143,6 @@ def test_every_value_that_the_manual_names_exists() -> None:
     known = set(paths(yaml.safe_load((CHART / "values.yaml").read_text()))) | {
         f"config.{key}" for key in KEYS
     }
-    known |= {f"gateway.config.{each.key}" for each in recommended.settings("gateway")}
     groups = "|".join(each for each in known if "." not in each)
     pages = [page for page in PAGES if page.parent.name == "operating"]
     named = {each for page in pages for each in re.findall(rf"`((?:{groups})\.[\w.]+)[`=]", page.read_text())}
@@ -167,69 +163,37 @@ def issuer_of(release: Release) -> dict[str, Any]:
     return given
 
 
-def test_the_chart_and_kvraft_init_agree_on_every_recommended_setting(tmp_path: Path) -> None:
-    made = tmp_path / "chat"
-    result = CliRunner().invoke(main, ["init", str(made), *3 * ["localhost"], "--issuer=chat-login"])
-    assert result.exit_code == 0, result.output
-    objects = rendered(*manual_values(tmp_path)[:2])
-    release = Release(objects, tmp_path)
-    node = release.container("StatefulSet/chat", 1)
-
-    def node_settings(file: Path | str) -> dict[str, object]:
-        config, _ = load_config(file=Path(file), environment={}, flags={})
-        auth = json.loads(config.initial_auth_file.read_text())
-        found = {each.key: getattr(config, each.key) for each in recommended.settings("node")}
-        found |= {
-            "backup_directory": bool(config.archive_location),
-            "backup_key_file": bool(config.backup_key_file),
-        }
-        return found | {each.key: auth.get(each.key) for each in recommended.settings("cluster")}
-
-    def gateway_settings(file: Path) -> dict[str, object]:
-        own = tomllib.loads(file.read_text())
-        policy = tomllib.loads(Path(own["policy_file"]).read_text()) if "policy_file" in own else {}
-        found = recommended.values("gateway", own.get("defaults")) | own | policy
-        return {each.key: found.get(each.key) for each in recommended.settings("gateway")}
-
-    assert node_settings(node.environment["KVRAFT_CONFIG"]) == node_settings(made / "node1/kvraft.toml")
-    gateway = release.container("Deployment/chat-gateway").root / "etc/kvraft/gateway/gateway.toml"
-    assert gateway_settings(gateway) == gateway_settings(made / "gateway/gateway.toml")
-    (expected,), given = (
-        json.loads((made / "node1/initial-auth.json").read_text())["issuers"],
-        issuer_of(release),
-    )
-    given["operations_per_second"] = given["operations"]
-    for each in recommended.settings("issuer"):
-        assert given[each.key] == str(expected[each.key])
-    worker = push_config.read(release.container("Deployment/chat-push").root / "etc/kvraft/push/push.toml")
-    assert set(worker.recommendations) == {each.key for each in recommended.settings("push")}
-    for output in check_all(objects, tmp_path / "again").values():
+def test_no_check_has_a_remark_on_the_manuals_values(tmp_path: Path) -> None:
+    for output in check_all(rendered(*manual_values(tmp_path)[:2]), tmp_path).values():
         assert [line for line in output.splitlines() if not line.startswith("good")] == []
 
 
-def test_every_recommended_value_of_a_node_can_be_set_without_defaults(tmp_path: Path) -> None:
-    selected = recommended.values("node", recommended.LATEST)
-    values = ",".join(f"config.{key}={str(value).lower()}" for key, value in selected.items())
-    objects = rendered("--set=tls.enabled=true,auth.enabled=true,backups.archive=saved", f"--set={values}")
-    output = check_all(objects, tmp_path)["StatefulSet/chat"]
-    assert [line for line in output.splitlines() if not line.startswith("good")] == []
+def test_the_job_sets_every_setting_of_the_issuer_also_if_it_is_empty(tmp_path: Path) -> None:
+    given = issuer_of(Release(rendered(manual_values(tmp_path)[0]), tmp_path))
+    cleared = dict.fromkeys(("jwks_url", "audience_claim", "subject_claim", "user_id_prefix"), "")
+    assert given.items() >= (cleared | {"login_time_claim": "auth_time", "operations": "100"}).items()
 
 
-def test_explicit_values_win_over_the_defaults(tmp_path: Path) -> None:
-    values = "tls.enabled=false,auth.enabled=false,config.pace_writes=false,gateway.replicas=1"
-    objects = rendered(f"--set=defaults=0.8,{values},gateway.inheritScheduling=false,nodeSelector.pool=a")
-    release = Release(objects, tmp_path)
-    file = Path(release.container("StatefulSet/chat", 1).environment["KVRAFT_CONFIG"])
-    config, _ = load_config(file=file, environment={}, flags={})
-    assert (config.insecure, config.require_auth, config.pace_writes, config.avoid_slow_nodes) == (
-        True,
-        False,
-        False,
-        True,
-    )
-    assert "require_auth = false" in objects["ConfigMap/chat-gateway"]["data"]["gateway.toml"]
-    assert "nodeSelector" not in objects["Deployment/chat-gateway"]["spec"]["template"]["spec"]
-    assert "Deployment/chat-gateway" not in rendered("--set=defaults=0.8,gateway.replicas=0")
+@pytest.mark.parametrize(
+    ("values", "is_closed"),
+    [
+        (OPEN, False),
+        (f"{OPEN},defaults=0.9", False),
+        (f"{OPEN},config.require_auth=true", True),
+        (f"{OPEN},config.defaults=0.9", True),
+    ],
+)
+def test_nodes_and_gateways_are_open_or_closed_explicitly(values: str, is_closed: bool) -> None:
+    objects = rendered(f"--set={values},gateway.replicas=1")
+    node = objects["Secret/chat-config"]["stringData"]["pod-1.toml"]
+    gateway = objects["ConfigMap/chat-gateway"]["data"]["gateway.toml"]
+    assert tomllib.loads(node)["require_auth"] is is_closed
+    assert tomllib.loads(gateway)["require_auth"] is is_closed
+
+
+@pytest.mark.parametrize("values", [OPEN, "gateway.replicas=0"])
+def test_a_release_can_have_no_gateway(values: str) -> None:
+    assert "Deployment/chat-gateway" not in rendered(f"--set={values}")
 
 
 def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
@@ -247,7 +211,7 @@ def test_platform_values_reach_the_pods(tmp_path: Path) -> None:
         assert pod["metadata"]["labels"]["cost-center"] == "20270102"
         assert "omitted" not in pod["metadata"]["labels"]
         assert spec["securityContext"].keys().isdisjoint({"runAsUser", "runAsGroup", "fsGroup"})
-        assert (container["imagePullPolicy"], container["image"][:20]) == ("Always", "kvraft:0.8.1@sha256:")
+        assert (container["imagePullPolicy"], container["image"][:20]) == ("Always", "kvraft:1.0.1@sha256:")
         is_guard = "kvraft/guard" in pod["metadata"]["labels"]  # it precedes the ConfigMap
         assert ("SSL_CERT_FILE" in [each["name"] for each in container["env"]]) != is_guard
     for name in ("StatefulSet/chat", "StatefulSet/chat-cell1", "Job/chat-cell1-restore"):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import shutil
 import subprocess
 import tempfile
@@ -19,6 +20,13 @@ def running(manifests: Objects) -> Objects:
     for key, each in manifests.items():
         if each["kind"] == "Job":
             objects[key] = each | {"status": {"succeeded": 1}}
+        elif each["kind"] == "Secret":
+            data = {
+                name: base64.b64encode(text.encode()).decode()
+                for name, text in each.get("stringData", {}).items()
+            }
+            metadata = each["metadata"] | {"annotations": {"meta.helm.sh/release-name": "chat"}}
+            objects[key] = {"kind": "Secret", "metadata": metadata, "data": each.get("data", data)}
         elif each["kind"] == "StatefulSet":
             replicas = each["spec"]["replicas"]
             objects[key] = each | {"status": {"readyReplicas": replicas}}
@@ -36,11 +44,13 @@ def checked(
     is_install: bool = False,
     alias: str = "kvraft",
     only: str = "checks.yaml",
+    reused: Path = CHART,
 ) -> subprocess.CompletedProcess[str]:
-    """Renders only one template, because Helm would ask the server for the schemas of the other objects. Its
-    output is the hook that Helm would run first, if there is one."""
+    """Renders only one template, because Helm would ask the server for the schemas of the other objects.
+    As with `--reuse-values`, the default values are those of the chart `reused`."""
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "chart"))
+        shutil.copy(reused / "values.yaml", chart)
         metadata = chart / "Chart.yaml"  # an alias replaces the chart's name
         metadata.write_text(metadata.read_text().replace("name: kvraft", f"name: {alias}"))
         for each in (chart / "templates").glob("*.yaml"):
@@ -49,5 +59,6 @@ def checked(
             elif each.name != only:
                 each.unlink()
         words = ["--dry-run=server", f"--kubeconfig={directory}/kubeconfig", f"--set={values}"]
+        words.append("--disable-openapi-validation")
         with api_server(installed, Path(directory)):
             return template(*words, *([] if is_install else ["--is-upgrade"]), chart=chart)

@@ -1,9 +1,5 @@
 # See docs/operating/kubernetes.md.
 
-# Selects a release's recommended settings for the chart, nodes, gateways and push workers, such as "0.8"
-# (docs/reference/recommended-settings.md). Values that you set win. Without it, a null value is false or 0.
-defaults: ""
-
 # For the `condition` of a parent chart's dependency.
 enabled: true
 # Takes the place of RELEASE, the release's name, in the names of objects, labels, principals and the cluster. It cannot change.
@@ -17,7 +13,7 @@ image:
   pullPolicy: "" # Always, IfNotPresent or Never
   pullSecrets: []
 
-# Number of initial members. Never raise it for an existing cluster.
+# Number of initial members, at most `replicas`. Never raise it for an existing cluster.
 founders: 3
 # Number of pods. Each pod beyond the founders needs an invitation from `kvctl member add`, keyed by pod ordinal.
 replicas: 3
@@ -25,12 +21,9 @@ invitations: {}
 #  4: kvraft1-...
 # Stops the nodes and any restore, and keeps the volumes: true, or a list of cells such as [1].
 stopped: false
-# Also refuses upgrades that may be harmless, such as the deletion of any cell or member whose pods are ready. `defaults` sets it.
-strictChecks: null
-# A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. `defaults: "0.9"` sets it.
-# Its role can list the namespace's pods and StatefulSets. With it, the setup Job also refuses to replace a deleted key,
-# and another hook keeps the number of gateways when you enable the autoscaler.
-guardJob: null
+# A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. Its role can list
+# the namespace's pods and StatefulSets. Another hook keeps the number of gateways when you enable the autoscaler.
+guardJob: true
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell
 # is a StatefulSet of `founders` pods. Before you lower this, remove the cell (docs/operating/kubernetes-maintenance.md).
@@ -59,11 +52,11 @@ storage:
   size: 20Gi
   className: "" # the default storage class
 resources:
-  requests: {cpu: "", memory: 1Gi} # an empty cpu is 250m with `defaults`, and otherwise 1
+  requests: {cpu: 250m, memory: 1Gi}
   limits: {memory: 2Gi}
 # The timing of the nodes' probes: initialDelaySeconds, periodSeconds, timeoutSeconds and failureThreshold.
 startupProbe: {} # such as {failureThreshold: 720}
-livenessProbe: {timeoutSeconds: null} # null is 10 with `defaults: "0.9"`, and otherwise 1
+livenessProbe: {timeoutSeconds: 10}
 readinessProbe: {} # such as {timeoutSeconds: 5}
 # For each cell. A `minAvailable` replaces maxUnavailable.
 podDisruptionBudget: {enabled: true, maxUnavailable: 1}
@@ -72,7 +65,7 @@ tls:
   # TLS on both ports, with cert-manager. The chart creates a CA for each port, unless you name an issuer. Yours must
   # use separate CAs, or a client could impersonate a member, and whoever can use the clients' issuer can be any principal.
   # An external issuer also needs its `group`.
-  enabled: null
+  enabled: null # true, but the upgrade of a release without TLS must set it
   clients:
     issuer: {name: "", kind: Issuer}
     callersNeedCertificate: true
@@ -81,15 +74,13 @@ tls:
   # Your own Secrets with tls.crt, tls.key and ca.crt, instead of cert-manager's (docs/operating/kubernetes.md#certificates).
   # The keys are clients and peers for the nodes of all cells, and gateway, admin, service, push and balance for their callers.
   existingSecrets: {}
-  # The nodes raise an alarm if a CA of the chart is replaced. They mount its certificate, but not its key. `defaults: "0.9"` sets it.
-  watchAuthorities: null
 # DNS suffix of the fully qualified names in the certificates.
 clusterDomain: cluster.local
 
 auth:
   # RBAC from the first request. The principals RELEASE-admin, -service, -push and -balance authenticate with the
   # certificates in the Secrets RELEASE-admin-tls and so on. They are created only if the cluster has never had auth.
-  enabled: null
+  enabled: null # true, but the upgrade of a release without it must set it
   # The issuer of end users' JWTs (docs/guides/jwts.md). Each upgrade sets it again, so change it here and not with kvctl.
   issuer:
     name: "" # the tokens' `iss`; empty: none
@@ -102,15 +93,11 @@ auth:
     audiences: [chat]
     audienceClaim: ""
     subjectClaim: ""
-    loginTimeClaim: ""
+    loginTimeClaim: auth_time
     requiredClaims: [] # such as [typ=Bearer]
     userIdPrefix: ""
     sharedUsers: false
-    operationsPerSecond: null # 0: no limit
-
-# A Job that creates the generated keys and the claim of a restore, so that no tool regenerates or prunes them.
-# Its role can create Secrets, ConfigMaps and claims, but not read any.
-setupJob: null
+    operationsPerSecond: 100 # 0: no limit
 
 # Further CAs for connections to the object store, the identity provider, the hook and the push providers.
 trustedCa: {configMap: "", key: ca.crt}
@@ -186,7 +173,7 @@ recover:
 
 # The HTTP gateway (docs/operating/gateway.md). It serves plaintext; terminate TLS at an ingress.
 gateway:
-  replicas: null # with autoscaling, the minimum
+  replicas: null # 2 with auth.enabled, and otherwise 0. With autoscaling, the minimum
   ingress:
     host: "" # such as chat.example.org; empty: no Ingress
     className: ""
@@ -208,8 +195,8 @@ gateway:
     scaleDownSeconds: 300
   workers: 1 # processes per pod; each uses up to one core and 80 MiB more, so raise `resources` with it
   connectionsMax: 0 # per pod; 0: 12,000, or more if the autoscaler's targets need it
-  # A pod refuses new streams beyond this percentage of resources.limits.memory; 0: never. `defaults: "0.9"` sets 80.
-  memoryMaxPercent: null
+  # A pod refuses new streams beyond this percentage of resources.limits.memory; 0: never.
+  memoryMaxPercent: 80
   origins: [] # allowed CORS origins, such as https://chat.example.org
   # Lets your back end allow or refuse end users' messages (docs/guides/authorization-hook.md). Needs RBAC.
   hook:
@@ -217,13 +204,10 @@ gateway:
     secret: "" # a Secret whose `secret` entry has the signing secrets, one per line
     timeout: 2s
     content: false # whether the back end also receives the content
-    failOpen: false # whether to allow requests while the back end fails
-    failOpenOnOutage: false # like failOpen, but only for no response, 5xx or 429
+    failOpenOnOutage: false # whether to allow requests while the back end is down
   # For 10,000 streams. docs/reference/benchmarks.md has the memory of each kind of connection.
   resources: {requests: {cpu: 500m, memory: 512Mi}, limits: {memory: 1Gi}}
-  # Whether nodeSelector, tolerations and priorityClassName default to the nodes' values.
-  inheritScheduling: null
-  # It also takes the pod values at the end of this file, and serviceAccountName.
+  # It also takes the pod values at the end of this file, and serviceAccountName. Its scheduling defaults to the nodes'.
   podAnnotations: {}
 
 # Workers that send push notifications (docs/guides/push.md).
@@ -236,7 +220,7 @@ push:
   # With RBAC: a Secret whose `token` entry has write:push-feed. With mTLS, the principal RELEASE-push needs none.
   tokenSecret: ""
   ttl: 1d # how long the providers store an alert
-  settings: {} # further keys of `kvraft push --help`, such as {per_conversation: false}
+  settings: {} # further keys of `kvraft push --help`, such as {badge_excludes_muted: false}
   # It also takes the pod values at the end of this file, and serviceAccountName. Its scheduling defaults to the nodes'.
   env: [] # such as [{name: HTTPS_PROXY, value: "http://proxy.example.org:3128"}]
   resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 256Mi}}

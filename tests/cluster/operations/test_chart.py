@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -17,12 +17,11 @@ import pytest
 from kvraft.machine.features import LATEST
 from tests.cluster.support.harness import PATIENCE_S, until
 from tests.deploy.containers import Container, Release, script
-from tests.deploy.rendering import objects_of, rendered
-from tests.deploy.upgrades import checked, running
+from tests.deploy.rendering import OPEN, rendered
 
 pytestmark = pytest.mark.needs("helm")
 
-VALUES = "defaults=0.8,config.segment_bytes=4MiB,auth.issuer.name=login,auth.issuer.generateKey=true"
+VALUES = "config.segment_bytes=4MiB,auth.issuer.name=login,auth.issuer.generateKey=true"
 
 
 class Pods(ExitStack):
@@ -149,56 +148,29 @@ def test_the_shards_are_spread_only_without_users_also_by_a_repeated_job(pods: P
     assert shard_counts(pods) == [0, 1024], "the user's rows are not flushed yet"
 
 
-def check_job(pods: Pods, values: str) -> Callable[[], list[str]]:
-    """Adds the hook of an upgrade to the release, and returns a function that lists its objections."""
-    pods.release.objects |= objects_of(checked(running(pods.release.objects), values))
-    leaving = json.loads(pods.release.container("Job/chat-check").environment["LEAVING"])
-    return lambda: script("check_removal.py")["problems"](leaving, patience_s=0)
-
-
-def test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready(pods: Pods) -> None:
-    pods.release.objects = rendered("--set=cells=2,replicas=1,config.segment_bytes=4MiB")
+def test_the_guard_job_reads_a_cells_shards_and_level(pods: Pods) -> None:
+    pods.release.objects = rendered(f"--set={OPEN},cells=2,founders=1,replicas=1,config.segment_bytes=4MiB")
     for name in ("chat", "chat-cell1"):
         pods.start(f"StatefulSet/{name}", 1)
     node = "chat-cell1-1.chat-cell1-nodes.messages.svc"
-    objections = check_job(pods, "cells=1,replicas=1")
     pods.kvctl(1, "cell", "add", "1", pods.release.address(f"{node}:7002"))
     pods.kvctl(1, "shard", "move", "0", "--to=1")
-    until(lambda: "chat-cell1 is still serving" in "".join(objections()), "the Job objects")
     guard, port = script("guard.py"), int(pods.release.address(f"{node}:9601").rpartition(":")[2])
     spec = {"containers": [{"ports": [{"name": "ops", "containerPort": port}]}]}
-    metrics = guard["metrics_of"]({"spec": spec, "status": {"podIP": "127.0.0.1"}})
-    cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, image="", ready=[1], metrics=metrics)
-    assert (cell.shards, cell.feature_level) == (1, LATEST), "the guard Job reads the same metrics"
 
+    def reported() -> tuple[int | None, int | None]:
+        metrics = guard["metrics_of"]({"spec": spec, "status": {"podIP": "127.0.0.1"}})
+        cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, image="", ready=[1], metrics=metrics)
+        return cell.shards, cell.feature_level
+
+    until(lambda: reported() == (1, LATEST), "the cell reports its shard")
     pods.kvctl(1, "cell", "drain", "1")
-    pods.kvctl(1, "cell", "remove", "1", "--audit-file=audit.jsonl")
-    pods.run("Job/chat-check")
-    readiness = script("check_removal.py")["get"](pods.release.address(f"{node}:9601"), "/readyz")
-    assert readiness is not None, "tests/deploy/test_releases.py assumes that a removed cell stays ready"
-
-
-def test_a_ready_cell_whose_metrics_fail_is_not_taken_for_removed() -> None:
-    serves = script("check_removal.py")["serves"]
-    serves.__globals__["get"] = lambda _, path: "ok" if path == "/readyz" else None
-    assert serves({"kind": "cell", "address": "chat-cell1-1:9601"})
-
-
-@pytest.mark.release(covered_by="test_a_cell_is_deleted_only_after_its_removal_although_it_stays_ready")
-def test_the_second_of_two_members_is_deleted_only_after_its_removal(pods: Pods) -> None:
-    pods.release.objects = rendered("--set=replicas=2,config.segment_bytes=4MiB")
-    pods.start("StatefulSet/chat", 1, 2)
-    objections = check_job(pods, "replicas=1")
-    until(lambda: "chat-2 is still a member" in "".join(objections()), "the Job objects")
-    with pytest.raises(AssertionError, match="chat-2 is still a member"):
-        pods.run("Job/chat-check")
-    pods.kvctl(1, "member", "remove", "2")
-    pods.run("Job/chat-check")
+    until(lambda: reported() == (0, LATEST), "the cell reports no shard")
 
 
 def test_an_open_release_is_secured_recovered_and_restored(pods: Pods) -> None:
     nodes, backups = "StatefulSet/chat", "backups.archive=saved,config.backup_archive_interval_ms=200ms"
-    pods.release.objects = rendered("--set=tls.enabled=true,config.segment_bytes=4MiB")
+    pods.release.objects = rendered("--set=auth.enabled=false,config.segment_bytes=4MiB")
     pods.start(nodes, 1, 2, 3)
     pods.kvctl(1, "put", "key", "kept")
     pods.kvctl(1, "member", "lead", "1")

@@ -49,8 +49,10 @@ class Pods(ExitStack):
     def __init__(self, directory: Path, *, tls: bool) -> None:
         super().__init__()
         self._directory, self.members = directory, loopback_members(2)
-        values = f"cells=2,replicas=1,tls.enabled={str(tls).lower()},config.segment_bytes=4MiB"
-        rendered = template("--set", f"{values},tls.clients.issuer.name=a,tls.peers.issuer.name=b")
+        values = f"cells=2,founders=1,replicas=1,tls.enabled={str(tls).lower()},auth.enabled=false"
+        rendered = template(
+            "--set", f"{values},config.segment_bytes=4MiB,tls.clients.issuer.name=a,tls.peers.issuer.name=b"
+        )
         secrets = [each for each in yaml.safe_load_all(rendered.stdout) if each and each["kind"] == "Secret"]
         self._configs = [each["stringData"]["pod-1.toml"] for each in secrets]
         self._certificates = Authorities.create(directory / "certs", "chat").certify_node(1, ["127.0.0.1"])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import time
 
@@ -161,7 +160,6 @@ def test_the_manual_from_installation_to_removal(reader: Reader) -> None:
     with Prober(NAMESPACE) as prober:
         reader.follow(KUBERNETES, "Installation")
         reader.follow(KUBERNETES, "Keys and credentials")
-        assert json.loads(kvctl("upgrade", "status", "--output=json"))["recommended"]["lacking"] == []
         configure_ingress()
         issuer = Issuer("chat-login", reader.directory / "signing-key.pem", "1")
         with Load(issuer) as load:

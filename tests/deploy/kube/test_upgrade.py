@@ -30,6 +30,7 @@ SECURED_BY_HAND = {
     "image": {"repository": REPOSITORY},
     "config": {"pace_writes": True, "avoid_slow_nodes": True},
     "tls": {"enabled": True, **{name: {"issuer": {"name": name}} for name in ("clients", "peers")}},
+    "auth": {"enabled": False},
     "gateway": {"replicas": 2},
 }
 GATEWAYS = "--selector=kvraft/gateway=chat"
@@ -101,7 +102,7 @@ def install_as_recommended(release: Path, values: Path) -> Issuer:
 
 
 def install_and_secure_by_hand(release: Path, values: Path) -> Issuer:
-    """Follows the manual of 0.7.0, whose releases have no `defaults`."""
+    """Installs a release with neither `defaults` nor a guard Job, and enables auth with kvctl."""
     values.write_text(json.dumps(SECURED_BY_HAND))
     create_authorities()
     helm("install", "chat", release / sources.CHART, "--values", values, "--wait")

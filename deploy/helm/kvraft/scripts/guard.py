@@ -22,6 +22,8 @@ from kvraft.machine.features import LATEST
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 TIMEOUT_S = 5.0
+ROLLING_LEVEL_MIN = 8
+"""Below this feature level, an upgrade needs a stop."""
 
 
 @dataclass(frozen=True)
@@ -91,6 +93,11 @@ def is_ready(pod: dict[str, Any]) -> bool:
     return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
 
 
+def has_tls(stateful_set: dict[str, Any]) -> bool:
+    """Returns whether a cell's nodes use TLS."""
+    return any(volume["name"] == "peers" for volume in stateful_set["spec"]["template"]["spec"]["volumes"])
+
+
 def instance_of(stateful_set: dict[str, Any]) -> str | None:
     """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
     labels = stateful_set["spec"]["selector"].get("matchLabels", {})
@@ -109,6 +116,16 @@ def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> 
             yield instance
 
 
+def unchosen(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
+    """Yields the values whose defaults would lock out the clients of the running release."""
+    for each in stateful_sets:
+        if instance_of(each) == target["instance"]:
+            # Without the annotation, the release is of a chart in which these values gave it no auth.
+            has_auth = each["metadata"].get("annotations", {}).get("kvraft/auth") == "true"
+            enabled = {"tls": has_tls(each), "auth": has_auth}
+            yield from (f"{key}.enabled" for key in target["unchosen"] if not enabled[key])
+
+
 def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
     """Yields the cells of an instance."""
     found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
@@ -121,10 +138,9 @@ def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterato
         own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
         with ThreadPoolExecutor(32) as pool:
             metrics = "\n".join(pool.map(metrics_of, own.values()))
-        has_tls = any(volume["name"] == "peers" for volume in spec["template"]["spec"]["volumes"])
         ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
         image = spec["template"]["spec"]["containers"][0]["image"]
-        yield Cell(name, spec["replicas"], has_tls, image, ready, metrics)
+        yield Cell(name, spec["replicas"], has_tls(each), image, ready, metrics)
 
 
 def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
@@ -149,6 +165,8 @@ def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
         yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
     if (level := cell.feature_level) and level > LATEST:
         yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
+    if level and level < ROLLING_LEVEL_MIN and cell.image != target["image"]:
+        yield f"{cell.name} is at feature level {level}, so its upgrade needs stopped=true first"
     if level is None and cell.ready and cell.image != target["image"]:
         yield (
             f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
@@ -162,6 +180,10 @@ def main(target: dict[str, Any]) -> None:
     found = [
         f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
         for name in sorted(set(other_names(stateful_sets, target)))
+    ]
+    found += [
+        f"{value} defaults to true, but the release may run without it: set it to true or false"
+        for value in sorted(set(unchosen(stateful_sets, target)))
     ]
     for cell in running_cells(stateful_sets, target["instance"]):
         found.extend(problems(cell, target))

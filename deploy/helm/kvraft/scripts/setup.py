@@ -63,14 +63,12 @@ def ensure(item: dict[str, Any]) -> None:
     print(item["kind"], item["metadata"]["name"], "created" if create(item) else "exists")
 
 
-def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str | None) -> None:
+def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str) -> None:
     """The record comes last, so that an interrupted Job can be repeated."""
     note = f"The Secret {secret['metadata']['name']} has existed. kvraft uses this to detect its loss."
     record = {"kind": "ConfigMap", "metadata": secret["metadata"], "data": {"note": note}}
     if exists(record) and not exists(secret):
-        if error_if_lost:
-            sys.exit(error_if_lost)
-        print(f"WARNING: the Secret {secret['metadata']['name']} was deleted, and gets a new key")
+        sys.exit(error_if_lost)
     ensure(secret | {"stringData": signing_key() if kind == "signing" else {"key": secrets.token_hex(32)}})
     ensure(record)
 
@@ -84,7 +82,7 @@ def main(steps: list[dict[str, Any]]) -> None:
             if error := step.get("ifPresent" if exists(item) else "ifMissing"):
                 sys.exit(error)
         elif "key" in step:
-            ensure_key(item, step["key"], step.get("ifLost"))
+            ensure_key(item, step["key"], step["ifLost"])
         else:
             ensure(item)
 

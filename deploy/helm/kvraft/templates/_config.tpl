@@ -33,7 +33,7 @@
 {{- $_ := set $own "peer_tls_cert_file" "/etc/kvraft/peers/tls.crt" }}
 {{- $_ := set $own "peer_tls_key_file" "/etc/kvraft/peers/tls.key" }}
 {{- $_ := set $own "peer_tls_ca_file" "/etc/kvraft/peers/ca.crt" }}
-{{- range include "kvraft.watchedAuthorities" . | fromJsonArray }}
+{{- range include "kvraft.generatedAuthorities" . | fromJsonArray }}
 {{- $_ := set $own (ternary "peer_tls_issuer_file" "tls_issuer_file" (eq . "peers")) (printf "/etc/kvraft/authorities/%s.crt" .) }}
 {{- end }}
 {{- else }}
@@ -81,6 +81,5 @@
 {{- $roles := list
   (dict "name" "user-admin" "grants" (list (dict "access" "ACCESS_ADMIN" "users" "")))
   (dict "name" "push" "grants" (list (dict "access" "ACCESS_WRITE" "resource" "RESOURCE_PUSH_FEED"))) }}
-{{- $file := dict "roles" $roles "principals" $principals "admin_certificate" (printf "%s-admin" $name) }}
-{{- merge $file (include "kvraft.recommended" (list . "cluster") | fromJson) | toJson }}
+{{- dict "roles" $roles "principals" $principals "admin_certificate" (printf "%s-admin" $name) | toJson }}
 {{- end }}

@@ -14,7 +14,7 @@
 {{/* The size in MiB beyond which a gateway refuses new streams, or empty if it never does. */}}
 {{- define "kvraft.gatewayMemoryMax" -}}
 {{- $limit := dig "limits" "memory" 0 (.Values.gateway.resources | default dict) | include "kvraft.mebibytes" }}
-{{- div (mul $limit (.Values.gateway.memoryMaxPercent | default 0)) 100 | default "" }}
+{{- div (mul $limit .Values.gateway.memoryMaxPercent) 100 | default "" }}
 {{- end }}
 
 {{/*
@@ -53,8 +53,7 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- if $hook.url }}
 {{- $flags = concat $flags (list (print "--hook-url=" $hook.url) "--hook-secret-file=/etc/kvraft/hook/secret" (print "--hook-timeout=" ($hook.timeout | default "2s"))) }}
 {{- if $hook.content }}{{ $flags = append $flags "--hook-content" }}{{ end }}
-{{- if $hook.failOpen }}{{ $flags = append $flags "--hook-fail-open" }}{{ end }}
-{{- if $hook.failOpenOnOutage }}{{ $flags = append $flags "--hook-fail-open-on-outage" }}{{ end }}
+{{- if or $hook.failOpenOnOutage $hook.failOpen }}{{ $flags = append $flags "--hook-fail-open-on-outage" }}{{ end }}
 {{- end }}
 {{- $managed := list "endpoints" "policy_file" }}
 {{- range $flags }}{{ $managed = append $managed (regexFind "[a-z][a-z-]*" . | replace "-" "_") }}{{ end }}
@@ -64,39 +63,26 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 {{- toJson (dict "flags" $flags) }}
 {{- end }}
 
-{{/* The entries of the gateway's ConfigMap, or empty if it needs none. */}}
+{{/* The entries of the gateway's ConfigMap. */}}
 {{- define "kvraft.gatewayFiles" -}}
-{{- $config := dict }}
+{{- $isClosed := or (include "kvraft.requiresAuth" .) (and (.Values.gateway.config).defaults (not .Values.defaults)) }}
+{{- $config := merge (dict "require_auth" (not (empty $isClosed))) (include "kvraft.formerDefaults" . | fromJson) }}
 {{- $files := dict }}
-{{- with .Values.defaults }}{{ $_ := set $config "defaults" . }}{{ end }}
-{{- if or .Values.defaults .Values.auth.enabled (.Values.gateway.ingress).host }}
-{{- $_ := set $config "require_auth" (not (empty (include "kvraft.requiresAuth" .))) }}
-{{- end }}
 {{- with .Values.gateway.policy }}
 {{- $_ := set $config "policy_file" "/etc/kvraft/gateway/policy.toml" }}
 {{- $_ := set $files "policy.toml" (include "kvraft.toml" . | trim) }}
 {{- end }}
-{{- with mergeOverwrite $config (.Values.gateway.config | default dict) }}
-{{- set $files "gateway.toml" (include "kvraft.toml" . | trim) | toYaml }}
-{{- end }}
-{{- end }}
-
-{{/* Not empty if the values select the gateway's `require_leader`, by its name or with `defaults`. */}}
-{{- define "kvraft.selectsRequireLeader" -}}
-{{ if or .Values.defaults (.Values.gateway.config).defaults (.Values.gateway.config).require_leader }}true{{ end }}
+{{- $config = mergeOverwrite $config (.Values.gateway.config | default dict) }}
+{{- set $files "gateway.toml" (include "kvraft.toml" $config | trim) | toYaml }}
 {{- end }}
 
 {{- define "kvraft.gatewayPod" }}
 {{- $labels := dict "kvraft/gateway" .Release.Name }}
-{{- $files := include "kvraft.gatewayFiles" . }}
-{{- $args := prepend (include "kvraft.gatewayFlags" . | fromJson).flags "gateway" }}
+{{- $args := concat (list "gateway") (include "kvraft.gatewayFlags" . | fromJson).flags (list "--config=/etc/kvraft/gateway/gateway.toml") }}
 {{- $hookSecret := (.Values.gateway.hook).secret }}
 metadata:
   labels: {{ ternary dict (dict "kvraft/public" "true") (empty (.Values.gateway.ingress).host) | merge (deepCopy $labels) | toJson }}
-  {{- if $files }}
-  {{- $args = append $args "--config=/etc/kvraft/gateway/gateway.toml" }}
-  annotations: {checksum/config: {{ sha256sum $files | quote }}}
-  {{- end }}
+  annotations: {checksum/config: {{ include "kvraft.gatewayFiles" . | sha256sum | quote }}}
 spec:
   topologySpreadConstraints: {{- include "kvraft.spread" $labels | trim | nindent 4 }}
   containers:
@@ -119,15 +105,11 @@ spec:
         {{- if .Values.tls.enabled }}
         - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
         {{- end }}
-        {{- if $files }}
         - {name: config, mountPath: /etc/kvraft/gateway, readOnly: true}
-        {{- end }}
   volumes:
     {{- with $hookSecret }}
     - {name: hook, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
     {{- end }}
     {{- include "kvraft.callerVolume" (list . "gateway") | nindent 4 }}
-    {{- if $files }}
     - {name: config, configMap: {name: {{ include "kvraft.name" . }}-gateway}}
-    {{- end }}
 {{- end }}

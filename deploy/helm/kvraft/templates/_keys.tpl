@@ -7,7 +7,7 @@
 {{- toJson $keys }}
 {{- end }}
 
-{{/* The ports for which cert-manager generates a CA, as a JSON list. */}}
+{{/* The ports for which cert-manager generates a CA, as a JSON list. The nodes watch these, because it replaces a deleted one at once. */}}
 {{- define "kvraft.generatedAuthorities" -}}
 {{- $ports := list }}
 {{- range list "clients" "peers" }}
@@ -16,34 +16,30 @@
 {{- toJson $ports }}
 {{- end }}
 
-{{/* Those whose CA the nodes compare with their certificate, because cert-manager replaces a deleted one at once. */}}
-{{- define "kvraft.watchedAuthorities" -}}
-{{ if .Values.tls.watchAuthorities }}{{ include "kvraft.generatedAuthorities" . }}{{ else }}[]{{ end }}
-{{- end }}
-
 {{/* The error for a generated Secret that has been deleted. The argument is its name. */}}
 {{- define "kvraft.lostKey" -}}
 the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key. For a new, empty cluster, delete the ConfigMap {{ . }} instead (docs/operating/kubernetes.md)
 {{- end }}
 
 {{/*
-Refuses to generate a key for the second time. With guardJob the setup Job refuses too, but Helm need not wait for it,
-and it knows only the keys that it has recorded in a ConfigMap, which it did not in 0.8.0. Without guardJob, a new
-installation ignores the record of an earlier one.
+Refuses to generate a key for the second time. The setup Job refuses too, but Helm need not wait for it, and it knows
+only the keys that it has recorded in a ConfigMap.
 */}}
 {{- define "kvraft.checkKeys" }}
 {{- $namespace := .Release.Namespace }}
 {{- range $secret := include "kvraft.generatedKeys" . | fromJson }}
 {{- if not (lookup "v1" "Secret" $namespace $secret) }}
-{{- $hasExisted := and $.Values.setupJob (or $.Release.IsUpgrade $.Values.guardJob) (lookup "v1" "ConfigMap" $namespace $secret) }}
+{{- $hasExisted := lookup "v1" "ConfigMap" $namespace $secret }}
 {{- with lookup "apps/v1" "StatefulSet" $namespace (include "kvraft.name" $) }}
-{{- /* After a failed setup Job, the nodes wait for a Secret that has never existed. */}}
-{{- if and (contains (quote $secret) (toJson .spec)) (or (not $.Values.setupJob) (dig "status" "readyReplicas" 0 .)) }}
-{{- $hasExisted = true }}
+{{- $hasFailed := false }}
+{{- range (lookup "batch/v1" "Job" $namespace "").items }}
+{{- if and (eq (dig "metadata" "labels" "kvraft/setup" "" .) $.Release.Name) (contains $secret (toJson .spec)) }}
+{{- if dig "status" "succeeded" 0 . }}{{ $hasExisted = true }}{{ else }}{{ $hasFailed = true }}{{ end }}
 {{- end }}
-{{- range (and $.Values.setupJob (lookup "batch/v1" "Job" $namespace "").items) | default list }}
-{{- $isSetup := eq (dig "metadata" "labels" "kvraft/setup" "" .) $.Release.Name }}
-{{- if and $isSetup (dig "status" "succeeded" 0 .) (contains $secret (toJson .spec)) }}{{ $hasExisted = true }}{{ end }}
+{{- end }}
+{{- /* After a failed setup Job, the nodes wait for a Secret that has never existed. */}}
+{{- if and (contains (quote $secret) (toJson .spec)) (or (not $hasFailed) (dig "status" "readyReplicas" 0 .)) }}
+{{- $hasExisted = true }}
 {{- end }}
 {{- end }}
 {{- if $hasExisted }}{{ fail (include "kvraft.lostKey" $secret) }}{{ end }}

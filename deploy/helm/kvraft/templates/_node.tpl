@@ -12,7 +12,7 @@ volumeMounts:
   - {name: clients, mountPath: /etc/kvraft/clients, readOnly: true}
   - {name: peers, mountPath: /etc/kvraft/peers, readOnly: true}
   {{- end }}
-  {{- if include "kvraft.watchedAuthorities" . | fromJsonArray }}
+  {{- if include "kvraft.generatedAuthorities" . | fromJsonArray }}
   - {name: authorities, mountPath: /etc/kvraft/authorities, readOnly: true}
   {{- end }}
   {{- if include "kvraft.backupClaim" . }}
@@ -35,7 +35,7 @@ volumeMounts:
 - {name: clients, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "clients") | quote }}, defaultMode: 0440}}
 - {name: peers, secret: {secretName: {{ include "kvraft.tlsSecret" (list . "peers") | quote }}, defaultMode: 0440}}
 {{- end }}
-{{- with include "kvraft.watchedAuthorities" . | fromJsonArray }}
+{{- with include "kvraft.generatedAuthorities" . | fromJsonArray }}
 {{- /* Only the certificates, without the keys. A node must start even if a CA's Secret is missing. */}}
 - name: authorities
   projected:

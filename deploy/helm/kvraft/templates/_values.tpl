@@ -1,19 +1,5 @@
-{{/* The values that `defaults` selects for a component, as JSON. The argument is (list ROOT COMPONENT). */}}
-{{- define "kvraft.recommended" -}}
-{{- $root := first . }}
-{{- $found := dict }}
-{{- with $root.Values.defaults }}
-{{- range ($root.Files.Get "recommended.json" | fromJson).settings }}
-{{- if and (eq .component (last $)) (not (kindIs "invalid" .value)) (semverCompare (printf "<=%s" $root.Values.defaults) .release) }}
-{{- $_ := set $found .key .value }}
-{{- end }}
-{{- end }}
-{{- end }}
-{{- toJson $found }}
-{{- end }}
-
 {{/*
-Completes .Values in place with those that `defaults` selects. Every template calls it first.
+Completes .Values in place with the defaults of the null ones. Every template calls it first.
 It also gives this chart its own copy of .Release, whose Name is `fullnameOverride` and whose HelmName is the release's.
 `helm upgrade --reuse-values` does not supply the values that the installed chart lacked, so any newer one may be missing.
 */}}
@@ -27,21 +13,44 @@ It also gives this chart its own copy of .Release, whose Name is `fullnameOverri
 {{- $_ := set $values . (get $values . | default dict) }}
 {{- end }}
 {{- $_ := set $values.auth "issuer" ($values.auth.issuer | default dict) }}
-{{- $_ := set $values "livenessProbe" ($values.livenessProbe | default (dict "timeoutSeconds" nil)) }}
-{{- with $values.defaults }}
-{{- $releases := ($.Files.Get "recommended.json" | fromJson).releases }}
-{{- $_ := set $values "defaults" (regexReplaceAll `^v?(\d+\.\d+)(\.\d+)?$` (toString .) "${1}") }}
-{{- if not (has $values.defaults $releases) }}
-{{- fail (printf "this chart has no defaults of release %v; it has %s" . (toJson $releases)) }}
+{{- /* In 0.9.0, only `defaults` turned these two on, so an upgrade must know whether the user has chosen them. */}}
+{{- if not (hasKey $values "unchosen") }}
+{{- $unchosen := list }}
+{{- range list "tls" "auth" }}
+{{- if kindIs "invalid" (get $values .).enabled }}
+{{- $_ := set (get $values .) "enabled" true }}
+{{- if not $values.defaults }}{{ $unchosen = append $unchosen . }}{{ end }}
 {{- end }}
 {{- end }}
-{{- range $path, $value := include "kvraft.recommended" (list . "chart") | fromJson }}
-{{- $keys := splitList "." $path }}
-{{- $parent := $values }}
-{{- range initial $keys }}{{ $parent = get $parent . | default dict }}{{ end }}
-{{- if has (get $parent (last $keys)) (list nil "") }}{{ $_ := set $parent (last $keys) $value }}{{ end }}
+{{- $_ := set $values "unchosen" $unchosen }}
 {{- end }}
-{{- if eq (toString (($values.resources).requests).cpu) "" }}{{ $_ := set $values.resources.requests "cpu" "1" }}{{ end }}
+{{- if kindIs "invalid" $values.gateway.replicas }}
+{{- $_ := set $values.gateway "replicas" (ternary 0 2 (empty (or $values.auth.enabled $values.defaults))) }}
+{{- end }}
+{{- if kindIs "invalid" $values.gateway.memoryMaxPercent }}{{ $_ := set $values.gateway "memoryMaxPercent" 80 }}{{ end }}
+{{- if kindIs "invalid" $values.guardJob }}{{ $_ := set $values "guardJob" true }}{{ end }}
+{{- if eq (toString (($values.resources).requests).cpu) "" }}{{ $_ := set $values.resources.requests "cpu" "250m" }}{{ end }}
+{{- end }}
+
+{{/* The removed values that are set, separated by commas. The schema still accepts them. */}}
+{{- define "kvraft.removedValues" -}}
+{{- $values := .Values }}
+{{- $found := list }}
+{{- range $name, $value := dict
+  "defaults" ($values.defaults | default nil)
+  "setupJob" $values.setupJob
+  "strictChecks" $values.strictChecks
+  "tls.watchAuthorities" $values.tls.watchAuthorities
+  "gateway.inheritScheduling" $values.gateway.inheritScheduling
+  "gateway.hook.failOpen" (($values.gateway.hook).failOpen | default nil) }}
+{{- if not (kindIs "invalid" $value) }}{{ $found = append $found $name }}{{ end }}
+{{- end }}
+{{- join ", " $found }}
+{{- end }}
+
+{{/* The key `defaults` for a configuration file, as JSON. An image of 0.9.0 that `image.tag` names takes its safe settings from it. */}}
+{{- define "kvraft.formerDefaults" -}}
+{{ with .Values.defaults }}{{ dict "defaults" (toString .) | toJson }}{{ else }}{}{{ end }}
 {{- end }}
 
 {{/* Not empty if the nodes ask for client certificates. */}}
@@ -49,9 +58,10 @@ It also gives this chart its own copy of .Release, whose Name is `fullnameOverri
 {{ if and .Values.tls.enabled .Values.tls.clients.callersNeedCertificate }}true{{ end }}
 {{- end }}
 
-{{/* Not empty if the nodes refuse anonymous callers, whatever their data. */}}
+{{/* Not empty if the nodes refuse anonymous callers, whatever their data. `config.defaults` keeps a closed release closed. */}}
 {{- define "kvraft.requiresAuth" -}}
-{{ if or .Values.auth.enabled (eq (lower (toString .Values.config.require_auth)) "true") }}true{{ end }}
+{{- $isImplied := and .Values.config.defaults (not .Values.defaults) (kindIs "invalid" .Values.config.require_auth) }}
+{{- if or .Values.auth.enabled $isImplied (eq (lower (toString .Values.config.require_auth)) "true") }}true{{ end }}
 {{- end }}
 
 {{/* A warning if the release can serve anonymous callers; otherwise empty. */}}

@@ -1,19 +1,19 @@
+{{- /*
+The setup Job generates the backup key. One that an earlier chart generated as a manifest stays a manifest, because
+Helm cannot roll back to a revision with an object that exists outside the release.
+*/ -}}
 {{- include "kvraft.complete" . }}
-{{- if and .Values.backups.archive (not .Values.backups.keySecret) (not .Values.setupJob) }}
-{{- $name := include "kvraft.backupKeySecret" . }}
-{{- $key := dig "data" "key" "" (lookup "v1" "Secret" .Release.Namespace $name) }}
-{{- if and (not $key) (include "kvraft.restoreSource" .) }}
-{{- fail (printf "the Secret %s does not exist: create a Secret from your copy of the key, and set backups.keySecret" $name) }}
-{{- end }}
+{{- with (include "kvraft.generatedKeys" . | fromJson).backup }}
+{{- $installed := lookup "v1" "Secret" $.Release.Namespace . }}
+{{- if eq (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $installed) $.Release.HelmName }}
 apiVersion: v1
 kind: Secret
 metadata:
-  name: {{ $name }}
+  name: {{ . }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {{- include "kvraft.labels" . | nindent 4 }}
-  annotations: {{- include "kvraft.keep" . | nindent 4 }}
-# A tool that cannot look up the existing key then fails, instead of replacing it.
+  labels: {{- include "kvraft.labels" $ | nindent 4 }}
+  annotations: {{- include "kvraft.keep" $ | nindent 4 }}
 immutable: true
-data:
-  key: {{ $key | default (randBytes 32 | b64enc) | quote }}
+data: {{ toJson $installed.data }}
+{{- end }}
 {{- end }}

@@ -1,4 +1,10 @@
-{{- include "kvraft.eachCell" (list . "kvraft.certificates") }}
+{{- $certificates := include "kvraft.eachCell" (list . "kvraft.certificates") }}
+{{- /* Helm knows the kinds only if it has asked a cluster, which `helm template` does not. */}}
+{{- $apis := .Capabilities.APIVersions }}
+{{- if and (contains "kind: Certificate" $certificates) ($apis.Has "apps/v1/StatefulSet") (not ($apis.Has "cert-manager.io/v1")) }}
+{{- fail "TLS needs certificates: install cert-manager, or name your own Secrets in tls.existingSecrets. To give every pod of the namespace full access in plaintext instead, set tls.enabled=false,auth.enabled=false (docs/operating/kubernetes.md)" }}
+{{- end }}
+{{- $certificates }}
 
 {{- define "kvraft.certificates" -}}
 {{- if .Values.tls.enabled }}

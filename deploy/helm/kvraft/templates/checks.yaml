@@ -4,12 +4,11 @@
 {{- $issuer := $values.auth.issuer }}
 {{- $ownSecrets := $values.tls.existingSecrets | default dict }}
 {{- $sources := list $issuer.generateKey $issuer.jwks $issuer.jwksUrl | compact | len }}
+{{- $_ := include "kvraft.checkChoices" . }}
 {{- if eq (toString $values.enabled) "false" }}
 {{- fail (printf "enabled is false, but only a parent chart can omit this one: give its dependency `condition: %s.enabled`" .Chart.Name) }}
 {{- else if eq (int $values.replicas) 0 }}
 {{- fail "replicas is the number of members. To stop the nodes, set stopped=true" }}
-{{- else if and (or $values.defaults $values.auth.enabled) (regexMatch `^v?0\.[0-7](\D|$)` (toString $values.image.tag)) }}
-{{- fail (printf "defaults and auth.enabled need an image of 0.8.0 or later, but image.tag is %s" $values.image.tag) }}
 {{- else if and $values.auth.enabled (not (include "kvraft.isMutual" .)) }}
 {{- fail "auth.enabled needs tls.enabled and tls.clients.callersNeedCertificate, because its principals authenticate with certificates. To manage auth yourself, set auth.enabled=false" }}
 {{- else if and $ownSecrets (not $values.tls.enabled) }}
@@ -20,8 +19,6 @@
 {{- fail "auth.issuer needs auth.enabled" }}
 {{- else if ne $sources (ternary 0 1 (empty $issuer.name)) }}
 {{- fail "auth.issuer needs a name, and one of generateKey, jwks and jwksUrl" }}
-{{- else if and $issuer.generateKey (not $values.setupJob) }}
-{{- fail "auth.issuer.generateKey needs setupJob" }}
 {{- else if and $values.recover.pod (include "kvraft.restoreSource" .) }}
 {{- fail "set recover or restore, not both" }}
 {{- else if and (eq (toString $values.stopped) "true") (include "kvraft.restoredCell" .) }}
@@ -39,81 +36,54 @@
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkMembers") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkNodes") }}
 {{- $_ := include "kvraft.eachCell" (list . "kvraft.checkVolumes") }}
-{{- $members := include "kvraft.eachCell" (list . "kvraft.leavingMembers") | replace "\n---\n" "\n" }}
-{{- with print $members (include "kvraft.leavingCells" .) | fromYamlArray }}
-{{- /* Readiness does not show whether these pods were removed with kvctl, so a Job asks them before the upgrade. */}}
-{{- $context := merge (dict "leaving" .) (pick $ "Values" "Release" "Chart" "Files") }}
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "kvraft.name" $ }}-check
-  namespace: {{ $.Release.Namespace | quote }}
-  labels: {{- include "kvraft.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
-spec:
-  backoffLimit: 0
-  template: {{- include "kvraft.podOf" (list $context (include "kvraft.jobValues" $ | fromYaml) "kvraft.checkPod") | nindent 4 }}
+{{- $_ := include "kvraft.eachCell" (list . "kvraft.checkLeavingMembers") }}
+{{- $_ := include "kvraft.checkLeavingCells" . }}
+
+{{- /* A release that runs without TLS or auth must not get either by default, which would lock its clients out. */}}
+{{- define "kvraft.checkChoices" }}
+{{- $name := include "kvraft.name" . }}
+{{- with and .Values.unchosen (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) }}
+{{- $config := lookup "v1" "Secret" $.Release.Namespace (printf "%s-config" $name) }}
+{{- $lacking := list }}
+{{- if and (has "tls" $.Values.unchosen) (not (include "kvraft.hasTls" .)) }}{{ $lacking = append $lacking "tls.enabled" }}{{ end }}
+{{- if and (has "auth" $.Values.unchosen) (not (dig "data" "initial-auth.json" "" $config)) }}{{ $lacking = append $lacking "auth.enabled" }}{{ end }}
+{{- with $lacking }}
+{{- $stop := ternary ",stopped=true, and then stopped=false" "" (has "tls.enabled" .) }}
+{{- fail (printf "%s runs without %s, whose default is true. To keep it so, set %s=false. To secure it, give your clients credentials, and set %s=true%s (docs/operating/kubernetes-maintenance.md)" $name (join " and " .) (join "=false," .) (join "=true," .) $stop) }}
+{{- end }}
+{{- end }}
 {{- end }}
 
-{{- define "kvraft.checkPod" }}
-metadata:
-  labels: {kvraft/check: {{ .Release.Name | quote }}}
-  # A service mesh's sidecar would keep the Job, and with it the upgrade, from finishing.
-  annotations: {sidecar.istio.io/inject: "false", linkerd.io/inject: disabled}
-spec:
-  restartPolicy: Never
-  containers:
-    - name: check
-      command: [python, -c, {{ .Files.Get "scripts/check_removal.py" | include "kvraft.literal" }}]
-      env: [{name: LEAVING, value: {{ toJson .leaving | include "kvraft.literal" }}}]
-      resources: {{ include "kvraft.jobResources" . }}
+{{- /* Not empty if a StatefulSet's nodes use TLS. */}}
+{{- define "kvraft.hasTls" -}}
+{{ range .spec.template.spec.volumes }}{{ if eq .name "peers" }}true{{ end }}{{ end }}
 {{- end }}
 
-{{- /* The pods of the ready cells that the upgrade deletes, as a YAML list for the Job. A removed cell stays ready. */}}
-{{- define "kvraft.leavingCells" }}
+{{- /* A removed cell stays ready, so the user shows its removal by deleting its StatefulSet. */}}
+{{- define "kvraft.checkLeavingCells" }}
 {{- range $cell := untilStep (int (.Values.cells | default 1)) 1024 1 }}
-{{- $context := dict "Release" $.Release "cell" $cell }}
-{{- $name := include "kvraft.name" $context }}
+{{- $name := include "kvraft.name" (dict "Release" $.Release "cell" $cell) }}
 {{- $installed := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name }}
 {{- if not $installed }}{{ break }}{{ end }}
 {{- if dig "status" "readyReplicas" 0 $installed }}
-{{- $problem := printf "%s is still serving. Before you lower cells, run `kvctl cell drain` and `kvctl cell remove`" $name }}
-{{- if $.Values.strictChecks }}
-{{- fail (printf "%s, and then `kubectl delete statefulset %s`" $problem $name) }}
-{{- end }}
-{{- $_ := set $context "Values" (dict "replicas" $installed.spec.replicas) }}
-{{- range include "kvraft.nodeAddresses" (list $context (include "kvraft.opsPort" $)) | splitList "," }}
-- {{ toJson (dict "kind" "cell" "address" . "problem" $problem) }}
-{{- end }}
+{{- fail (printf "%s is still serving. Before you lower cells, run `kvctl cell drain` and `kvctl cell remove`, and then `kubectl delete statefulset %s`" $name $name) }}
 {{- end }}
 {{- end }}
 {{- end }}
 
-{{- /* The same for the ready members that a cell loses. A pod stays ready for a moment after `kvctl member remove`. */}}
-{{- define "kvraft.leavingMembers" }}
+{{- /* A pod stops being ready a moment after `kvctl member remove`. */}}
+{{- define "kvraft.checkLeavingMembers" }}
 {{- $name := include "kvraft.name" . }}
 {{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
-{{- $losesQuorum := le (mul 2 .Values.replicas) (dig "status" "readyReplicas" 0 $installed | int) }}
-{{- $leaving := list }}
 {{- if include "kvraft.runsNodes" . }}
 {{- range $ordinal := untilStep (int (add1 .Values.replicas)) (int (add1 (dig "spec" "replicas" 0 $installed))) 1 }}
 {{- $pod := printf "%s-%d" $name $ordinal }}
 {{- range dig "status" "conditions" list (lookup "v1" "Pod" $.Release.Namespace $pod) }}
-{{- if and (eq .type "Ready") (eq .status "True") }}{{ $leaving = append $leaving $pod }}{{ end }}
+{{- if and (eq .type "Ready") (eq .status "True") }}
+{{- fail (printf "%s is still a member. Run `kvctl member remove %s`, and lower replicas when that pod is no longer ready" $pod $pod) }}
 {{- end }}
 {{- end }}
 {{- end }}
-{{- if and $leaving (or .Values.strictChecks $losesQuorum) }}
-{{- $pod := first $leaving }}
-{{- $problem := printf "%s is still a member. Run `kvctl member remove %s`, and lower replicas when that pod is no longer ready" $pod $pod }}
-{{- if or .Values.strictChecks (gt (len $leaving) 1) }}
-{{- fail $problem }}
-{{- end }}
-{{- $address := printf "%s.%s:%s" $pod (include "kvraft.domain" .) (include "kvraft.opsPort" .) }}
-- {{ toJson (dict "kind" "member" "address" $address "problem" $problem) }}
 {{- end }}
 {{- end }}
 
@@ -134,15 +104,15 @@ Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
 {{- end }}
 {{- end }}
 
-{{- /* `helm template` cannot see the cluster, so with `strictChecks`, the values must show that a member was removed. */}}
+{{- /* `helm template` cannot see the cluster, so the values must show that a member was removed. */}}
 {{- define "kvraft.checkMembers" }}
 {{- $prefix := include "kvraft.valuesPrefix" . }}
 {{- $remove := "Before you lower replicas, run `kvctl member remove` for each pod that leaves, and then" }}
-{{- if and .Values.strictChecks (lt (int .Values.replicas) (int .Values.founders)) }}
-{{- fail (printf "%sreplicas is less than %sfounders. %s set both. For a new release, only set both" $prefix $prefix $remove) }}
+{{- if lt (int .Values.replicas) (int .Values.founders) }}
+{{- fail (printf "%sreplicas is less than %sfounders. %s set both. If no pod leaves, only set both" $prefix $prefix $remove) }}
 {{- end }}
 {{- range $pod, $_ := .Values.invitations }}
-{{- if and $.Values.strictChecks (gt (int $pod) (int $.Values.replicas)) }}
+{{- if gt (int $pod) (int $.Values.replicas) }}
 {{- fail (printf "%sinvitations.%s is set, but replicas is %v. %s remove its invitation" $prefix $pod $.Values.replicas $remove) }}
 {{- end }}
 {{- end }}
@@ -158,13 +128,16 @@ Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
 {{- fail (printf "%s has a quorum, so it needs no recovery: %d of %d nodes are ready" $name $ready $before) }}
 {{- end }}
 {{- if and $before (include "kvraft.runsNodes" .) }}
-{{- $hadTls := false }}
-{{- range $installed.spec.template.spec.volumes }}{{ $hadTls = or $hadTls (eq .name "peers") }}{{ end }}
+{{- $version := dig "metadata" "labels" "app.kubernetes.io/version" "" $installed }}
+{{- if regexMatch `^0\.[0-8]\.` $version }}
+{{- fail (printf "a release of %s has no rolling upgrade. Upgrade with stopped=true, then without stopped, and finalize (docs/operating/upgrades.md)" $version) }}
+{{- end }}
+{{- $hadTls := not (empty (include "kvraft.hasTls" $installed)) }}
 {{- if and (gt $before 1) (ne $hadTls (not (empty .Values.tls.enabled))) }}
 {{- fail "nodes with and without TLS cannot reach each other, so all must restart together. Upgrade with these values and stopped=true, and then without stopped (docs/operating/kubernetes-maintenance.md)" }}
 {{- end }}
 {{- $isChanged := ne (dig "metadata" "annotations" "kvraft/template" "" $installed) (include "kvraft.nodeTemplate" . | sha256sum) }}
-{{- if and .Values.strictChecks $isChanged (gt $before 1) (not $ready) }}
+{{- if and $isChanged (gt $before 1) (not $ready) }}
 {{- fail (printf "no node of %s is ready, so a rolling restart cannot finish. Upgrade with these values and stopped=true, and then without stopped" $name) }}
 {{- end }}
 {{- end }}

@@ -33,16 +33,7 @@
 {{- $_ := set $keys $key $value }}
 {{- end }}
 {{- end }}
-{{- if .Values.defaults }}
-{{- $keys = mergeOverwrite (dict "defaults" .Values.defaults "require_auth" false) $keys }}
-{{- end }}
-{{- /* A default of new installations, which an annotation carries through upgrades. Nodes before 0.7.0 refuse it. */}}
-{{- $installed := lookup "v1" "Secret" .Release.Namespace (printf "%s-config" (include "kvraft.name" (dict "Release" .Release "cell" 0))) }}
-{{- $postpones := or .Release.IsInstall (dig "metadata" "annotations" "kvraft.dev/postpones-flushes" "" $installed) }}
-{{- $isOlder := regexMatch `^v?0\.[0-6](\D|$)` (toString .Values.image.tag) }}
-{{- if and $postpones (not (or $isOlder $keys.defaults (hasKey $keys "flush_replay_ms") (hasKey $keys "flush_interval_ms"))) }}
-{{- $_ := set $keys "flush_replay_ms" "5s" }}
-{{- end }}
+{{- $keys = mergeOverwrite (dict "require_auth" (not (empty (include "kvraft.requiresAuth" .)))) (include "kvraft.formerDefaults" . | fromJson) $keys }}
 {{- $founders := min .Values.founders .Values.replicas }}
 {{- with and (not .cell) (include "kvraft.openWarning" .) }}
 # {{ . }}
@@ -53,9 +44,6 @@ metadata:
   name: {{ $name }}-config
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-  {{- if $postpones }}
-  annotations: {kvraft.dev/postpones-flushes: "true"}
-  {{- end }}
 stringData:
   {{- if .Values.auth.enabled }}
   initial-auth.json: {{ include "kvraft.initialAuth" . | quote }}

@@ -51,19 +51,16 @@ spec:
 {{- define "kvraft.issuerArguments" }}
 {{- $issuer := .Values.auth.issuer }}
 {{- if $issuer.name }}
-{{- $recommended := include "kvraft.recommended" (list . "issuer") | fromJson }}
-{{- $rate := ternary $recommended.operations_per_second $issuer.operationsPerSecond (kindIs "invalid" $issuer.operationsPerSecond) }}
+{{- /* kvctl keeps the settings that it is not given, so the empty ones are passed too. */}}
 {{- $flags := dict
-  "jwks-url" $issuer.jwksUrl
-  "audience-claim" $issuer.audienceClaim
-  "subject-claim" $issuer.subjectClaim
-  "user-id-prefix" $issuer.userIdPrefix
-  "login-time-claim" ($issuer.loginTimeClaim | default $recommended.login_time_claim)
-  "operations-per-second" (int $rate) }}
+  "jwks-url" ($issuer.jwksUrl | default "")
+  "audience-claim" ($issuer.audienceClaim | default "")
+  "subject-claim" ($issuer.subjectClaim | default "")
+  "user-id-prefix" ($issuer.userIdPrefix | default "")
+  "login-time-claim" ($issuer.loginTimeClaim | default "auth_time")
+  "operations-per-second" (ternary 100 (int $issuer.operationsPerSecond) (kindIs "invalid" $issuer.operationsPerSecond)) }}
 {{- range $flag, $value := $flags }}
-{{- with $value }}
-- {{ printf "--%s=%v" $flag . | toJson }}
-{{- end }}
+- {{ printf "--%s=%v" $flag $value | toJson }}
 {{- end }}
 {{- range $issuer.audiences | default (list "chat") }}
 - {{ print "--audience=" . | toJson }}

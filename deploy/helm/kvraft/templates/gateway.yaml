@@ -2,19 +2,15 @@
 {{- if .Values.gateway.replicas }}
 {{- $name := include "kvraft.name" . }}
 {{- $own := deepCopy .Values.gateway }}
-{{- if $own.inheritScheduling }}
 {{- range list "nodeSelector" "tolerations" "priorityClassName" }}{{ $_ := set $own . (get $own . | default (get $.Values .)) }}{{ end }}
-{{- end }}
-{{- with include "kvraft.gatewayFiles" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ $name }}-gateway
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" $ | nindent 4 }}
-data: {{- nindent 2 . }}
+data: {{- include "kvraft.gatewayFiles" . | nindent 2 }}
 ---
-{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -25,10 +21,8 @@ spec:
   {{- if not (.Values.gateway.autoscaling).maxReplicas }}
   replicas: {{ .Values.gateway.replicas }}
   {{- end }}
-  {{- if include "kvraft.selectsRequireLeader" . }}
   # A gateway is ready only after it has reached a leader, so one that cannot replaces none.
   strategy: {rollingUpdate: {maxUnavailable: 0}}
-  {{- end }}
   selector:
     matchLabels: {kvraft/gateway: {{ .Release.Name | quote }}}
   template: {{- include "kvraft.podOf" (list . $own "kvraft.gatewayPod") | nindent 4 }}

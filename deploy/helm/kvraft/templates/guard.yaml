@@ -49,7 +49,7 @@ spec:
 {{- define "kvraft.guardPod" }}
 {{- $cells := include "kvraft.eachCell" (list . "kvraft.guardedCell") | replace "\n---\n" "\n" | fromYaml }}
 {{- $target := dict "instance" .Release.Name "isRollback" (eq .event "pre-rollback") "hasTls" (not (empty .Values.tls.enabled)) "cells" $cells }}
-{{- $_ := merge $target (dict "owner" (include "kvraft.owner" .) "image" (include "kvraft.image" .)) }}
+{{- $_ := merge $target (dict "owner" (include "kvraft.owner" .) "image" (include "kvraft.image" .) "unchosen" (ternary list .Values.unchosen (eq .event "pre-rollback"))) }}
 metadata:
   labels: {kvraft/guard: {{ .Release.Name | quote }}}
   # A service mesh's sidecar would keep the Job from finishing.

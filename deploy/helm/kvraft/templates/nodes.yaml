@@ -10,6 +10,7 @@ metadata:
   labels: {{- include "kvraft.labels" . | nindent 4 }}
   annotations: # for checks.yaml and the guard Job
     kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}
+    kvraft/auth: {{ quote .Values.auth.enabled }}
     kvraft/owner: {{ include "kvraft.owner" . | quote }}
 spec:
   replicas: {{ if include "kvraft.runsNodes" . }}{{ .Values.replicas }}{{ else }}0{{ end }}
@@ -69,7 +70,7 @@ spec:
         # Lets `kubectl exec POD -- kvctl status` work without a certificate or token.
         - {name: KVRAFT_ENDPOINTS, value: "unix:/run/kvraft/admin.sock"}
         {{- with $.Values.config.backup_volume | default (include "kvraft.backupClaim" .) }}
-        # Another claim is a new location, and not a missing one. Earlier images ignore the variable.
+        # Another claim is a new location, and not a missing one.
         - {name: KVRAFT_BACKUP_VOLUME, value: {{ quote . }}}
         {{- end }}
       ports:
@@ -77,7 +78,7 @@ spec:
         - {name: peers, containerPort: 7002}
         - {name: ops, containerPort: {{ include "kvraft.opsPort" . }}}
       startupProbe: {{ include "kvraft.probe" (list "/startupz" (dict "periodSeconds" 5 "failureThreshold" 360) .Values.startupProbe) }}
-      livenessProbe: {{ include "kvraft.probe" (list "/livez" (dict "periodSeconds" 10 "failureThreshold" 3) .Values.livenessProbe) }}
+      livenessProbe: {{ include "kvraft.probe" (list "/livez" (dict "periodSeconds" 10 "timeoutSeconds" 10 "failureThreshold" 3) .Values.livenessProbe) }}
       readinessProbe: {{ include "kvraft.probe" (list "/readyz" (dict "periodSeconds" 5 "timeoutSeconds" 3) .Values.readinessProbe) }}
       {{- include "kvraft.nodeContainer" . | trim | nindent 6 }}
   volumes: {{- include "kvraft.nodeVolumes" . | trim | nindent 4 }}

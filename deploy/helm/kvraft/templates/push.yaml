@@ -52,7 +52,7 @@ endpoints = {{ include "kvraft.endpoints" . | toJson }}
 metrics_address = "[::]:9601"
 log_format = "json"
 ttl = {{ .Values.push.ttl | default "1d" | toJson }}
-{{- mergeOverwrite (dict "defaults" (.Values.defaults | default nil)) (.Values.push.settings | default dict) | include "kvraft.toml" }}
+{{- mergeOverwrite (include "kvraft.formerDefaults" . | fromJson) (.Values.push.settings | default dict) | include "kvraft.toml" }}
 {{- if .Values.tls.enabled }}
 ca_file = "../clients/ca.crt"
 {{- if .Values.tls.clients.callersNeedCertificate }}

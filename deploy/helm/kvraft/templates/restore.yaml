@@ -15,11 +15,6 @@
 {{- if .Values.invitations }}
 {{- fail "a restore creates a new cluster: remove invitations and set founders to the number of replicas" }}
 {{- end }}
-{{- if not .Values.setupJob }}
-# WARNING: `kubectl apply --prune` deletes this claim when the restore is cleared. Set setupJob.
-{{ include "kvraft.restoredClaim" . }}
----
-{{- end }}
 apiVersion: batch/v1
 kind: Job
 metadata:

@@ -1,5 +1,5 @@
 {{- include "kvraft.complete" . }}
-{{- if and .Values.setupJob (include "kvraft.setupSteps" . | fromYamlArray) }}
+{{- if include "kvraft.setupSteps" . | fromYamlArray }}
 {{- $name := printf "%s-setup" (include "kvraft.name" .) }}
 apiVersion: v1
 kind: ServiceAccount
@@ -53,9 +53,7 @@ spec:
       name: {{ $name }}
       labels: {{ include "kvraft.strings" (list $.Values.commonLabels) | fromYaml | toJson }}
       annotations: {{- include "kvraft.keep" $ | nindent 8 }}
-  {{- if $.Values.guardJob }}
   ifLost: {{ include "kvraft.lostKey" $name | quote }}
-  {{- end }}
   {{- if and (eq $key "backup") (include "kvraft.restoreSource" $) }}
   ifMissing: "the Secret {{ $name }} does not exist: create it from your copy of the key"
   {{- end }}
