@@ -97,7 +97,7 @@ async def _measure(directory: Path, endpoints: str, devices: int, latency_s: flo
         await _fill(client, devices, host, _write_keys(directory, host))
         file = directory / "push.toml"
         file.write_text(CONFIG.format(endpoints=endpoints, metrics_port=metrics_port, host=host))
-        command = [sys.executable, "-m", "kvraft", "push", f"--config={file}", kvraft_cluster.DEFAULTS]
+        command = [sys.executable, "-m", "kvraft", "push", f"--config={file}"]
         (pid,) = stack.enter_context(running([command], [metrics_port], directory))
 
         first_s, cpu_s = await providers.next_arrival_s(), cpu_time_s(pid)

@@ -8,7 +8,7 @@
 
 The worker reads KVRAFT_ENDPOINTS and KVRAFT_{CA,CERT,KEY,TOKEN}_FILE, as kvctl does. The webhook calls APNs,
 FCM or another provider. It shows `alert`, or sends a silent notification if that is null, and sets the badge
-to `unread_count`. `alert.message_id` can serve as the collapse ID. Its status decides the outcome:
+to `unread_count`. Use `alert.group_id or alert.sender_id` as the collapse ID. Its status decides the outcome:
 
     2xx         the notification was sent
     404, 410    the provider rejected the token, which is deleted; a wrong webhook URL must not return these.

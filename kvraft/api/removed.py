@@ -26,9 +26,11 @@ NODE = (
     "strict_update_mask",
 )
 GATEWAY = ("hook_confirm_outage", "queue_by_timeout", "require_leader", "strict_settings")
+PUSH = ("defaults", "fast_recovery", "per_conversation")
 
 PYTHON_KEYWORDS = (
     "always_count",
+    "per_conversation",
     "silent_messages",
 )
 """Keyword arguments of the Python library. The methods that had one are marked `@ignores_removed`."""

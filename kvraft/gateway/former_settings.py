@@ -40,7 +40,7 @@ def notices() -> Iterator[str]:
     if os.environ.get(_REMOVED_VARIABLE):
         yield removed.notice(_REMOVED_VARIABLE)
     if _is_given("defaults"):
-        yield "defaults only makes require_auth default to true; set require_auth instead"
+        yield removed.defaults_notice("defaults")
     if _is_given("hook_fail_open"):
         yield "--hook-fail-open is read as --hook-fail-open-on-outage; use that instead"
 

@@ -17,10 +17,6 @@ ALERT_TEXT = "New message"
 _TOKEN_USE_S = 40 * 60
 _TOKEN_INTERVAL_S = 20 * 60
 """APNs refuses a token that is an hour old, and one that is renewed more often than this."""
-_SERVER_ERROR_DELAY_S = 15 * 60
-_QUICK_RETRIES = 6
-"""Apple asks for that delay after any 5xx. It would also hold back the device's newer messages, for the
-restart of one server, so it applies only after these retries, which take 1 to 2 minutes."""
 _NEVER_RETRIED = ("BadDeviceToken", "DeviceTokenNotForTopic", "Forbidden", "PayloadTooLarge")
 
 
@@ -34,14 +30,13 @@ def message_of(notification: Notification) -> tuple[dict[str, str], dict[str, An
     headers |= {
         "apns-priority": "10",
         "apns-expiration": str(int(time.time()) + notification.ttl_s),
-        "apns-collapse-id": notification.collapse_tag(),
+        "apns-collapse-id": notification.conversation_tag(),
     }
-    if notification.policy.per_conversation:
-        aps["content-available"] = 1  # React Native's background handler does not run without it
     return headers, aps | {
         "alert": {"body": ALERT_TEXT, "loc-key": ALERT_TEXT},
         "sound": "default",
         "mutable-content": 1,
+        "content-available": 1,  # React Native's background handler does not run without it
         "thread-id": notification.conversation_tag(),
     }
 
@@ -67,7 +62,7 @@ class Apns(Provider):
         response = await post(bearer := await self._credential.get())
         if response.field("reason") == "ExpiredProviderToken" and self._credential.discard(bearer):
             response = await post(await self._credential.get())
-        return _outcome(response, notification)
+        return _outcome(response)
 
     async def _sign(self) -> tuple[str, float, float]:
         config = self._config
@@ -75,7 +70,7 @@ class Apns(Provider):
         return jwt.encode(claims, config.key, "ES256", {"kid": config.key_id}), _TOKEN_USE_S, _TOKEN_USE_S
 
 
-def _outcome(response: Response, notification: Notification) -> Outcome:
+def _outcome(response: Response) -> Outcome:
     status, reason = response.status, response.field("reason")
     if status == 200:
         return Outcome.of(Result.SENT, response, None)
@@ -83,7 +78,6 @@ def _outcome(response: Response, notification: Notification) -> Outcome:
         return Outcome.of(Result.UNREGISTERED, response, reason)
     if reason in _NEVER_RETRIED:
         return Outcome.of(Result.REJECTED, response, reason)
-    if status >= 500 and notification.attempt > _QUICK_RETRIES and not notification.policy.fast_recovery:
-        return Outcome.of(Result.FAILED, response, reason, _SERVER_ERROR_DELAY_S)
+    # Apple asks for 15 minutes after a 5xx, but that would also hold back the device's newer messages.
     is_transient = status == 429 or status >= 500 or reason == "IdleTimeout"
     return Outcome.of(Result.FAILED if is_transient else Result.MISCONFIGURED, response, reason)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import sys
+from collections.abc import Iterator
 from dataclasses import replace
-from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+import structlog
 
-from kvraft.api import advice, recommended
+from kvraft.api import removed
 from kvraft.api.addresses import AddressError, listen
 from kvraft.process import exit_codes
 from kvraft.process.logs import configure_logs
@@ -23,22 +25,29 @@ if TYPE_CHECKING:
     from kvraft.push.config import Config
 
 _config_option = click.option("--config", "file", type=EXISTING_FILE, help="The TOML file. Required.")
-_defaults_option = partial(
-    click.option, "--defaults", type=recommended.parse_release, metavar="RELEASE", help=advice.DEFAULTS_HELP
-)
+_defaults_option = click.option("--defaults", hidden=True)
+_DEFAULTS_VARIABLE = "KVRAFT_DEFAULTS"
 
 
-def _load(file: Path | None, defaults: str | None, token_file: Path | None = None) -> tuple[Config, Client]:
+def _notices(config: Config, defaults: str | None) -> Iterator[str]:
+    """Yields a message for each removed setting in use."""
+    yield from (removed.notice(f"the key {key}") for key in config.ignored_keys)
+    if defaults or click.get_current_context().meta.get("push.defaults"):
+        yield removed.notice("--defaults")
+    if os.environ.get(_DEFAULTS_VARIABLE):
+        yield removed.notice(_DEFAULTS_VARIABLE)
+
+
+def _load(file: Path | None, token_file: Path | None = None) -> tuple[Config, Client]:
     """Exits if the extra is missing or a setting is wrong."""
     try:
         from kvraft.push import config, https, process
     except ModuleNotFoundError as error:
         refuse_missing_extra(error, "push")
-    of_group = click.get_current_context().meta
-    if (file := file or of_group.get("push.config")) is None:
+    if (file := file or click.get_current_context().meta.get("push.config")) is None:
         raise click.UsageError("Missing option '--config'.")
     try:
-        settings = config.read(file, defaults or of_group.get("push.defaults"))
+        settings = config.read(file)
         https.check_authorities()
         return settings, process.client_of(replace(settings, token_file=token_file or settings.token_file))
     except (ValueError, OSError, TlsError) as error:
@@ -47,7 +56,7 @@ def _load(file: Path | None, defaults: str | None, token_file: Path | None = Non
 
 @click.group(invoke_without_command=True, subcommand_metavar="[COMMAND [ARGS]...]")
 @_config_option
-@_defaults_option(envvar="KVRAFT_DEFAULTS")
+@_defaults_option
 @click.pass_context
 def push(context: click.Context, file: Path | None, defaults: str | None) -> None:
     """Send push notifications through APNs, FCM and Web Push.
@@ -56,15 +65,12 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
     `kvraft init --add push` writes its configuration. Relative paths start at the file's directory.
 
     \b
-    defaults = "0.9"                    # the recommended settings; default: none
     endpoints = "10.0.0.1:7001,10.0.0.2:7001"  # default: $KVRAFT_ENDPOINTS
     ca_file = "ca.pem"                  # for TLS; cert_file and key_file for mTLS
     token_file = "token"                # reloaded when it changes
     metrics_address = "127.0.0.1:9601"  # /metrics, /livez, /readyz; default: none
     ttl = "1d"                          # how long providers store an alert
-    per_conversation = true             # one notification for each unread chat
-    badge_excludes_muted = true         # these three are false without `defaults`
-    fast_recovery = true                # in an outage, retry every 15 s
+    badge_excludes_muted = true         # false: the badge counts muted chats
     log_level = "info"
     log_format = "text"
 
@@ -90,12 +96,14 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
     if context.invoked_subcommand is not None:
         context.meta.update({"push.config": file, "push.defaults": defaults})
         return
-    config, client = _load(file, defaults)
+    config, client = _load(file)
     import uvloop
 
     from kvraft.push import process
 
     configure_logs(level=config.log_level, log_format=config.log_format)
+    for notice in _notices(config, defaults):
+        structlog.get_logger(__name__).warning(notice)
     try:
         listening = None if config.metrics_address is None else listen(config.metrics_address)
     except AddressError as error:
@@ -105,17 +113,17 @@ def push(context: click.Context, file: Path | None, defaults: str | None) -> Non
 
 @push.command()
 @_config_option
-@_defaults_option()
+@_defaults_option
 def check(file: Path | None, defaults: str | None) -> None:
     """Validate the configuration and its keys, without connecting.
 
-    It names the recommended settings that the configuration lacks, which are no error.
+    It names the settings that are ignored, which are no error.
     """
-    config, _ = _load(file, defaults)
+    config, _ = _load(file)
     for warning in config.warnings():
         click.echo(f"warning: {warning}", err=True)
-    for line in advice.lines("push", config.recommendations, config.defaults):
-        click.echo(line, err=True)
+    for notice in _notices(config, defaults):
+        click.echo(notice, err=True)
     click.echo(f"good: providers {', '.join(config.providers)}")
 
 
@@ -134,7 +142,7 @@ def test(user_id: str, device_id: str, file: Path | None, token_file: Path | Non
 
     Deletes no token. Exits with 1 unless the providers accepted all alerts.
     """
-    config, client = _load(file, None, token_file)
+    config, client = _load(file, token_file)
     from kvraft.client import KvraftError, PermissionDenied
     from kvraft.push import process
     from kvraft.push.provider import Result

@@ -6,13 +6,13 @@ import json
 import re
 import tomllib
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, TypeVar, cast, get_args
 
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
-from kvraft.api import advice, recommended, text_files
+from kvraft.api import removed, text_files
 from kvraft.api.addresses import parse_address
 from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel
@@ -74,23 +74,10 @@ class WebPushConfig:
 ProviderConfig = ApnsConfig | FcmConfig | WebPushConfig
 
 
-@dataclass(frozen=True, slots=True)
-class Policy:
-    """When to push. The defaults are the behavior of 0.6.0."""
-
-    per_conversation: bool = False
-    badge_excludes_muted: bool = False
-    fast_recovery: bool = False
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
     """The settings of a worker."""
 
-    defaults: str | None = None
-    """The release whose recommended values apply."""
-    recommendations: Mapping[str, advice.State] = field(default_factory=dict)
-    """The state of each recommended setting."""
     endpoints: str | None
     """None: the environment names the cluster, as for kvctl."""
     tls: TlsFiles | None
@@ -99,7 +86,9 @@ class Config:
     log_level: LogLevel
     log_format: LogFormat
     ttl_s: int
-    policy: Policy = Policy()
+    badge_excludes_muted: bool = True
+    ignored_keys: tuple[str, ...] = ()
+    """The file's keys that have been removed."""
     providers: Mapping[str, ProviderConfig]
     """By the name with which devices set their tokens."""
 
@@ -158,29 +147,23 @@ class _Table:
             raise ValueError(f"unknown key {self.prefix}{key}; valid keys are {', '.join(self.known)}")
 
 
-def read(path: Path, defaults: str | None = None) -> Config:
-    """Relative paths in the file start at its directory. `defaults` overrides the key of that name. Raises
-    ValueError, OSError."""
+def read(path: Path) -> Config:
+    """Relative paths in the file start at its directory. Raises ValueError, OSError."""
     text = text_files.read_text(path)
     try:
-        return _config(_Table(tomllib.loads(text), path.parent), defaults)
+        return _config(_Table(tomllib.loads(text), path.parent))
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
 
 
-def _config(table: _Table, defaults: str | None) -> Config:
-    table.known.append("defaults")
-    if "defaults" in table.values:
-        own = recommended.parse_release(table.values["defaults"])
-        defaults = defaults or own
-    table.values = {**recommended.values("push", defaults), **table.values}
+def _config(table: _Table) -> Config:
+    ignored_keys = tuple(key for key in table.values if key in removed.PUSH)
+    table.values = {key: value for key, value in table.values.items() if key not in ignored_keys}
     files = {key: table.optional_path(key) for key in ("ca_file", "cert_file", "key_file")}
     if isinstance(listed := table.values.get("endpoints"), list):
         table.values = {**table.values, "endpoints": ",".join(map(str, listed))}
     providers = _Table(table.get("providers", dict, {}), table.directory, "providers.")
     config = Config(
-        defaults=defaults,
-        recommendations=advice.states("push", table.values),
         endpoints=table.get("endpoints", str, "") or None,
         tls=TlsFiles(**files) if any(files.values()) else None,
         token_file=table.optional_path("token_file"),
@@ -188,7 +171,8 @@ def _config(table: _Table, defaults: str | None) -> Config:
         log_level=table.choice("log_level", get_args(LogLevel), "info"),
         log_format=table.choice("log_format", get_args(LogFormat), "text"),
         ttl_s=table.parsed("ttl", _ttl_s, "1d"),
-        policy=Policy(**{key: table.get(key, bool, default) for key, default in asdict(Policy()).items()}),
+        badge_excludes_muted=table.get("badge_excludes_muted", bool, True),
+        ignored_keys=ignored_keys,
         providers={name: _provider(providers, name) for name in providers.values},
     )
     table.check_unknown()

@@ -53,7 +53,9 @@ async def serve(config: Config, client: Client, listening: socket.socket | None)
     loop, stop, stopped = asyncio.get_running_loop(), asyncio.Event(), asyncio.Event()
     signals.on_stop(lambda: loop.call_soon_threadsafe(stop.set))
     async with client, providers_of(config) as providers, asyncio.TaskGroup() as tasks:
-        worker = Worker(client.push, providers, config.ttl_s, config.policy)
+        worker = Worker(
+            client.push, providers, config.ttl_s, badge_excludes_muted=config.badge_excludes_muted
+        )
         worker.meters.links = {"nodes": config.tls}
         expiry.log_warnings(worker.meters.links)
         for warning in config.warnings():
@@ -82,11 +84,7 @@ async def test(config: Config, client: Client, user_id: str, device_id: str) -> 
     async with client, providers_of(config) as providers:
         for each in (await client.push.tokens(user_id, device_id)).tokens:
             notification = Notification(
-                {"userId": user_id, "messageId": secrets.token_hex(8)},
-                True,
-                None,
-                _TEST_TTL_S,
-                policy=config.policy,
+                {"userId": user_id, "messageId": secrets.token_hex(8)}, True, None, _TEST_TTL_S
             )
             try:
                 if each.provider in providers:

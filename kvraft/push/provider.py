@@ -16,7 +16,6 @@ from enum import StrEnum
 
 from kvraft.api.copyable import Copyable
 from kvraft.client import PushEntry
-from kvraft.push.config import Policy
 from kvraft.push.https import Https, Response
 
 
@@ -30,13 +29,11 @@ class Notification:
     """Otherwise it updates the badge and the notifications."""
     badge: int | None
     ttl_s: int
-    attempt: int = 1
-    policy: Policy = field(default_factory=Policy)
     retracts: bool = False
     """Whether the device may show text that has been edited or removed."""
 
     @classmethod
-    def of(cls, entry: PushEntry, ttl_s: int, policy: Policy) -> Notification:
+    def of(cls, entry: PushEntry, ttl_s: int) -> Notification:
         """Returns the notification for an entry."""
         data = {"userId": entry.user_id, "unreadCount": str(entry.unread_count)}
         if alert := entry.alert:
@@ -44,18 +41,12 @@ class Notification:
             data["revision"] = str(alert.revision)
             data["unlisted"] = "true" if alert.unlisted else ""
         data = {key: value for key, value in data.items() if value}
-        return cls(data, bool(alert), entry.unread_count, ttl_s, entry.attempt, policy, entry.retracts)
+        return cls(data, bool(alert), entry.unread_count, ttl_s, entry.retracts)
 
     def conversation_tag(self, salt: bytes = b"") -> str:
         """Returns 32 URL-safe characters that identify the conversation."""
         group_id = self.data.get("groupId")
         return _tag(salt, self.data["userId"], group_id, None if group_id else self.data.get("senderId"))
-
-    def collapse_tag(self) -> str:
-        """Returns a tag that is the same for the notifications that replace each other."""
-        if self.policy.per_conversation:
-            return self.conversation_tag()
-        return _tag(b"", self.conversation_tag(), self.data.get("messageId"), self.data.get("revision"))
 
 
 def _tag(salt: bytes, *parts: str | None) -> str:

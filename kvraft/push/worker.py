@@ -19,7 +19,6 @@ import structlog
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX
 from kvraft.client import KvraftError, PushEntry, PushOutcome, PushResult
 from kvraft.client.messaging.push import Push
-from kvraft.push.config import Policy
 from kvraft.push.https import NoResponse
 from kvraft.push.metrics import Meters
 from kvraft.push.provider import Notification, Outcome, Provider, Result
@@ -39,10 +38,8 @@ SLOW_S = 2.0
 """A server with `IN_FLIGHT` is failing if for `STALL_S` no attempt has ended that took less than this."""
 FAILURES_MAX = 20
 """After this many in a row, a server gets one retry at a time until an attempt succeeds."""
-OUTAGE_BACKOFF_S_MAX = 60
+OUTAGE_BACKOFF_S_MAX = 15
 """A delayed entry also holds back the device's newer messages."""
-FAST_BACKOFF_S_MAX = 15
-"""Replaces it with `fast_recovery`."""
 BACKOFF_S_MAX = 900
 ATTEMPTS_MANY = 120
 """After this many, the token is a likelier cause than an outage."""
@@ -117,9 +114,9 @@ class Worker:
     """Serves the feed. `run` may be called once."""
 
     def __init__(
-        self, feed: Push, providers: Mapping[str, Provider], ttl_s: int, policy: Policy | None = None
+        self, feed: Push, providers: Mapping[str, Provider], ttl_s: int, *, badge_excludes_muted: bool = True
     ) -> None:
-        self._policy = policy or Policy()
+        self._badge_excludes_muted = badge_excludes_muted
         self._bad_tokens = OrderedDict[int, tuple[float, Outcome]]()
         """The time and outcome of each rejection, by the hash of the provider and the token."""
         self._feed, self._providers, self._ttl_s = feed, providers, ttl_s
@@ -153,8 +150,7 @@ class Worker:
                 max_entries=BATCH,
                 lease_s=LEASE_S,
                 wait_s=POLL_S,
-                per_conversation=self._policy.per_conversation,
-                badge_excludes_muted=self._policy.badge_excludes_muted,
+                badge_excludes_muted=self._badge_excludes_muted,
             )
         except KvraftError as error:  # also a refusal: the token file may be replaced, or the role granted
             self.meters.is_ready = False
@@ -187,7 +183,7 @@ class Worker:
         try:
             async with deadline:
                 self._deadlines.add(deadline)
-                outcome = await provider.send(entry.token, Notification.of(entry, self._ttl_s, self._policy))
+                outcome = await provider.send(entry.token, Notification.of(entry, self._ttl_s))
         except (NoResponse, TimeoutError) as error:
             outcome = Outcome(Result.FAILED, f"no response: {str(error) or 'timed out'}")
         except Exception as error:  # noqa: BLE001 - one token must not stop all workers, or be quoted in a log
@@ -211,7 +207,7 @@ class Worker:
             log.warning(f"{name or 'unknown provider'}: notification {outcome.result}", reason=outcome.reason)
         if not self._results:
             self._tasks.create_task(self._flush())
-        self._results.append(_result(entry, server, outcome, self._policy))
+        self._results.append(_result(entry, server, outcome))
 
     async def _flush(self) -> None:
         await asyncio.sleep(_ACKNOWLEDGE_INTERVAL_S)
@@ -229,18 +225,16 @@ class Worker:
             log.warning("cannot acknowledge entries; they will be sent again", error=str(error))
 
 
-def _result(entry: PushEntry, server: _Server, outcome: Outcome, policy: Policy) -> PushResult:
+def _result(entry: PushEntry, server: _Server, outcome: Outcome) -> PushResult:
     if outcome.result in _FINAL:
         return entry.result(_FINAL[outcome.result])
     is_misconfigured, is_persistent = outcome.result is Result.MISCONFIGURED, entry.attempt >= ATTEMPTS_MANY
     age_s = time.time() - entry.create_time.timestamp()
     if is_misconfigured and is_persistent and age_s >= MISCONFIGURED_S_MAX:
         return entry.result(PushOutcome.DROPPED)
-    limit_s = BACKOFF_S_MAX if is_misconfigured or is_persistent else OUTAGE_BACKOFF_S_MAX
     # The token is the likelier cause only while the server accepts others.
     blames_token = is_persistent and outcome.result is Result.FAILED and server.is_working()
-    if policy.fast_recovery and not is_misconfigured and not blames_token:
-        limit_s = FAST_BACKOFF_S_MAX
+    limit_s = BACKOFF_S_MAX if is_misconfigured or blames_token else OUTAGE_BACKOFF_S_MAX
     backoff_s = min(limit_s, 2 ** min(entry.attempt, 10)) * random.uniform(0.5, 1)
     delay_s = max(backoff_s, outcome.delay_s * random.uniform(1, 1.1), server.reserve_retry())
     return entry.result(PushOutcome.RETRY, retry_delay_s=min(delay_s, PUSH_LEASE_S_MAX))

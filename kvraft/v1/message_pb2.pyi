@@ -1226,20 +1226,22 @@ class PushEntry(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., token: _Optional[_Union[PushToken, _Mapping]] = ..., lease_revision: _Optional[int] = ..., waiting_messages: _Optional[int] = ..., attempt: _Optional[int] = ..., create_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., alert: _Optional[_Union[PushEntry.Alert, _Mapping]] = ..., unread_count: _Optional[int] = ..., voip_token: _Optional[_Union[PushToken, _Mapping]] = ..., approximate: _Optional[bool] = ..., retracts: _Optional[bool] = ...) -> None: ...
 
 class LeasePushEntriesRequest(_message.Message):
-    __slots__ = ("max_entries", "lease_duration", "wait", "request_id", "per_conversation", "badge_excludes_muted")
+    __slots__ = ("max_entries", "lease_duration", "wait", "request_id", "per_conversation", "badge_excludes_muted", "badge_includes_muted")
     MAX_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     LEASE_DURATION_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     PER_CONVERSATION_FIELD_NUMBER: _ClassVar[int]
     BADGE_EXCLUDES_MUTED_FIELD_NUMBER: _ClassVar[int]
+    BADGE_INCLUDES_MUTED_FIELD_NUMBER: _ClassVar[int]
     max_entries: int
     lease_duration: _duration_pb2.Duration
     wait: _duration_pb2.Duration
     request_id: _common_pb2.RequestId
     per_conversation: bool
     badge_excludes_muted: bool
-    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., per_conversation: _Optional[bool] = ..., badge_excludes_muted: _Optional[bool] = ...) -> None: ...
+    badge_includes_muted: bool
+    def __init__(self, max_entries: _Optional[int] = ..., lease_duration: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., per_conversation: _Optional[bool] = ..., badge_excludes_muted: _Optional[bool] = ..., badge_includes_muted: _Optional[bool] = ...) -> None: ...
 
 class LeasePushEntriesResponse(_message.Message):
     __slots__ = ("header", "entries")

@@ -18,7 +18,6 @@ from kvraft.client.messaging.push import LeasePushResult
 from kvraft.machine.users.push.notifications import Notifications
 from kvraft.machine.users.queues import absence, queues
 from kvraft.push import apns, worker
-from kvraft.push.config import Policy
 from kvraft.push.provider import Notification, Outcome, Provider, Result
 from kvraft.v1 import admin_pb2, group_pb2, history_pb2, message_pb2, push_pb2
 from tests.sim import test_cell_restore
@@ -27,7 +26,6 @@ from tests.sim.test_cell_push import servicer, set_token
 from tests.unit.push.mocks import check_apple
 from tests.unit.push.test_worker import kill
 
-POLICY = Policy(per_conversation=True, badge_excludes_muted=True, fast_recovery=True)
 CHATS = (ANN, CY, "team")
 
 
@@ -114,7 +112,7 @@ class Story(Provider):
             await self.write(history_pb2.MarkReadRequest(**own, through_revision=sent.revision))
 
     def start_worker(self) -> asyncio.Task[None]:
-        return asyncio.create_task(worker.Worker(self, {"apns": self}, 3_600, POLICY).run(asyncio.Event()))
+        return asyncio.create_task(worker.Worker(self, {"apns": self}, 3_600).run(asyncio.Event()))
 
     async def check(self, after_s: int) -> None:
         await asyncio.sleep(after_s)
@@ -198,7 +196,7 @@ async def test_notifications_follow_restores_an_erasure_and_a_deleted_group(chat
     await phone.serve_and_check()
 
     await phone.act("read", ANN)
-    await phone.lease(lease_s=30, wait_s=1, per_conversation=True, badge_excludes_muted=True)
+    await phone.lease(lease_s=30, wait_s=1)
     await chat.roll_back(1, await chat.back_up(1))  # with the timer of an update
     await phone.serve_and_check()
 

@@ -10,7 +10,7 @@ from enum import StrEnum
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.limits import PUSH_LEASE_S_MAX
-from kvraft.client.arguments import check_number, checked
+from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import members_by_number
 from kvraft.client.messaging import long_polls
@@ -119,7 +119,7 @@ class PushResult:
 
 @dataclass(frozen=True, slots=True)
 class PushAlert:
-    """The newest unread, unmuted message since the last notification, without its content."""
+    """A conversation's newest unread message since the last notification, without its content."""
 
     sender_id: str
     group_id: str
@@ -129,7 +129,7 @@ class PushAlert:
     revision: int = field(default=0, compare=False)
     """Revision of the message. It and `message_id` need feature level 3."""
     unlisted: bool = field(default=False, compare=False)
-    """With `per_conversation`, whether the message has no history or was scheduled."""
+    """Whether the message has no history or was scheduled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,17 +151,17 @@ class PushEntry:
     create_time: datetime
     """When the entry entered the feed, in cluster time."""
     alert: PushAlert | None
-    """The message to announce; None if nothing unread and unmuted arrived, which calls for a silent
-    notification."""
+    """The message to announce; None if only the badge or the notifications are outdated, which calls for a
+    silent notification."""
     unread_count: int = 0
-    """The badge count: the user's unread messages in all conversations with history, including muted ones."""
+    """The badge count: the user's unread messages in conversations with history (see `Push.lease`)."""
     voip_provider: str = ""
     voip_token: str = ""
     """The VoIP token; empty if the device has none."""
     approximate: bool = False
     """Whether `unread_count` may be too high, because the cell of one of the user's groups is unavailable."""
     retracts: bool = False
-    """With `per_conversation`, whether a notification may show text that has been edited or removed."""
+    """Whether a notification may show text that has been edited or removed."""
 
     def result(
         self,
@@ -361,21 +361,20 @@ class Push:
         tokens, lost = map(PushToken.of, response.tokens), map(LostPushToken.of, response.lost_tokens)
         return PushTokenList(Header.of(response.header), tuple(tokens), tuple(lost))
 
+    @ignores_removed
     async def lease(
         self,
         *,
         max_entries: int = 100,
         lease_s: float = 30.0,
         wait_s: float = 0.0,
-        per_conversation: bool = False,
-        badge_excludes_muted: bool = False,
+        badge_excludes_muted: bool = True,
     ) -> LeasePushResult:
         """Leases the oldest entries (at most 256) for `lease_s` (1 s to 1 hour), waiting up to `wait_s` if
         there are none. No other worker receives them until the lease expires. Raises ValueError.
 
-        With `per_conversation`, each unread conversation gets an alert, and an entry without one is leased
-        only if the device's badge or notifications are outdated. It and `badge_excludes_muted` take effect at
-        feature level 6.
+        Each unread conversation gets an alert. An entry without one is leased only if the device's badge or
+        notifications are outdated. `badge_excludes_muted` omits muted conversations from `unread_count`.
 
         If a response is lost, the call is retried, and the entries in the lost response return to the feed
         when their lease expires.
@@ -383,7 +382,8 @@ class Push:
         check_number("lease_s", lease_s, 1, PUSH_LEASE_S_MAX)
         request = push_pb2.LeasePushEntriesRequest(
             max_entries=max_entries,
-            per_conversation=per_conversation,
+            badge_includes_muted=not badge_excludes_muted,
+            per_conversation=True,  # a node of 0.9.0 reads these two
             badge_excludes_muted=badge_excludes_muted,
         )
         request.lease_duration.FromMilliseconds(round(lease_s * 1000))

@@ -43,6 +43,20 @@ def test_the_example_in_the_help_is_valid(file: Path) -> None:
     assert "Missing option '--config'" in run().output
 
 
+def test_the_check_names_each_removed_setting(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file.write_text('defaults = "0.9"\nper_conversation = false\nfast_recovery = true\n' + file.read_text())
+    monkeypatch.setenv("KVRAFT_DEFAULTS", "0.9")
+    result = run("--defaults=0.9", "check", "--config", file)
+    assert result.exit_code == 0
+    assert [line.partition(" is ignored")[0] for line in result.stderr.splitlines()] == [
+        "the key defaults",
+        "the key per_conversation",
+        "the key fast_recovery",
+        "--defaults",
+        "KVRAFT_DEFAULTS",
+    ]
+
+
 def test_push_providers_have_their_default_addresses(file: Path) -> None:
     text = file.read_text().replace("allowed_hosts", "#")
     development = text[text.index("[providers.apns]") : text.index("[providers.fcm]")]

@@ -43,12 +43,12 @@ async def test_a_connection_that_answers_only_pings_is_replaced_within_30_s(worl
 
 @PROVIDERS
 @in_world
-async def test_fast_recovery_notifies_within_30_s_after_a_long_outage(world: World, name: str) -> None:
+async def test_devices_are_notified_within_30_s_after_a_long_outage(world: World, name: str) -> None:
     for constant in ("ATTEMPTS_MANY", "FAILURES_MAX"):
         world.monkeypatch.setattr(worker, constant, 3)
     mock, tokens = world.mocks.all[name], world.crowd(name, 4)
     mock.outage = error(503)
-    await world.start("fast_recovery = true")
+    await world.start()
     for _ in range(10):
         await world.settle(after_s=15)
     assert len(mock.requests) <= 4 + 9

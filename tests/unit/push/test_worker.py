@@ -22,6 +22,7 @@ from kvraft.metrics import exposition
 from kvraft.push import config, https, worker
 from kvraft.push.metrics import METRICS
 from kvraft.push.process import providers_of
+from kvraft.rpc.users.feeds.push_requests import check_lease
 from kvraft.v1 import history_pb2, message_pb2, push_pb2
 from tests.unit.machine.users.message_store import MessageStore
 from tests.unit.push import mocks
@@ -51,20 +52,25 @@ class World(MessageStore):
         settings = config.read(self.mocks.config(options))
         self.providers = await self.stack.enter_async_context(providers_of(settings))
         self.worker, self.stop = (
-            worker.Worker(self, self.providers, settings.ttl_s, settings.policy),
+            worker.Worker(
+                self, self.providers, settings.ttl_s, badge_excludes_muted=settings.badge_excludes_muted
+            ),
             asyncio.Event(),
         )
         self.running = asyncio.create_task(self.worker.run(self.stop))
         self.stack.push_async_callback(kill, self.running)
 
-    async def lease(self, *, max_entries, lease_s, wait_s, **options):
+    async def lease(self, *, max_entries, lease_s, wait_s, badge_excludes_muted):
         self._fail_if_asked()
         await asyncio.sleep(0.002)
         if not self.is_ready():
             return LeasePushResult(None, ())
         request = push_pb2.LeasePushEntriesRequest(
-            max_entries=max_entries, lease_duration={"seconds": int(lease_s)}, **options
+            max_entries=max_entries,
+            lease_duration={"seconds": int(lease_s)},
+            badge_includes_muted=not badge_excludes_muted,
         )
+        check_lease(request)
         entries = self.do("lease_push_entries", request).entries
         self.leased += len(entries)
         return LeasePushResult(None, tuple(map(PushEntry.of, entries)))
@@ -200,6 +206,7 @@ async def test_each_device_gets_an_alert_and_then_the_badge(world: World) -> Non
     )
     world.do("mark_read", read)
     await world.settle()
+    await world.settle(after_s=61)
     assert apns.delivered[iphone][1]["aps"] == {"badge": 0, "content-available": 1}
     assert [apns.requests[1].headers[each] for each in ("apns-priority", "apns-expiration")] == ["5", "0"]
     assert fcm.delivered[android][1]["data"] == {"userId": "bob", "unreadCount": "0"}
@@ -212,12 +219,26 @@ async def test_each_device_gets_an_alert_and_then_the_badge(world: World) -> Non
     assert world.reasons() == []
 
 
+@pytest.mark.parametrize(("option", "badge"), [("", 1), ("badge_excludes_muted = false", 2)])
+@in_world
+async def test_the_badge_omits_muted_chats_by_default(world: World, option: str, badge: int) -> None:
+    iphone = world.add("apns")
+    world.say(), world.say(sender_id="cy")
+    mute = message_pb2.UpdateConversationSettingsRequest(
+        user_id="bob", peer_id="cy", settings={"mute_until": {"seconds": 1 << 33}}
+    )
+    world.do("update_conversation_settings", mute)
+    await world.start(option)
+    await world.settle()
+    assert [each["aps"]["badge"] for each in world.mocks.apns.delivered[iphone]] == [badge]
+
+
 @in_world
 async def test_each_conversation_gets_a_banner_and_every_platform_a_retraction(world: World) -> None:
     apns, fcm, web = world.mocks.apns, world.mocks.fcm, world.mocks.webpush
     iphone, android, browser = (world.add(name, device_id=name) for name in ("apns", "fcm", "webpush"))
     world.say(), world.send(sender_id="cy")
-    await world.start("per_conversation = true")
+    await world.start()
     await world.settle()
     world.say(message_id="oops")
     await world.settle()
@@ -279,10 +300,10 @@ async def test_a_killed_workers_entry_is_sent_again_with_its_collapse_id(world: 
     await world.start()
     await world.settle(after_s=31)
     assert apns.delivered[token]
-    world.say()
+    world.send(sender_id="cy")
     await world.settle()
-    lost, again, next_message = (each.headers["apns-collapse-id"] for each in apns.requests)
-    assert lost == again != next_message
+    lost, again, other_chat = (each.headers["apns-collapse-id"] for each in apns.requests)
+    assert lost == again != other_chat
 
 
 @PROVIDERS
@@ -599,7 +620,7 @@ async def test_a_long_outage_gets_few_requests_and_loses_nothing(world: World) -
         await world.settle()
     assert len(world.mocks.apns.delivered[iphone]) == 15
     assert len(web.requests) == 10 + 15
-    assert min(world.delays_s[-10:]) >= 450
+    assert max(world.delays_s) <= 15
     web.outage = None
     for _ in range(2):
         await world.settle(after_s=901)
@@ -621,17 +642,15 @@ async def test_a_device_is_notified_within_a_minute_after_an_outage(world: World
 
 
 @in_world
-async def test_apns_gets_its_15_minutes_only_when_errors_last(world: World) -> None:
+async def test_lasting_errors_of_apns_delay_an_alert_for_at_most_15_s(world: World) -> None:
     apns, token = world.mocks.apns, world.add("apns")
     apns.outage = error(503, "ServiceUnavailable")
     world.say()
     await world.start()
     for _ in range(10):
         await world.settle(after_s=61)
-    assert max(world.delays_s[:-1]) <= 60 < sum(world.delays_s[:-1]) < 180
-    assert world.delays_s[-1] >= 900
     apns.outage = None
-    await world.settle(after_s=1_000)
+    await world.settle(after_s=15)
     assert len(apns.delivered[token]) == 1
 
 

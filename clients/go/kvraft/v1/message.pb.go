@@ -6118,7 +6118,11 @@ func (x *DeletePushTokenResponse) GetDeleted() bool {
 	return false
 }
 
-// An offline device with waiting messages. It never contains their content.
+// The next notification of an offline device. It never contains a message's content.
+//
+// Each unread conversation is announced with an entry of its own, one after another, and a muted one
+// when its mute ends. An entry without an alert is leased only if the device's badge or notifications
+// are outdated, at most once a minute, and even if its queue is empty.
 type PushEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the user.
@@ -6135,21 +6139,21 @@ type PushEntry struct {
 	Attempt uint32 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// Time at which the entry entered the feed, in replicated time.
 	CreateTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=create_time,json=createTime,proto3" json:"create_time,omitempty"`
-	// The newest message from another user since the last notification that is not read, muted,
-	// deleted or expired. Receipts, events, silent messages and messages of a sender who is now
-	// blocked are skipped too, and never hide an earlier message. A message with history is announced
-	// even if the queue had no space for it. Unset if there is none, which calls for a silent
+	// A conversation's newest message from another user since its last notification that is not read,
+	// muted, deleted or expired. Receipts, events, silent messages and messages of a sender who is
+	// now blocked are skipped too, and never hide an earlier message. A message with history is
+	// announced even if the queue had no space for it. Unset if there is none, which calls for a silent
 	// notification.
 	Alert *PushEntry_Alert `protobuf:"bytes,8,opt,name=alert,proto3" json:"alert,omitempty"`
-	// The badge count: the user's unread messages in all conversations with history, including muted
-	// ones, as in GetUnreadTotal. See also `badge_excludes_muted`.
+	// The badge count: the user's unread messages in the conversations with history. Muted ones count
+	// only with `badge_includes_muted`.
 	UnreadCount uint64 `protobuf:"varint,9,opt,name=unread_count,json=unreadCount,proto3" json:"unread_count,omitempty"`
 	// The device's VoIP token, if it has one.
 	VoipToken *PushToken `protobuf:"bytes,10,opt,name=voip_token,json=voipToken,proto3" json:"voip_token,omitempty"`
 	// Whether `unread_count` may include events and deleted messages of groups in other cells. This
 	// happens while a cell is slow or unavailable.
 	Approximate bool `protobuf:"varint,11,opt,name=approximate,proto3" json:"approximate,omitempty"`
-	// With `per_conversation`, whether a notification may show a message that has since been edited or
+	// Whether a notification may show a message that has since been edited or
 	// deleted, or has disappeared. Such an entry is leased even for a token with `alerts_only`.
 	Retracts      bool `protobuf:"varint,12,opt,name=retracts,proto3" json:"retracts,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -6281,13 +6285,16 @@ type LeasePushEntriesRequest struct {
 	Wait *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether to announce each unread conversation with an entry of its own, one after another. A muted
-	// one is announced when its mute ends. An entry without an alert is then leased only if the device's
-	// badge or notifications are outdated, at most once a minute, and even if its queue is empty. All
-	// workers should use the same value.
+	// Ignored: the node sets it. Each unread conversation has an entry of its own.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	PerConversation bool `protobuf:"varint,5,opt,name=per_conversation,json=perConversation,proto3" json:"per_conversation,omitempty"`
-	// Whether `unread_count` omits muted conversations.
+	// Ignored: the node sets it to the opposite of `badge_includes_muted`.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	BadgeExcludesMuted bool `protobuf:"varint,6,opt,name=badge_excludes_muted,json=badgeExcludesMuted,proto3" json:"badge_excludes_muted,omitempty"`
+	// Whether `unread_count` includes muted conversations. All workers should use the same value.
+	BadgeIncludesMuted bool `protobuf:"varint,7,opt,name=badge_includes_muted,json=badgeIncludesMuted,proto3" json:"badge_includes_muted,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -6350,6 +6357,7 @@ func (x *LeasePushEntriesRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *LeasePushEntriesRequest) GetPerConversation() bool {
 	if x != nil {
 		return x.PerConversation
@@ -6357,9 +6365,17 @@ func (x *LeasePushEntriesRequest) GetPerConversation() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *LeasePushEntriesRequest) GetBadgeExcludesMuted() bool {
 	if x != nil {
 		return x.BadgeExcludesMuted
+	}
+	return false
+}
+
+func (x *LeasePushEntriesRequest) GetBadgeIncludesMuted() bool {
+	if x != nil {
+		return x.BadgeIncludesMuted
 	}
 	return false
 }
@@ -9815,7 +9831,7 @@ type PushEntry_Alert struct {
 	MessageId string `protobuf:"bytes,4,opt,name=message_id,json=messageId,proto3" json:"message_id,omitempty"`
 	// Revision of the message.
 	Revision uint64 `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	// With `per_conversation`, whether the conversation's unread count may not cover the message,
+	// Whether the conversation's unread count may not cover the message,
 	// because it has no history or was scheduled.
 	Unlisted      bool `protobuf:"varint,6,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -10460,16 +10476,17 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"message_id\x18\x04 \x01(\tR\tmessageId\x12\x1a\n" +
 	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x1a\n" +
-	"\bunlisted\x18\x06 \x01(\bR\bunlisted\"\xbd\x02\n" +
+	"\bunlisted\x18\x06 \x01(\bR\bunlisted\"\xf7\x02\n" +
 	"\x17LeasePushEntriesRequest\x12\x1f\n" +
 	"\vmax_entries\x18\x01 \x01(\rR\n" +
 	"maxEntries\x12@\n" +
 	"\x0elease_duration\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12)\n" +
-	"\x10per_conversation\x18\x05 \x01(\bR\x0fperConversation\x120\n" +
-	"\x14badge_excludes_muted\x18\x06 \x01(\bR\x12badgeExcludesMuted\"}\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12-\n" +
+	"\x10per_conversation\x18\x05 \x01(\bB\x02\x18\x01R\x0fperConversation\x124\n" +
+	"\x14badge_excludes_muted\x18\x06 \x01(\bB\x02\x18\x01R\x12badgeExcludesMuted\x120\n" +
+	"\x14badge_includes_muted\x18\a \x01(\bR\x12badgeIncludesMuted\"}\n" +
 	"\x18LeasePushEntriesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
 	"\aentries\x18\x02 \x03(\v2\x14.kvraft.v1.PushEntryR\aentries\"\xaa\x02\n" +

@@ -1,4 +1,4 @@
-"""Leases with `per_conversation`: tracks the notifications on a device, and decides its next push.
+"""Tracks the notifications on a device, and decides its next push.
 
 A lease announces one conversation, so a failure repeats no other. The app refreshes all its notifications at
 every push, so an update names no conversation, and an alert makes it unnecessary.

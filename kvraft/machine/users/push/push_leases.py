@@ -88,6 +88,7 @@ def _fill(
         return (
             yield from Notifications(space, push).lease(entry, excludes_muted=request.badge_excludes_muted)
         )
+    # Every node of 1.0 sets `per_conversation`, so the rest applies the leases of earlier releases.
     yield from alerts.fill(space, entry, row)
     is_needed = entry.HasField("alert") or not row.token.alerts_only
     if not is_needed:

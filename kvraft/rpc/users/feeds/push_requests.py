@@ -39,11 +39,12 @@ def _check_kind(field: str, kind: int) -> None:
 
 @validator(push_pb2.LeasePushEntriesRequest)
 def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
-    """Checks a LeasePushEntries."""
+    """Checks a LeasePushEntries, and sets the fields that the state machine reads."""
     check_most("max_entries", request.max_entries, PUSH_ENTRIES_MAX)
     if request.HasField("lease_duration"):
         check_duration("lease_duration", request.lease_duration, 1, PUSH_LEASE_S_MAX)
     check_duration("wait", request.wait, 0, PULL_WAIT_S_MAX)
+    request.per_conversation, request.badge_excludes_muted = True, not request.badge_includes_muted
 
 
 @validator(push_pb2.AcknowledgePushEntriesRequest)
