@@ -185,3 +185,11 @@ ISSUER_DEFAULTS = 9
 """A new issuer never shares users by accident, and has a rate limit, which an update without one keeps."""
 REVOKED_LOGINS = 9
 """A device's logout or removal revokes its login, and an end user cannot register a removed device again."""
+MISSED_MESSAGES = 9
+"""A device gets a `synchronize` event, with a count, also for a missed message that history lacks."""
+ALL_FAILURES = 9
+"""Every negative acknowledgement counts against its message, without `Nack.always_count`."""
+KEPT_DEAD_LETTERS = 9
+"""Dead letters count toward the limits of their queue, and a new one never displaces another."""
+PRIVATE_COLLAPSE_KEYS = 9
+"""A service's collapse key replaces only a message of the same sender."""
