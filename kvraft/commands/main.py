@@ -283,6 +283,11 @@ def dev(*, data_dir: Path, defaults: str | None, **options: Any) -> None:
     is_flag=True,
     help="Accept data that another machine has written as the node's own, as after moving its disk.",
 )
+@click.option(
+    "--accept-local-backups",
+    is_flag=True,
+    help="Accept a new backup directory on the root or data file system. Copy its files elsewhere yourself.",
+)
 @click.option("--no-start", is_flag=True, help="Start and restart nothing, as before a restore.")
 @click.option(
     "--timeout",

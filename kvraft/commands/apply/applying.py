@@ -24,7 +24,7 @@ from kvraft.tls.authority import edit_file
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """The options that installing and uninstalling share."""
+    """The options of one run."""
 
     directory: Path
     """Absolute."""
@@ -32,6 +32,7 @@ class Request:
     ssh_user: str | None = None
     overwrites: bool = False
     adopts_data: bool = False
+    accepts_local_backups: bool = False
 
 
 def install(request: Request, report: Report, source: Path | None, *, timeout_s: float | None) -> None:
@@ -42,7 +43,11 @@ def install(request: Request, report: Report, source: Path | None, *, timeout_s:
     with Site(report, overwrites=request.overwrites, adopts_data=request.adopts_data) as site:
         site.connect(every, targets.select(every, request.names, request.directory))
         prerequisites = Prerequisites(site, software, report)
-        prerequisites.check(may_downgrade=source is not None, starts=timeout_s is not None)
+        prerequisites.check(
+            may_downgrade=source is not None,
+            starts=timeout_s is not None,
+            accepts_local_backups=request.accepts_local_backups,
+        )
         with changing("workstation"):
             if not software.are_in(store):
                 if not report.is_dry_run:

@@ -22,6 +22,7 @@ def run(
     dry_run: bool,
     overwrite: bool,
     adopt_data: bool,
+    accept_local_backups: bool,
     no_start: bool,
     timeout_s: int,
     uninstall: bool,
@@ -39,6 +40,7 @@ def run(
         ssh_user=ssh_user,
         overwrites=overwrite,
         adopts_data=adopt_data,
+        accepts_local_backups=accept_local_backups,
     )
     try:
         if uninstall:

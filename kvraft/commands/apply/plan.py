@@ -93,6 +93,13 @@ class Plan:
         except tomllib.TOMLDecodeError:
             return wanted
 
+    @property
+    def new_backup_directory(self) -> str:
+        """The node's `backup_directory`, or an empty string if the machine's configuration has it already."""
+        directory = str(self.target.settings.get("backup_directory", ""))
+        earlier = self.found.get(f"{files.ETC}/{NODE.config}")
+        return "" if earlier is not None and f'"{directory}"' in str(earlier["text"]) else directory
+
     def fingerprint(self, build: str) -> str:
         """Returns a digest of everything that the process reads only at its start."""
         read_once = [

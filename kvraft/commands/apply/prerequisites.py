@@ -28,7 +28,7 @@ class Prerequisites:
     def __init__(self, site: Site, wheels: Wheels, report: Report) -> None:
         self._site, self._wheels, self._report = site, wheels, report
 
-    def check(self, *, may_downgrade: bool, starts: bool) -> None:
+    def check(self, *, may_downgrade: bool, starts: bool, accepts_local_backups: bool) -> None:
         """Raises RefusedError, ValueError, OSError."""
         for plan in self._site.plans:
             self._site.check_edits(plan, plan.writes)
@@ -37,6 +37,8 @@ class Prerequisites:
                 self._check_neighbors(plan, starts=starts)
                 if plan.target.kind is NODE:
                     self._check_node(plan)
+                    if not accepts_local_backups:
+                        self._check_backup_volume(plan)
             except MachineError as error:
                 self._site.object_to(plan.target, str(error))
         self._on_all(self._check_storage, [each for each in self._site.plans if each.target.kind is NODE])
@@ -96,6 +98,19 @@ class Prerequisites:
         earlier = plan.installed_setting("data_dir") or target.data_directory
         if not plan.has_data and plan.call(storage.has_data, earlier):
             problem = f"its data is in {earlier}. Stop the node, and move it to {target.data_directory} first"
+            self._site.object_to(target, problem)
+
+    def _check_backup_volume(self, plan: Plan) -> None:
+        """To a new node, the mount point of a volume that is not mounted looks like any empty directory."""
+        target, directory = plan.target, plan.new_backup_directory
+        if not directory or target.settings.get("backup_command"):
+            return
+        if plan.call(storage.shares_file_system, directory, ["/", target.data_directory]):
+            problem = (
+                f"{directory} is on the root or data file system, so the backups would be lost with the "
+                "machine. Mount their storage, set backup_command, or run `kvraft apply` with "
+                "--accept-local-backups"
+            )
             self._site.object_to(target, problem)
 
     def _check_storage(self, plan: Plan) -> None:

@@ -142,11 +142,8 @@ class Rollout:
 
     def _prepare_backups(self, plan: Plan) -> None:
         """Only a new directory is created. An earlier one that is missing belongs to an unmounted volume."""
-        directory = str(plan.target.settings.get("backup_directory", ""))
-        earlier = plan.found.get(f"{files.ETC}/{NODE.config}")
-        if not directory or (earlier is not None and f'"{directory}"' in str(earlier["text"])):
-            return
-        if warning := plan.call(storage.prepare_backups, directory, NODE.owner):
+        directory = plan.new_backup_directory
+        if directory and (warning := plan.call(storage.prepare_backups, directory, NODE.owner)):
             self._report.warn(plan.target, warning)
 
     def _switch(self, plan: Plan) -> None:

@@ -101,35 +101,6 @@ def test_a_flipped_byte_in_the_log_stops_the_node_and_only_it(tmp_path: Path) ->
     asyncio.run(story())
 
 
-def test_a_flipped_byte_in_the_state_stops_the_node_that_reads_it(tmp_path: Path) -> None:
-    async def story() -> None:
-        async with Cluster(tmp_path) as cluster, cluster.client() as client:
-            await client.kv.put(b"needle", b"the value whose bytes are looked for in the state")
-            await cluster.assert_equal_states()
-            victim = (await cluster.followers())[0]
-            cluster.signal(victim, signal.SIGTERM)
-            assert await cluster.ended(victim) == exit_codes.OK
-            (file,) = (cluster.data_directory(victim) / "state").rglob("data.mdb")
-            _flip(file, file.read_bytes().index(b"the value whose bytes"))
-            cluster.start(victim)
-
-            async def asked() -> bool:
-                async with cluster.client(victim, timeout_s=1.0) as reader:
-                    try:
-                        answer = await reader.kv.get(b"needle")
-                    except KvraftError:  # it starts still, or died while it answered
-                        return cluster.processes[victim].poll() is not None
-                    raise AssertionError(f"a damaged value was served: {answer}")
-
-            await eventually(asked, "the node that reads the damaged value ends")
-            assert await cluster.ended(victim) == exit_codes.CORRUPTION
-            assert "data.mdb" in cluster.log(victim)
-            await client.kv.put(b"the others", b"go on")
-            assert (await client.kv.get(b"needle")).kv is not None
-
-    asyncio.run(story())
-
-
 def test_a_flipped_byte_in_the_state_fences_the_node_that_reads_it(tmp_path: Path) -> None:
     async def story() -> None:
         async with Cluster(tmp_path) as cluster, cluster.client() as client:

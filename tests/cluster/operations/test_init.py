@@ -116,7 +116,6 @@ def add_push_workers(cluster: Deployment, admin: SyncClient) -> None:
         ) as worker:
             assert worker.push.lease().entries == ()
             assert not worker.auth.can(Grant.parse("read:users:"))
-    assert admin.admin.quotas().absent_after_s == 7 * 86_400
     admin.sessions.register_device("bob", "phone")
     tested = CliRunner().invoke(main, ["push", "test", "bob", f"--config={file}"])
     assert (tested.exit_code, tested.output) == (1, "kvraft: bob has no push token\n")

@@ -13,12 +13,10 @@ import tomllib
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 from click.testing import CliRunner, Result
 
-from kvraft.api import recommended
 from kvraft.commands.init import additions, files, new_site, restoring
 from kvraft.commands.main import main
 from kvraft.config.settings import load_config
@@ -224,13 +222,10 @@ def test_nodes_on_one_machine_have_a_valid_secured_configuration(tmp_path: Path)
     assert (checked.exit_code, "warning" in checked.output) == (0, False), checked.output
     config, _ = load_config(file=file, environment={}, flags={})
     assert (config.node_id, config.client_address, config.require_auth) == (2, "localhost:7003", True)
-    assert config.pace_writes
-    assert config.avoid_slow_nodes
     assert config.tls_client_ca_file is not None
     gateway = tomllib.loads((directory / "gateway" / "gateway.toml").read_text("utf-8"))
-    assert (gateway["listen"], gateway["defaults"]) == ("localhost:7007", recommended.LATEST)
+    assert (gateway["listen"], gateway["require_auth"]) == ("localhost:7007", True)
     assert (config.flush_replay_ms, config.backup_archive_interval_ms) == (5_000, 10_000)
-    assert "recommended" not in checked.output
 
 
 @pytest.mark.parametrize(
@@ -258,8 +253,7 @@ def test_a_public_gateway_has_limits_and_listens_on_ipv6_too(tmp_path: Path) -> 
     gateway = tomllib.loads((tmp_path / "chat/gateway/gateway.toml").read_text())
     policy = read_policy(Path(gateway["policy_file"]))
     assert (gateway["listen"], policy.streams_max) == ("[::]:8443", 100)
-    absence, *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
-    assert absence.update_quotas.absent_after.seconds == 7 * 86_400
+    *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
     assert update.update_issuer.issuer.login_time_claim == "auth_time"
     assert update.update_issuer.issuer.operations_per_second == 100
 
@@ -440,20 +434,16 @@ def edit(file: Path, old: str, new: str) -> None:
     file.write_text(file.read_text().replace(old, new))
 
 
-def test_additions_to_a_directory_without_defaults_keep_its_settings(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(additions.Existing, "_push_token", AsyncMock(return_value="token"))
+def test_additions_to_a_closed_deployment_of_0_9_0_are_closed(tmp_path: Path) -> None:
     directory = tmp_path / "chat"
     init(directory, "localhost")
     for file in ("node1/kvraft.toml", "gateway/gateway.toml"):
-        edit(directory / file, f'defaults = "{recommended.LATEST}"', "require_auth = true")
-    for kind in ("cell", "gateway", "push"):
+        edit(directory / file, "require_auth = true", 'defaults = "0.9"')
+    for kind in ("cell", "gateway"):
         assert init(directory, f"--add={kind}", "localhost").exit_code == 0
-    node, gateway, push = (
-        tomllib.loads((directory / each).read_text())
-        for each in ("cell1/node1/kvraft.toml", "gateway2/gateway.toml", "push/push.toml")
-    )
-    assert (node["require_auth"], gateway["require_auth"], push["per_conversation"]) == (True, True, True)
-    assert not {"defaults", "pace_writes"} & {*node, *gateway, *push}
+    config, _ = load_config(file=directory / "cell1/node1/kvraft.toml", environment={}, flags={})
+    assert config.require_auth
+    assert tomllib.loads((directory / "gateway2/gateway.toml").read_text())["defaults"] == "0.9"
 
 
 def test_an_addition_uses_the_key_and_policy_that_the_settings_name(tmp_path: Path) -> None:

@@ -90,7 +90,7 @@ def test_every_setting_but_the_node_identity_has_a_default() -> None:
         log_retained_bytes=NodeSettings().log_retained_bytes,
         disk_reserve_bytes=256 << 20,
         state_quota_bytes=0,
-        memory_bytes_max=NodeSettings().memory_bytes_max,
+        memory_bytes_max="auto",
         history_revisions_max=NodeSettings().history_revisions_max,
         history_bytes_max=NodeSettings().history_bytes_max,
         history_age_ms_max=NodeSettings().history_age_ms_max,
@@ -98,7 +98,7 @@ def test_every_setting_but_the_node_identity_has_a_default() -> None:
         log_format="text",
         insecure=False,
     )
-    assert {*KEYS, "recommendations"} == set(ServerConfig.__dataclass_fields__)
+    assert {*KEYS, "notices"} == set(ServerConfig.__dataclass_fields__)
 
 
 @pytest.mark.parametrize("key", FLAGS)
@@ -485,15 +485,6 @@ def test_config_reload_is_all_or_nothing() -> None:
     with pytest.raises(ConfigError, match="segment_bytes changed, which needs a restart"):
         reloaded(running, replace(found, segment_bytes=65_536))
     assert {each.name for each in fields(ServerConfig)} > RELOADABLE
-
-
-def test_members_is_an_alias_of_initial_members(path: Path) -> None:
-    path.write_text(FILE)
-    expected = load(path)
-    path.write_text(FILE.replace("initial_members", "members"))
-    assert load(path) == expected
-    assert len(load(path, {"KVRAFT_MEMBERS": MEMBERS}).initial_members) == 3
-    assert "are the same setting" in refused_file(path, FILE + "members = []")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

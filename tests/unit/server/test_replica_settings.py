@@ -31,7 +31,7 @@ def settings_with(monkeypatch):
     return settings_with
 
 
-@pytest.mark.parametrize("flags", [{"defaults": "0.9"}, {"memory_bytes_max": "auto"}])
+@pytest.mark.parametrize("flags", [{}, {"memory_bytes_max": "auto"}])
 @pytest.mark.parametrize("limit_mib", [256, 512, 1_024])
 def test_the_largest_flush_fits_during_a_rewrite_if_each_row_changes_a_page(settings_with, limit_mib, flags):
     settings = settings_with(limit_mib, **flags)
@@ -44,10 +44,8 @@ def test_the_largest_flush_fits_during_a_rewrite_if_each_row_changes_a_page(sett
 @pytest.mark.parametrize(
     ("limit_mib", "flags", "expected_mib"),
     [
-        (512, {}, 128),
-        (512, {"defaults": "0.8"}, 128),
-        (512, {"defaults": "0.9", "memory_bytes_max": "256MiB"}, 256),
-        (2_048, {"defaults": "0.9"}, 128),
+        (512, {"memory_bytes_max": "256MiB"}, 256),
+        (2_048, {}, 128),
     ],
 )
 def test_only_auto_on_a_small_machine_lowers_the_limit(settings_with, limit_mib, flags, expected_mib):
@@ -58,5 +56,5 @@ def test_only_auto_on_a_small_machine_lowers_the_limit(settings_with, limit_mib,
 
 def test_a_lowered_limit_is_logged(settings_with):
     with capture_logs() as logs:
-        settings_with(512, defaults="0.9")
+        settings_with(512)
     assert [each["memory_bytes_max"] for each in logs] == [8 * MIB]

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from pathlib import PurePosixPath
+from typing import NamedTuple
 
 from kvraft.commands.apply.agent.system import MachineError, System
 
@@ -58,13 +59,33 @@ def delete_data(system: System, directory: str, stores: list[str]) -> list[str]:
 
 def follow_links(system: System, directories: list[str]) -> list[str]:
     """Returns where they are. It enters only local file systems, because any other may hang."""
-    table = os.fsdecode(system.path("/proc/self/mounts").read_bytes())
-    remote = {
-        re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), point)
-        for _, point, kind, *_ in (each.split(" ") for each in table.splitlines())
-        if kind not in _LOCAL_TYPES
-    }
+    remote = {point for point, mount in _mounts(system).items() if mount.kind not in _LOCAL_TYPES}
     return [_resolved(system, each, remote) for each in directories]
+
+
+def shares_file_system(system: System, directory: str, others: list[str]) -> bool:
+    """Returns whether a directory, which may be missing, is on the file system of one of the others."""
+    mounts = _mounts(system)
+
+    def device_of(path: str) -> str:
+        return mounts[max(filter(PurePosixPath(path).is_relative_to, mounts), key=len)].device
+
+    own, *devices = map(device_of, follow_links(system, [directory, *others]))
+    return own in devices
+
+
+class _Mount(NamedTuple):
+    device: str
+    kind: str
+
+
+def _mounts(system: System) -> dict[str, _Mount]:
+    """Returns the topmost mount at each mount point."""
+    table = os.fsdecode(system.path("/proc/self/mounts").read_bytes())
+    return {
+        re.sub(r"\\([0-7]{3})", lambda match: chr(int(match[1], 8)), point): _Mount(device, kind)
+        for device, point, kind, *_ in (each.split(" ") for each in table.splitlines())
+    }
 
 
 def _resolved(system: System, directory: str, remote: set[str]) -> str:

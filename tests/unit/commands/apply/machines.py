@@ -38,6 +38,8 @@ _PACKAGES = {"gateway": "yaml", "console": "jinja2", "push": "http_ece", "tracin
 
 OWN_GROUP = 900
 """The ID of every process's user and group."""
+ROOT_MOUNTS = "/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\n"
+MOUNTS = ROOT_MOUNTS + "/dev/sdb1 /mnt ext4 rw 0 0\n/dev/sdc1 /srv ext4 rw 0 0\n"
 
 
 class Network:
@@ -161,7 +163,7 @@ class Machine(System):
             self.path(name).mkdir(parents=True)
         self.path("/etc/machine-id").write_text(host)
         self.path("/proc/self").mkdir(parents=True)
-        self.path("/proc/self/mounts").write_text("/dev/sda1 / ext4 rw 0 0\nproc /proc proc rw 0 0\n")
+        self.path("/proc/self/mounts").write_text(MOUNTS)
         self._host, self._network = host, network
         self.systemd = Systemd(self.path("/etc/systemd/system"), network.monotonic, self._launch)
         self.processes, self.enabled = self.systemd.processes, self.systemd.enabled

@@ -38,7 +38,7 @@ def test_data_is_deleted_only_on_request_and_its_disk_stays(installed: Workstati
         ["FORMAT", "backups", "lost+found", "media", "mine"],
     )
     assert network[NODES[1]].path("/mnt/backups").is_dir()
-    installed.apply()
+    installed.apply("--accept-local-backups")
     assert network.healthy() == {1, 2, 3}
 
 

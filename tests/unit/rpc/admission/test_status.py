@@ -31,7 +31,7 @@ def every_call(service: Service):
         "Put": (kv.Put, kv_pb2.PutRequest(key=KEY)),
         "Get": (kv.Get, kv_pb2.GetRequest(key=KEY)),
         "Delete": (kv.Delete, kv_pb2.DeleteRequest(key=KEY)),
-        "DeleteRange": (kv.DeleteRange, kv_pb2.DeleteRangeRequest()),
+        "DeleteRange": (kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={})),
         "CompactRevisions": (kv.CompactRevisions, kv_pb2.CompactRevisionsRequest()),
         "Range": (kv.Range, kv_pb2.RangeRequest()),
         "StreamRange": (kv.StreamRange, kv_pb2.StreamRangeRequest()),

@@ -78,33 +78,11 @@ def test_an_expired_token_warns_only_while_it_is_presented() -> None:
     asyncio.run(story())
 
 
-def test_a_replaced_token_warns_after_its_expiry_only_while_it_is_used() -> None:
-    async def story() -> None:
-        def warns_after(seconds: int) -> bool:
-            port.node.wall_ms += seconds * 1_000
-            port.node.do(register_device={"user_id": "a", "device_id": "b"})
-            return any(alarms.find())
-
-        async with secured_port() as port:
-            revoke_all(port.node)
-            alarms = AuthAlarms(port.node, port.port.authority)
-            for token, days, warns in ((b"old", 1, True), (b"new", 90, False)):
-                fields = {"sha256": sha256(token).digest(), "expire_time": {"seconds": NOW_S + days * DAY_S}}
-                port.node.do(create_token={"principal": "service", **fields})
-                assert warns_after(2 * DAY_S) == warns
-            port.port.authority.permissions_of(Credentials("old"))
-            assert [warns_after(each) for each in (500, 500, 400 * DAY_S)] == [True, False, True]
-
-    asyncio.run(story())
-
-
 @pytest.mark.parametrize(
     ("lifetime_days", "age_days", "warns"),
-    [(90, 75, False), (90, 77, True), (90, 91, True), (10, 7, False), (10, 9, True)],
+    [(90, 75, False), (90, 77, True), (90, 91, False), (10, 7, False), (10, 9, True)],
 )
-def test_a_token_is_announced_before_and_after_it_expires(
-    lifetime_days: int, age_days: int, warns: bool
-) -> None:
+def test_a_token_is_announced_before_it_expires(lifetime_days: int, age_days: int, warns: bool) -> None:
     async def story() -> None:
         async with secured_port() as port:
             revoke_all(port.node)
@@ -114,8 +92,7 @@ def test_a_token_is_announced_before_and_after_it_expires(
             port.node.do(register_device={"user_id": "a", "device_id": "b"})
             alarms = AuthAlarms(port.node, port.port.authority)
             found = [each.message for each in alarms.find()]
-            verb = "expires" if age_days < lifetime_days else "expired"
-            assert any(f"token {'01' * 8} of service {verb} at 202" in each for each in found) == warns
+            assert any(f"token {'01' * 8} of service expires at 202" in each for each in found) == warns
             assert len(found) == warns
             port.node.do(delete_token={"token_id": "01" * 8})
             assert not list(alarms.find())

@@ -89,7 +89,7 @@ def test_a_range_is_deleted_up_to_its_limit(service: Service) -> None:
 
 
 def test_the_default_limit_of_a_deletion_is_the_largest(service: Service) -> None:
-    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest())
+    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={}))
     ((command, _),) = service.node.log
     assert command_pb2.Command.FromString(command).delete_range.limit == 10_000
 
@@ -123,7 +123,7 @@ def test_only_writes_that_can_grow_the_state_are_flagged_as_growing(service: Ser
     service.call(service.kv.CompareAndSet, kv_pb2.CompareAndSetRequest(key=b"b", delete=True))
     batch(service, delete_operation(b"x"))
     service.call(service.kv.Delete, kv_pb2.DeleteRequest(key=b"a"))
-    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest())
+    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={}))
     assert [grows for _, grows in service.node.log] == [True, True, True, False, False, False, False]
 
 
@@ -209,8 +209,8 @@ def test_empty_batch_operation_is_refused(service: Service) -> None:
 
 
 def test_a_deletion_is_limited_to_10000_keys(service: Service) -> None:
-    refused(service, service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(limit=10_001), "limit")
-    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(limit=10_000))
+    refused(service, service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={}, limit=10_001), "limit")
+    service.call(service.kv.DeleteRange, kv_pb2.DeleteRangeRequest(range={}, limit=10_000))
 
 
 RANGES = {

@@ -1,0 +1,37 @@
+"""`kvraft apply` refuses a new backup directory that would be lost with its machine."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.commands.apply.machines import ROOT_MOUNTS, Network
+from tests.unit.commands.apply.workstation import NODES, Workstation
+
+
+@pytest.mark.parametrize(
+    "mounts",
+    [
+        "",
+        "/dev/sda1 /mnt/backups ext4 rw 0 0\n",
+        "/dev/sdb1 /var/lib/kvraft ext4 rw 0 0\n/dev/sdb1 /mnt ext4 rw 0 0\n",
+    ],
+    ids=["not mounted", "bound from the root disk", "on the data disk"],
+)
+def test_a_new_node_needs_a_volume_for_its_backups(new: Workstation, network: Network, mounts: str) -> None:
+    network[NODES[1]].path("/proc/self/mounts").write_text(ROOT_MOUNTS + mounts)
+    output = new.refused("--wheels", new.wheels())
+    assert f"node2 ({NODES[1]}): /mnt/backups is on the root or data file system" in output
+    assert "node1" not in output
+
+
+def test_local_backups_need_one_confirmation(new: Workstation, network: Network) -> None:
+    network[NODES[1]].path("/proc/self/mounts").write_text(ROOT_MOUNTS)
+    new.apply("--wheels", new.wheels(), "--accept-local-backups")
+    assert new.apply() == "Nothing to change.\n"
+
+
+def test_local_backups_that_a_command_copies_need_no_confirmation(new: Workstation, network: Network) -> None:
+    network[NODES[1]].path("/proc/self/mounts").write_text(ROOT_MOUNTS)
+    config = new.chat / "node2/kvraft.toml"
+    config.write_text(f'backup_command = "/usr/local/bin/upload"\n{config.read_text()}')
+    assert "The processes are ready." in new.apply("--wheels", new.wheels())
