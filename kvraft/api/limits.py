@@ -67,7 +67,7 @@ NUMBER_MAX = (1 << 53) - 1
 USER_ID_BYTES_MAX = 64
 """Maximum size of a user ID."""
 DEVICE_ID_BYTES_MAX = 64
-"""Maximum size of a device ID; 32 bytes below feature level 4."""
+"""Maximum size of a device ID."""
 GROUP_ID_BYTES_MAX = 64
 """Maximum size of a group ID."""
 DEVICES_MAX = 6

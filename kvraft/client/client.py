@@ -81,8 +81,7 @@ class Client:
     - `direct_routing`: on a sharded cluster, send each user's and group's requests to the cell that owns it,
       over separate connections. If False, the configured endpoints proxy them.
     - `via`: a node's admin socket, as "unix:/PATH", that relays calls to `endpoints` without credentials. It
-      relays only status, log hash, backup, check, audit, usage and erasure progress calls, from feature
-      level 3.
+      relays only status, log hash, backup, check, audit, usage and erasure progress calls.
 
     A client is bound to the process that created it and the event loop of its first call; calls from any
     other raise RuntimeError. A process forked after its parent used a client cannot create one. Raises

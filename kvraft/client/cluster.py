@@ -255,14 +255,14 @@ class Status:
     load: Load | None = None
     """Load statistics, if `with_load` was set."""
     transport: str = ""
-    """The node's gRPC transport, `nghttp2` or `grpcio`; empty for versions before 0.3.0."""
+    """The node's gRPC transport, `nghttp2` or `grpcio`."""
     compiled: bool = False
     """Whether the node runs the compiled state machine and storage modules."""
     bytes_by_kind: Mapping[str, int] = field(default_factory=dict, hash=False)
     """Bytes of keys and values by kind of data, such as `history`. The rest of `state_bytes` is page
-    overhead. Empty before 0.4.0, and while the node counts the data of an earlier release."""
+    overhead. Empty while the node counts the data of an earlier release."""
     auth_enabled: bool | None = None
-    """Whether auth is enabled; None for versions before 0.4.0."""
+    """Whether auth is enabled."""
     recommended_settings: Mapping[str, str] = field(default_factory=dict, hash=False)
     """The state of each recommended setting, by key: `set`, `missing` or `disabled`. Empty before 0.8.0."""
 

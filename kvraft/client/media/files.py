@@ -179,7 +179,7 @@ class MediaFiles:
         """Deletes a file for all readers, if it exists. Messages that reference it are unchanged.
 
         The URI in a forwarded message stands for that message's access only, unless `whole_file` is set. That
-        needs feature level 4 and write permission on the file's owner, and is implied for a service under the
+        needs write permission on the file's owner, and is implied for a service under the
         legacy lifetime policy."""
         user_id, media_id = _ids_of(media)
         request = media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id, whole_file=whole_file)

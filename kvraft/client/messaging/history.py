@@ -290,7 +290,7 @@ class History:
         return convert(ConversationResult, response)
 
     async def unread_total(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UnreadTotal:
-        """Returns the number of unread messages in all of a user's conversations. Needs feature level 3."""
+        """Returns the number of unread messages in all of a user's conversations."""
         request = history_pb2.GetUnreadTotalRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_UNREAD_TOTAL, request)
         return UnreadTotal(Header.of(response.header), response.unread_count, response.approximate)
@@ -356,7 +356,7 @@ class History:
         self, user_id: str, cursor: str = "", *, page_size: int = 50, reactions: bool = False
     ) -> SynchronizeResult:
         """Returns up to `page_size` (1 to 1,000) conversations that have changed since `cursor`, which comes
-        from the previous result. Without a cursor, the result has `reload` set. Needs feature level 3.
+        from the previous result. Without a cursor, the result has `reload` set.
 
         With `reactions`, an entry whose reactions have changed counts as updated. This costs one lookup for
         each of the user's groups.
@@ -379,7 +379,7 @@ class History:
         device_id: str = "",
     ) -> ReactResult:
         """Sets a user's reaction to the message with this revision, replacing their earlier one. `value` has
-        1 to 128 bytes; a string is stored in UTF-8. Needs feature level 4.
+        1 to 128 bytes; a string is stored in UTF-8.
 
         Devices other than `device_id` that receive with `reaction_events` get a `ReactionChanged` event.
         Raises NotFound (MESSAGE_NOT_FOUND) unless the message is in the user's history.
@@ -427,7 +427,7 @@ class History:
         consistency: Consistency = LINEARIZABLE,
     ) -> ReactionPage:
         """Lists who has reacted to a message in a user's history, paginated like `conversations`. Raises
-        NotFound (MESSAGE_NOT_FOUND). Needs feature level 4."""
+        NotFound (MESSAGE_NOT_FOUND)."""
         check_conversation(peer, group)
         request = history_pb2.ListReactionsRequest(
             user_id=user_id,
@@ -486,7 +486,7 @@ class History:
         self, user_id: str, *, peer: str = "", group: str = "", through_revision: int = 0, device_id: str = ""
     ) -> ClearConversationResult:
         """Removes a conversation's messages from one user's history and queues. Other participants keep
-        theirs. Needs feature level 3.
+        theirs.
 
         Pass the newest revision on screen as `through_revision` to keep a message that arrives meanwhile (0:
         remove all). The user's devices other than `device_id` receive a `ConversationCleared` event.

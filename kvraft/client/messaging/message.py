@@ -85,7 +85,7 @@ class Media:
     sha256: bytes = b""
     """SHA-256 of the file: 32 bytes, or empty."""
     file_name: str = ""
-    """The name that the sender gives the file in a message. Needs feature level 4."""
+    """The name that the sender gives the file in a message."""
 
     @classmethod
     def of(cls, ref: message_pb2.MediaRef) -> Media:
@@ -294,7 +294,7 @@ class OutgoingMessage:
     """For a direct message, a payload by (user ID, device ID) for each device of the recipient and each of
     the sender's other devices. Any other set raises DeviceListStaleError. The history stores `payload`."""
     reply_to: int = 0
-    """Revision of the message that it replies to. This and the next three need feature level 4."""
+    """Revision of the message that it replies to."""
     silent: bool = False
     """Send it only for the receiving apps, without an alert or history, as for a key."""
     scope_group: str = ""

@@ -45,7 +45,7 @@ class PushTokenKind(StrEnum):
     ALERT = "alert"
     """For alerts, badges and silent notifications."""
     VOIP = "voip"
-    """For incoming calls, such as a PushKit token. Needs feature level 3."""
+    """For incoming calls, such as a PushKit token."""
 
 
 class PushState(StrEnum):
@@ -79,11 +79,6 @@ _KINDS = {
 }
 
 
-def _unless_default(kind: PushTokenKind) -> push_pb2.PushTokenKind | None:
-    """A cluster below feature level 3 refuses any kind."""
-    return None if kind == PushTokenKind.ALERT else _KINDS[kind]
-
-
 def _time(timestamp: Timestamp) -> datetime | None:
     return timestamp.ToDatetime(UTC) if timestamp.ByteSize() else None
 
@@ -109,7 +104,7 @@ class PushResult:
             device_id=self.device_id,
             lease_revision=self.lease_revision,
             outcome=_OUTCOMES[self.outcome],
-            token_kind=_unless_default(self.token_kind),
+            token_kind=_KINDS[self.token_kind],
             dropped=self.outcome == PushOutcome.DROPPED,
         )
         if self.retry_delay_s:
@@ -127,7 +122,7 @@ class PushAlert:
     content_type: ContentType
     message_id: str = field(default="", compare=False)
     revision: int = field(default=0, compare=False)
-    """Revision of the message. It and `message_id` need feature level 3."""
+    """Revision of the message."""
     unlisted: bool = field(default=False, compare=False)
     """Whether the message has no history or was scheduled."""
 
@@ -329,13 +324,13 @@ class Push:
     ) -> SetPushTokenResult:
         """Sets or replaces a device's token (1 to 4,096 bytes), and takes it from any other device.
         `provider` is an application-defined name such as "apns" (at most 32 bytes). With `alerts_only`, as
-        Web Push needs, entries without an alert are dropped (feature level 4). Raises NotFound
+        Web Push needs, entries without an alert are dropped. Raises NotFound
         (DEVICE_NOT_FOUND)."""
         request = push_pb2.SetPushTokenRequest(
             user_id=user_id,
             device_id=device_id,
             token=push_pb2.PushToken(provider=provider, token=token, alerts_only=alerts_only),
-            kind=_unless_default(kind),
+            kind=_KINDS[kind],
         )
         header, _ = await write(self._pipeline, "set_push_token", request)
         return SetPushTokenResult(header)
@@ -343,7 +338,7 @@ class Push:
     async def delete_token(
         self, user_id: str, device_id: str, *, kind: PushTokenKind | None = None
     ) -> DeletePushTokenResult:
-        """Deletes a device's tokens or, from feature level 3, one kind. Its feed entry goes with the last."""
+        """Deletes a device's tokens, or one kind. Its feed entry goes with the last."""
         request = push_pb2.DeletePushTokenRequest(
             user_id=user_id, device_id=device_id, kind=None if kind is None else _KINDS[kind]
         )

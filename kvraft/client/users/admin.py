@@ -301,8 +301,7 @@ class Admin:
 
     async def force_rewrite(self) -> Header:
         """Makes every node remove the users erased so far from its files now, regardless of the delay and the
-        time budget. On a sharded cluster, it covers only the cell of the responding node. Needs feature
-        level 3."""
+        time budget. On a sharded cluster, it covers only the cell of the responding node."""
         response = await self._failover.call(_FORCE, admin_pb2.ForceRewriteRequest())
         return Header.of(response.header)
 
@@ -317,8 +316,7 @@ class Admin:
         return dict(zip(addresses, await asyncio.gather(*map(query, addresses)), strict=True))
 
     async def suspend_user(self, user_id: str, until: datetime, *, note: str = "") -> SuspendUserResult:
-        """Suspends a user until a timezone-aware time, replacing any earlier suspension. Needs feature
-        level 3.
+        """Suspends a user until a timezone-aware time, replacing any earlier suspension.
 
         Their sessions end. Their JWTs, and sessions, sends and edits in their name, raise PermissionDenied
         (USER_SUSPENDED). Messages to them are still queued. `note` (at most 256 bytes) goes to the audit log.
@@ -338,7 +336,7 @@ class Admin:
         return SuspendUserResult(header, response.closed_sessions)
 
     async def user_status(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UserStatus:
-        """Returns a user's suspension and their use of the quotas. Needs feature level 3. Raises NotFound
+        """Returns a user's suspension and their use of the quotas. Raises NotFound
         (USER_NOT_FOUND)."""
         request = admin_pb2.GetUserStatusRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_STATUS, request)
@@ -356,7 +354,7 @@ class Admin:
         self, sender_id: str, message_id: str, *, to: str, group: str = "", note: str = ""
     ) -> MessageLookup:
         """Reports what happened to a message for each device of the user `to`. For a group message, also pass
-        `group`. `note` (at most 256 bytes) goes to the audit log. Needs feature level 4. Raises NotFound
+        `group`. `note` (at most 256 bytes) goes to the audit log. Raises NotFound
         (USER_NOT_FOUND)."""
         request = admin_pb2.LookupMessageRequest(
             user_id=to, sender_id=sender_id, message_id=message_id, group_id=group, note=note
@@ -365,13 +363,13 @@ class Admin:
 
     async def undelivered_messages(self, user_id: str) -> UndeliveredMessages:
         """Returns the last 20 cases in 7 days in which a message skipped a queue of the user or left it
-        unacknowledged. Needs feature level 4. Raises NotFound (USER_NOT_FOUND)."""
+        unacknowledged. Raises NotFound (USER_NOT_FOUND)."""
         request = admin_pb2.GetUndeliveredMessagesRequest(user_id=user_id)
         response = await self._failover.call(_UNDELIVERED, request)
         return convert(UndeliveredMessages, response)
 
     async def quotas(self) -> QuotasResult:
-        """Returns the cluster's quotas and their defaults. Needs feature level 3."""
+        """Returns the cluster's quotas and their defaults."""
         response = await self._failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
         return convert(QuotasResult, response, absent_after_s=response.absent_after.ToMilliseconds() / 1_000)
 
@@ -388,10 +386,10 @@ class Admin:
         """Changes the given quotas; 0 disables one. The share is at most 100, and each other quota at least
         1 MiB. Setting or lowering a history quota deletes the entries that exceed it. Raises ValueError.
 
-        With `evict_reactions`, a group's oldest reactions make room for new ones. Needs feature level 5.
+        With `evict_reactions`, a group's oldest reactions make room for new ones.
 
         After `absent_after_s` of inactivity (1 s to 30 days; 0: never), the queue of a device that
-        synchronizes omits what history can supply. Needs feature level 6."""
+        synchronizes omits what history can supply."""
         request = admin_pb2.UpdateQuotasRequest()
         for name, value in (
             ("queue_share_percent", queue_share_percent),
@@ -438,8 +436,7 @@ class Admin:
         )
 
     async def update_lifetime_policy(self, policy: LifetimePolicy) -> LifetimePolicyResult:
-        """Changes the lifetime policy. The standard policy deletes data; see `preview_lifetime_policy`. Needs
-        feature level 4."""
+        """Changes the lifetime policy. The standard policy deletes data; see `preview_lifetime_policy`."""
         request = admin_pb2.UpdateLifetimePolicyRequest(policy=POLICIES[policy])
         header, _ = await write(self._pipeline, "update_lifetime_policy", request)
         return LifetimePolicyResult(header, policy)
@@ -447,7 +444,7 @@ class Admin:
     def check(self, *, max_findings: int = 100, compare_cells: bool = False) -> StateCheck:
         """Checks all user data for invariant violations, up to the given number of findings (1 to 10,000).
         On a sharded cluster, this and the audit log cover only the cell of the responding node.
-        `compare_cells` also compares that cell's references with the other cells, from feature level 3."""
+        `compare_cells` also compares that cell's references with the other cells."""
         request = admin_pb2.CheckStateRequest(max_findings=max_findings, compare_cells=compare_cells)
         return StateCheck(self._failover, request)
 

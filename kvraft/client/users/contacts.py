@@ -108,7 +108,7 @@ class BlockedUser:
     block_time: datetime
     """When the user was blocked, in cluster time."""
     widen_time: datetime | None = field(default=None, compare=False)
-    """When the block was last widened to groups; None if it has not been since feature level 4."""
+    """When the block was last widened to groups; None if that is not recorded."""
 
     @classmethod
     def of(cls, message: contact_pb2.BlockedUser) -> BlockedUser:

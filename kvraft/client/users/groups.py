@@ -72,10 +72,9 @@ class Group:
     history_retention: Retention = field(default_factory=Retention)
     """Retention of the group's history."""
     admins_only: bool = False
-    """Whether only admins and owners can send and edit messages. Needs feature level 3."""
+    """Whether only admins and owners can send and edit messages."""
     disappear_after_s: float | None = None
-    """How long new messages exist, from 1 s to 366 days; None if they do not disappear. Needs feature
-    level 3."""
+    """How long new messages exist, from 1 s to 366 days; None if they do not disappear."""
 
     @classmethod
     def of(cls, message: group_pb2.Group) -> Group:

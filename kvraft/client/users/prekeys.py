@@ -230,7 +230,7 @@ class Prekeys:
 
     async def directory(self, user_id: str, *, peer: str = "", group: str = "") -> DeviceDirectory:
         """Returns the devices and identity keys of a user and a peer, or of a group of which the user is a
-        member. It consumes no prekeys, and needs feature level 4."""
+        member. It consumes no prekeys."""
         check_conversation(peer, group)
         request = prekey_pb2.GetDeviceDirectoryRequest(
             user_id=user_id, peer_id=peer or None, group_id=group or None, page_size=MEMBERS_MAX

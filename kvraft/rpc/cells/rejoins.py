@@ -12,11 +12,12 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.internal.v1.cell_peer_pb2 import ReadRowsRequest, RejoinRequest, RejoinResponse
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.cells import directory, restores
 from kvraft.node.cells import rejoin
 from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.retry import Retries
+from kvraft.node.protocols import levels
 from kvraft.rpc.core.rules import cell_error
 from kvraft.v1 import cell_pb2
 
@@ -28,6 +29,8 @@ async def approve(cells: Cells, request: cell_pb2.RejoinCellRequest) -> int:
     if cells.identity.mismatch:
         await _check_no_cell_serves(cells)
     _check_exists(cells, cell_id)
+    if cells.feature_level < features.CELL_RESTORE:
+        raise levels.too_low(features.CELL_RESTORE, cells.feature_level)
     addresses = list(request.peer_addresses or cells.links.addresses(cell_id))
     found = await cells.links.rejoin(cell_id, addresses, RejoinRequest())
     if not found.incarnation:

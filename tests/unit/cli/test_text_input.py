@@ -35,7 +35,6 @@ def test_audit_verify_tolerates_blank_lines(served: Served, tmp_path: Path) -> N
     for text, code in ((exported, 0), (exported.replace('"sha256": "', '"sha256": "00'), 1)):
         file.write_text(f"\n{text}\n", encoding="utf-16", newline="\r\n")
         assert served.run("audit", "verify", str(file)).exit_code == code
-    assert served.run("user", "audit").stdout.split()[:4] == ["REVISION", "TIME", "ACTION", "USER"]
 
 
 @pytest.mark.parametrize(
