@@ -8,11 +8,11 @@ from pathlib import Path
 
 import kvraft
 from tests.compat import python_api, surface
-from tests.compat.releases import BUF
+from tests.compat.releases import BUF, FROZEN
 
 
 def main() -> None:
-    directory = surface.FROZEN / kvraft.__version__
+    directory = FROZEN.with_name(kvraft.__version__)
     if directory.exists():
         sys.exit(f"{directory} exists: the surface of a release is never regenerated")
     facts, stub = sorted(surface.facts()), python_api.stub()

@@ -1,4 +1,4 @@
-"""An application written against 0.1.0, which must run unchanged on every later library and cluster.
+"""An application that follows the last release's manual, and must run unchanged on this library and cluster.
 
 Usage: old_program.py ENDPOINTS NAME [CA CERT KEY TOKEN]. Prints the version of its library.
 """

@@ -33,27 +33,16 @@ COMMITS = {
 }
 """Every release, oldest first. Entries are only added."""
 EARLIER = [version for version in COMMITS if version != kvraft.__version__]
-KEPT_POLICIES = {
-    ("0.8", "chart"): ("strictChecks",),
-    ("0.8", "node"): (
-        "queue_timeout_ms",
-        "fence_damaged_state",
-        "stay_ready_on_stall",
-        "report_all_members",
-        "silence_unused_tokens",
-        "strict_etcd_compaction",
-    ),
-}
-"""By release and component, the later settings for policies that it applied without one. Its `defaults`
-select them."""
-NIGHTLY = ("0.1.0", "0.2.0")
-"""The releases from which only `make nightly` upgrades."""
+LAST = EARLIER[-1]
+"""The release whose programs keep working, and from which an upgrade is rolling."""
+FROZEN = Path(__file__).parent / "frozen" / LAST
+"""Its public API."""
 
 
 def unless_last(version: str) -> list[pytest.MarkDecorator]:
     """Returns the marks of a slow case. The landing gate runs it for the last release, from which most users
     upgrade, so a further release does not lengthen that gate."""
-    return [] if version == EARLIER[-1] else [pytest.mark.release]
+    return [] if version == LAST else [pytest.mark.release]
 
 
 def unless_first_or_last(version: str, first: str) -> list[pytest.MarkDecorator]:
@@ -67,12 +56,11 @@ def first_and_last(versions: Sequence[str]) -> list[object]:
     return [pytest.param(each, marks=unless_first_or_last(each, versions[0])) for each in versions]
 
 
-def since(first: str) -> list[object]:
-    """Returns the earlier releases from `first` on, as the parameters of a slow test."""
-    return [
-        pytest.param(version, marks=pytest.mark.nightly if version in NIGHTLY else unless_last(version))
-        for version in EARLIER[EARLIER.index(first) :]
-    ]
+def stopped_since(first: str) -> list[object]:
+    """Returns the releases from `first` on that need an upgrade with downtime, as the parameters of a test.
+    The landing gate runs the newest."""
+    *older, newest = EARLIER[EARLIER.index(first) : -1]
+    return [*(pytest.param(each, marks=pytest.mark.release) for each in older), newest]
 
 
 @dataclass(frozen=True)
@@ -80,6 +68,10 @@ class Tree:
     """The source of one version. It runs on the dependencies of the current environment."""
 
     path: Path
+
+    @property
+    def version(self) -> str:
+        return re.findall(r'__version__ = "(.*)"', (self.path / "kvraft" / "version.py").read_text())[0]
 
     @property
     def level(self) -> int:

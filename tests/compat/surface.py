@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import fields
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import click
 
@@ -21,11 +21,11 @@ import kvctl
 import kvraft
 from kvctl.exit_codes import ExitCode
 from kvctl.root import kvctl as kvctl_command
-from kvraft.api import recommended
+from kvraft.api import removed
 from kvraft.api.reasons import Reason
 from kvraft.commands.main import main as kvraft_command
 from kvraft.config.settings import environment_variable
-from kvraft.config.values import FORMER_KEYS, KEYS
+from kvraft.config.values import KEYS
 from kvraft.gateway import chat_module, tickets
 from kvraft.gateway.metrics import METRICS as GATEWAY_METRICS
 from kvraft.gateway.routes import routes
@@ -34,9 +34,8 @@ from kvraft.proxy.policy import Policy
 from kvraft.server.ops.metrics import METRICS as NODE_METRICS
 from tests.compat import device_protocol
 from tests.compat.python_api import exports
-from tests.compat.releases import KEPT_POLICIES, ROOT
+from tests.compat.releases import FROZEN, ROOT
 
-FROZEN = Path(__file__).parent / "frozen"
 CHART_SCHEMA = ROOT / "deploy/helm/kvraft/values.schema.json"
 _REQUIRES = " requires "
 
@@ -47,7 +46,6 @@ def facts() -> set[str]:
         *_command("kvraft", kvraft_command),
         *_command("kvctl", kvctl_command),
         *_settings(),
-        *_defaults(),
         *_gateway_settings(),
         *_chart(),
         *_errors(),
@@ -59,11 +57,16 @@ def facts() -> set[str]:
     }
 
 
-def breaks(released: set[str], current: set[str]) -> list[str]:
-    """Returns what a user of the release would miss, or would now have to supply."""
-    removed = [f"removed: {fact}" for fact in released - current if _REQUIRES not in fact]
-    required = [f"new: {fact}" for fact in current - released if fact.partition(_REQUIRES)[0] in released]
-    return sorted(removed + required)
+def released() -> set[str]:
+    """Returns the surface of the last release."""
+    return set((FROZEN / "surface.txt").read_text().splitlines())
+
+
+def breaks(earlier: set[str], current: set[str]) -> list[str]:
+    """Returns what a user of the earlier surface would miss, or would have to supply."""
+    missing = [f"removed: {fact}" for fact in earlier - current if _REQUIRES not in fact]
+    required = [f"new: {fact}" for fact in current - earlier if fact.partition(_REQUIRES)[0] in earlier]
+    return sorted(missing + required)
 
 
 def _command(path: str, command: click.Command) -> Iterator[str]:
@@ -95,22 +98,10 @@ def _command(path: str, command: click.Command) -> Iterator[str]:
 
 
 def _settings() -> Iterator[str]:
-    for key in (*KEYS, *FORMER_KEYS):
+    for key in (*KEYS, *removed.NODE, removed.DEFAULTS):
         yield f"config {key}"
         yield f"variable {environment_variable(key)}"
     yield from (f"policy {each.name}" for each in fields(Policy))
-
-
-def _defaults() -> Iterator[str]:
-    """All values of a release are one fact, so that an added one is a change too. A kept policy is not an
-    addition."""
-    for release in recommended.RELEASES:
-        selected = {each: recommended.values(each, release) for each in get_args(recommended.Component)}
-        for component, values in selected.items():
-            for key in KEPT_POLICIES.get((release, component), ()):
-                yield f"defaults {release} keep {key} {json.dumps(values.pop(key))}"
-        text = json.dumps({name: values for name, values in selected.items() if values}, sort_keys=True)
-        yield f"defaults {release} {text}"
 
 
 def _gateway_settings() -> Iterator[str]:

@@ -52,8 +52,8 @@ def test_the_units_of_every_release_count_as_unedited(releases: dict[str, Tree])
 
 
 def install_by_script(source: Path, machine: Machine) -> None:
-    """Leaves a machine as the manual and the install.sh of 0.8.0 did, with the extra `console`."""
-    for package in ("kvraft-0.8.0.dist-info", "jinja2"):
+    """Leaves a machine as the manual and the install.sh of 0.9.0 did, with the extra `console`."""
+    for package in ("kvraft-0.9.0.dist-info", "jinja2"):
         machine.path(f"/opt/kvraft/lib/python3.11/site-packages/{package}").mkdir(parents=True)
     (unit,) = source.glob("*.service")
     tls = machine.path("/etc/kvraft/tls" if unit.name == "kvraft.service" else "/etc/kvraft/gateway-tls")
@@ -68,10 +68,10 @@ def install_by_script(source: Path, machine: Machine) -> None:
 
 
 def test_apply_adopts_and_upgrades_a_deployment(
-    releases: dict[str, Tree], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    last: Tree, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     words = "init", tmp_path / "chat", *NODES, f"--gateway={GATEWAY}", "--backup-directory=/srv/backups"
-    releases["0.8.0"].python("-m", "kvraft", *words)
+    last.python("-m", "kvraft", *words)
     network = Network(tmp_path / "machines", monkeypatch)
     station = Workstation(tmp_path, network)
     for name, host in zip(("node1", "node2", "node3", "gateway"), (*NODES, GATEWAY), strict=True):

@@ -1,4 +1,4 @@
-"""The real libraries, kvctl and gateways of the releases work against this version."""
+"""The real Python library, kvctl, gateway and chat SDK of the last release work against this version."""
 
 from __future__ import annotations
 
@@ -12,70 +12,47 @@ from pathlib import Path
 
 import pytest
 
-import kvraft
 from tests.cluster.support.cell_chat import ChatCells, positions, running
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import secured_front
 from tests.cluster.support.harness import PATIENCE_S, Cluster
-from tests.compat.releases import CURRENT, EARLIER, ROOT, Tree, since
+from tests.compat.releases import CURRENT, ROOT, Tree
 from tests.unit.cli.served import serving
 from tests.unit.cli.test_scripts import _commands
 
 HERE = Path(__file__).parent
 USAGE = 2
-WITH_TLS = EARLIER[1:]  # 0.1.0 has none
-OUTER, INNER = [WITH_TLS[0], WITH_TLS[-1]], WITH_TLS[1:-1]
 
 
-@pytest.mark.parametrize(
-    ("auth", "versions"),
-    [
-        pytest.param(False, [*EARLIER, kvraft.__version__], id="plain"),
-        pytest.param(True, [*OUTER, kvraft.__version__], id="secured"),
-        pytest.param(True, INNER, id="secured, other releases", marks=pytest.mark.release),
-    ],
-)
-def test_an_old_program_runs_on_every_library(
-    tmp_path: Path, releases: dict[str, Tree], auth: bool, versions: list[str]
+def credentials_of(cluster: Cluster) -> list[Path]:
+    tls = cluster.tls
+    return [tls.ca_file, tls.cert_file, tls.key_file, cluster.auth.service_token_file] if tls else []
+
+
+@pytest.mark.parametrize("auth", [False, True], ids=["plain", "secured"])
+def test_an_old_program_runs_on_the_released_library_and_on_this_one(
+    tmp_path: Path, last: Tree, auth: bool
 ) -> None:
     async def story() -> None:
-        trees = {**releases, kvraft.__version__: CURRENT}
         async with Cluster(tmp_path, auth=auth) as cluster:
-            files = []
-            if tls := cluster.tls:
-                files = [tls.ca_file, tls.cert_file, tls.key_file, cluster.auth.service_token_file]
-            for version in versions:
+            for tree in (last, CURRENT):
                 followers_first = [*await cluster.followers(), await cluster.leader()]
                 endpoints = ",".join(cluster.members[each].client_address for each in followers_first)
-                printed = trees[version].python(HERE / "old_program.py", endpoints, version, *files)
-                assert printed.strip() == version
+                arguments = (endpoints, tree.version, *credentials_of(cluster))
+                assert tree.python(HERE / "old_program.py", *arguments).strip() == tree.version
             await cluster.assert_equal_states()
 
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(
-    ("entry", "versions"),
-    [
-        pytest.param(0, WITH_TLS, id="through cell 0", marks=pytest.mark.release),
-        pytest.param(3, OUTER, id="through cell 3"),
-        pytest.param(3, INNER, id="through cell 3, other releases", marks=pytest.mark.release),
-    ],
-)
-def test_an_old_program_runs_on_four_cells(
-    tmp_path: Path, releases: dict[str, Tree], entry: int, versions: list[str]
-) -> None:
+@pytest.mark.parametrize("entry", [pytest.param(0, marks=pytest.mark.release), 3])
+def test_an_old_program_runs_on_four_cells(tmp_path: Path, last: Tree, entry: int) -> None:
     async def story() -> None:
         async with Cells(tmp_path, cells=4, auth=True) as cells:
             await cells.spread()
-            tls = cells[0].tls
-            files = [tls.ca_file, tls.cert_file, tls.key_file, cells[0].auth.service_token_file]
-            for version in versions:
-                printed = releases[version].python(
-                    HERE / "old_program.py", cells[entry].endpoints, version, *files
-                )
-                assert printed.strip() == version
+            arguments = (cells[entry].endpoints, last.version, *credentials_of(cells[0]))
+            assert last.python(HERE / "old_program.py", *arguments).strip() == last.version
             await cells.settled()
 
     asyncio.run(story())
@@ -89,15 +66,14 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ChatCells]:
         yield site
 
 
-@pytest.mark.parametrize("version", since("0.3.0"))
 def test_a_released_gateway_serves_end_users_of_two_cells(
-    site: ChatCells, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+    site: ChatCells, last: Tree, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, value in releases[version].environment.items():
+    for name, value in last.environment.items():
         monkeypatch.setenv(name, value)
     with secured_front(site.cells[0]) as gateway:
         monkeypatch.setattr(site, "gateway", gateway)
-        assert gateway.ask("GET", "/openapi.json").body == _openapi(releases[version])
+        assert gateway.ask("GET", "/openapi.json").body == _openapi(last)
         ann, bob, eve = site.user(0), site.user(1), site.user(1)
         photo = ann.upload(b"a photo")
         with bob.receiving() as receive:
@@ -119,12 +95,11 @@ def _openapi(tree: Tree) -> bytes:
     return (tree.path / "kvraft" / "gateway" / "openapi.json").read_bytes()
 
 
-@pytest.mark.parametrize("version", since("0.4.0"))
 def test_a_released_gateway_serves_the_device_protocol(
-    site: ChatCells, releases: dict[str, Tree], version: str, monkeypatch: pytest.MonkeyPatch
+    site: ChatCells, last: Tree, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home, ann, bob = site.cells[0], site.user(0).id, site.user(1).id
-    for name, value in releases[version].environment.items():
+    for name, value in last.environment.items():
         monkeypatch.setenv(name, value)
     with (
         secured_front(home) as gateway,
@@ -141,12 +116,9 @@ def test_a_released_gateway_serves_the_device_protocol(
 
 
 @pytest.mark.needs("node")
-@pytest.mark.parametrize("version", since("0.4.0"))
-def test_a_released_chat_sdk_works_across_cells(
-    site: ChatCells, releases: dict[str, Tree], version: str, tmp_path: Path
-) -> None:
+def test_a_released_chat_sdk_works_across_cells(site: ChatCells, last: Tree, tmp_path: Path) -> None:
     sdk, users = tmp_path / "chat.mjs", [site.user(0).id, site.user(1).id]
-    sdk.write_bytes((releases[version].path / "kvraft" / "gateway" / "static" / "chat.js").read_bytes())
+    sdk.write_bytes((last.path / "kvraft" / "gateway" / "static" / "chat.js").read_bytes())
     tokens = [site.cells[0].user_token(each, device_id="phone") for each in users]
     node = ["node", "--experimental-websocket", "--no-warnings", HERE / "old_chat_app.mjs"]
     command = [*node, sdk, f"http://{site.gateway.address}", *tokens, *users]
@@ -154,8 +126,7 @@ def test_a_released_chat_sdk_works_across_cells(
 
 
 @pytest.mark.parametrize("script", ["cluster", "contacts_and_groups", "keys", "leases", "messages", "users"])
-@pytest.mark.parametrize("version", since("0.1.0"))
-def test_kvctl_keeps_exit_codes_and_json_fields(releases: dict[str, Tree], version: str, script: str) -> None:
+def test_kvctl_keeps_exit_codes_and_json_fields(last: Tree, script: str) -> None:
     transcript = (ROOT / "tests" / "unit" / "cli" / "scripts" / f"{script}.txt").read_text()
     commands = [
         ([*shlex.split(command)[1:], "-o", "json"], "\n".join(stdin))
@@ -163,7 +134,7 @@ def test_kvctl_keeps_exit_codes_and_json_fields(releases: dict[str, Tree], versi
         # Revisions depend on whether kvctl registers a client.
         if not re.search("--expect|--etag|--since|revision|session close|kvctl (help|version)", command)
     ]
-    old = zip(commands, _run(releases[version], commands), strict=True)
+    old = zip(commands, _run(last, commands), strict=True)
     known = [(command, result) for command, result in old if result[0] != USAGE]
     assert any(code == 0 for _, (code, _) in known)
     new = _run(CURRENT, [command for command, _ in known])

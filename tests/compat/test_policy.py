@@ -1,19 +1,18 @@
-"""A program keeps its release's lifetimes through an upgrade and a restore, until the operator opts in."""
+"""A cluster keeps its lifetime policy through an upgrade and a restore, until the operator changes it."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import signal
 from pathlib import Path
 
 import pytest
 
-from kvraft.machine import features
-from tests.cluster.support.harness import Cluster, eventually, restore, run
-from tests.compat.releases import Tree
+from tests.cluster.support.harness import Cluster, restore
+from tests.compat.releases import CURRENT, Tree
+from tests.compat.upgrading import at_level, finalize, install_with_downtime, kvctl, select
 
-PROGRAM = Path(__file__).with_name("old_lifetimes.py")
+PROGRAM = Path(__file__).with_name("lifetimes_program.py")
 LEGACY = {
     "file is readable after its message": True,
     "send with history to a full queue": "QUEUE_FULL",
@@ -36,47 +35,31 @@ STANDARD = {
 }
 
 
-async def kvctl(cluster: Cluster, *words: str | Path) -> str:
-    return await run("kvctl", f"--endpoints={cluster.endpoints}", "--timeout=60", *words)
-
-
 @pytest.mark.parametrize(("version", "expected"), [("0.3.0", LEGACY), ("0.4.0", STANDARD)])
-def test_a_program_gets_the_results_of_its_release(
+def test_a_cluster_keeps_the_lifetimes_of_its_release(
     version: str, expected: dict, releases: dict[str, Tree], tmp_path: Path
 ) -> None:
     old, flags, backup = releases[version], [f"--media-store={tmp_path / 'media'}"], tmp_path / "backup"
 
-    async def results(cluster: Cluster, tag: str) -> dict:
-        return json.loads(await asyncio.to_thread(old.python, PROGRAM, cluster.endpoints, tag))
-
-    async def level(cluster: Cluster) -> int:
-        return (await cluster.status(1)).feature_level
+    async def results(cluster: Cluster, tag: str, library: Tree = CURRENT) -> dict:
+        return json.loads(await asyncio.to_thread(library.python, PROGRAM, cluster.endpoints, tag))
 
     async def scenario() -> None:
         cluster = Cluster(tmp_path / "old", nodes=1, flags=flags)
-        cluster.variables[1] = old.environment
+        select(cluster, old)
         async with cluster:
-
-            async def has_level() -> bool:
-                return await level(cluster) > 1
-
-            await eventually(has_level, "the release records its feature level")
-            assert await results(cluster, "released") == expected
-            await kvctl(cluster, "backup", "create", backup)
-            cluster.signal(1, signal.SIGTERM)
-            await cluster.ended(1)
-            cluster.variables.clear()
-            cluster.start(1)
-            await cluster.leader()
-            assert await results(cluster, "upgraded") == expected
-            assert "kvctl upgrade finalize" in await kvctl(cluster, "policy", "set", "standard", "--dry-run")
-            await kvctl(cluster, "upgrade", "finalize")
-            assert await level(cluster) == features.LATEST
+            await at_level([cluster], old.level)
+            assert await results(cluster, "released", old) == expected
+            words = (f"--endpoints={cluster.endpoints}", "backup", "create", backup)
+            await asyncio.to_thread(old.python, "-m", "kvctl", *words)
+            await install_with_downtime(cluster)
+            await finalize(cluster)
             assert await results(cluster, "finalized") == expected
 
         restored, _ = await restore(backup, cluster, tmp_path / "restored", "--accept-resurrection")
         restored.flags += flags
         async with restored, restored.admin() as admin:
+            await finalize(restored)
             await admin.media.adopt_store()
             redriven = (await admin.messages.redrive("stored-released", "phone")).redriven
             assert redriven == expected["redriven after the ttl"]

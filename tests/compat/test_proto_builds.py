@@ -1,4 +1,4 @@
-"""A build that lists the proto files of a release generates working code from the current files."""
+"""A build that lists the proto files of the last release generates working code from the current files."""
 
 from __future__ import annotations
 
@@ -8,15 +8,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
 from google.protobuf.descriptor_pb2 import FileDescriptorProto, FileDescriptorSet
 
 from kvraft.api.operations import contract
-from tests.compat.releases import COMMITS, ROOT, Tree
-from tests.compat.surface import FROZEN
-
-VERSIONS = [version for version in COMMITS if version != "0.1.0"]
-"""The list of 0.1.0 names two internal files that 0.2.0 removed; CHANGELOG.md says how to update it."""
+from tests.compat.releases import FROZEN, ROOT, Tree
 
 MISSING_NAMES = """
 import importlib, json, sys
@@ -27,9 +22,9 @@ for name, expected in json.load(sys.stdin).items():
 """
 
 
-def released_files(version: str) -> dict[str, FileDescriptorProto]:
-    """Returns the public proto files of a release by name."""
-    image = FileDescriptorSet.FromString(gzip.decompress((FROZEN / version / "protos.binpb.gz").read_bytes()))
+def released_files() -> dict[str, FileDescriptorProto]:
+    """Returns the public proto files of the last release by name."""
+    image = FileDescriptorSet.FromString(gzip.decompress((FROZEN / "protos.binpb.gz").read_bytes()))
     return {file.name: file for file in image.file if file.name.startswith("kvraft/v1/")}
 
 
@@ -39,9 +34,8 @@ def _required(name: str, files: dict[str, FileDescriptorProto]) -> set[str]:
     return direct.union(*(_required(each, files) for each in direct))
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_the_file_list_of_a_release_generates_all_its_names(version: str, tmp_path: Path) -> None:
-    files = released_files(version)
+def test_the_file_list_of_the_last_release_generates_all_its_names(tmp_path: Path) -> None:
+    files = released_files()
     outputs = [f"--python_out={tmp_path}", f"--grpc_python_out={tmp_path}"]
     subprocess.run(
         [sys.executable, "-m", "grpc_tools.protoc", "-Iprotos", *outputs, *files], cwd=ROOT, check=True
@@ -57,10 +51,9 @@ def test_the_file_list_of_a_release_generates_all_its_names(version: str, tmp_pa
     assert Tree(tmp_path).python("-c", MISSING_NAMES, stdin=json.dumps(names)).split() == []
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_no_file_of_a_release_requires_another_file_than_before(version: str) -> None:
+def test_no_file_of_the_last_release_requires_another_file_than_before() -> None:
     """A build may list only the services that it uses, with their imports."""
-    released = released_files(version)
+    released = released_files()
     current = {file.name: FileDescriptorProto.FromString(file.serialized_pb) for file in contract()}
     added = {name: _required(name, current) - _required(name, released) for name in released}
     assert {name: files for name, files in added.items() if files} == {}

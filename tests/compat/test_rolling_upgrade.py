@@ -1,251 +1,206 @@
-"""A secured cluster of a real release is upgraded under load, rolled back, upgraded again and finalized."""
+"""A cluster of the last release is upgraded under load, rolled back, upgraded again and finalized."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import signal
-import time
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 from pathlib import Path
-from unittest import mock
 
 import pytest
 
-import kvraft
-from kvraft.client import Client, RefusedError, Unauthenticated
+from kvraft.client import Client, KvraftError, Unauthenticated
 from kvraft.machine import features
 from kvraft.process import exit_codes
-from kvraft.storage.log.segmented_log import SegmentedLog
-from tests.cluster.support.fronts import front
-from tests.cluster.support.harness import Cluster, Load, eventually, tls_flags
-from tests.compat.releases import CURRENT, Tree, since
+from tests.cluster.support.fronts import Front, bearer
+from tests.cluster.support.harness import PATIENCE_S, Cluster, Load, eventually
+from tests.compat.chatting import Chat, chat_in, hold, release
+from tests.compat.deployment import SWITCHES, Deployment
+from tests.compat.releases import CURRENT, Tree
+from tests.compat.upgrading import at_level, finalize, install, kvctl, select
 
-NEW = kvraft.__version__
+STEPS = ((1, 1, 1), (0, 1, 1), (1, 2, 3), (0, 2, 2), (0, 3, 2), (1, 3, 3))
+"""The cell, the node to restart, and the cell's next leader. Old and new leaders exchange effects in both
+arrangements, and each cell restarts a leader."""
 
 
 class Upgrade:
-    def __init__(self, cluster: Cluster, version: str, tree: Tree) -> None:
-        self.cluster = cluster
-        self.old, self.old_tree = version, tree
-        self.rounds = 0
-        self.revoked: list[tuple[str, str]] = []
-        """Users and their revoked tokens."""
-        self.sent: list[str] = []
-        self.received: list[str] = []
-        for node_id in cluster.node_ids:
-            self.select(node_id, self.old)
+    """Changes a deployment that is under load, and checks it after every step."""
 
-    def select(self, node_id: int, version: str) -> None:
-        self.cluster.variables.pop(node_id, None)
-        if version == self.old:
-            self.cluster.variables[node_id] = self.old_tree.environment
+    def __init__(self, cells: Deployment, chat: Chat, load: Load) -> None:
+        self._cells, self._chat, self._load = cells, chat, load
+        self._is_sharded = len(cells.clusters) > 1
+        self._users: list[str] = []
+        self._revoked: dict[str, str] = {}
+        """The tokens of users who have logged out."""
 
-    async def install(self, node_id: int, version: str, stop: signal.Signals = signal.SIGTERM) -> None:
-        """Replaces one node under load, then checks the whole cluster."""
-        cluster = self.cluster
+    async def roll_in_turns(self, gateway: Front) -> None:
+        """Installs this version on one node of the cluster at a time."""
+        steps = [each for each in STEPS if each[0] in self._cells.clusters]
+        for cell_id, node_id, leader_id in steps:
+            cell = self._cells[cell_id]
+            async with self._step(), cell.admin() as admin:
+                await install(cell, node_id)
+                await admin.cluster.transfer_leadership(leader_id)
+            await self._use(cell, node_id)
+            await self.check(gateway)
+            if (cell_id, node_id) == (0, 1):
+                assert "MEMBER_TOO_OLD" in await kvctl(cell, "upgrade", "finalize", exit_code=1)
 
-        async def is_known() -> bool:
-            statuses = await cluster.statuses()
-            versions = {each.version for status in statuses for each in status.members if each.id == node_id}
-            return len(statuses) == len(cluster.members) and versions == {version}
+    async def roll(self, tree: Tree, gateway: Front) -> None:
+        """Installs a version on one node of each cell at a time. Node 2 is killed instead of stopped."""
+        for node_id, number in ((1, signal.SIGTERM), (2, signal.SIGKILL), (3, signal.SIGTERM)):
+            async with self._step():
+                await asyncio.gather(*(install(cell, node_id, tree, number) for cell in self._cells))
+        await self._use(self._cells[0], 2)
+        await self.check(gateway)
 
-        async with self.load():
-            cluster.signal(node_id, stop)
-            assert await cluster.ended(node_id) in (exit_codes.OK, -signal.SIGKILL)
-            self.select(node_id, version)
-            cluster.start(node_id)
-            await eventually(is_known, f"node {node_id} runs {version}")
+    async def finalize(self) -> None:
+        async with self._step():
+            await finalize(*self._cells)
+        assert await self._use(self._cells[0], 1) == ["from carol", "from dave"]
 
-    async def lead(self, node_id: int) -> None:
-        async with self.load(), self.cluster.admin() as admin:
-            await admin.cluster.transfer_leadership(node_id)
+    async def check(self, gateway: Front) -> None:
+        """Checks that the gateway serves, and that a secured cluster is closed."""
+        home, path = self._cells[0], f"/v1/users/{self._users[0]}/devices"
+
+        async def status(token: str) -> int:
+            return (await asyncio.to_thread(gateway.ask, "GET", path, headers=bearer(token))).status
+
+        assert await status(home.auth.service_token_file.read_text() if home.auth else "") == 200
+        if home.auth:
+            assert await status("") == 401
+            assert await status(self._revoked[self._users[0]]) == 401
 
     @asynccontextmanager
-    async def load(self) -> AsyncIterator[None]:
-        """Writes keys and messages meanwhile. Afterwards nothing is lost and all digests are equal."""
-        stop = asyncio.Event()
-        async with Load(self.cluster, writers=4, pause_s=0.02) as load, self.cluster.client() as client:
-            chat = asyncio.create_task(self._chat(client, stop))
-            try:
-                await load.more(10)
-                yield
-                await load.more(10)
-            finally:
-                stop.set()
-                await chat
-        assert load.failed == 0
-        assert self.received == self.sent
-        # Concurrently, because each revocation waits for the next second.
-        await asyncio.gather(*map(self._level_dependent_commands, self.cluster.node_ids))
-        await load.assert_nothing_lost()
+    async def _step(self) -> AsyncIterator[None]:
+        """In a sharded cluster, both outboxes hold entries throughout."""
+        if self._is_sharded:
+            await hold(self._cells, self._chat)
+        yield
+        await self._chat.continues()
+        await self._load.more(5)
+        if self._is_sharded:
+            await release(self._cells)
 
-    async def _chat(self, client: Client, stop: asyncio.Event) -> None:
-        while not stop.is_set():
-            message_id = f"m{len(self.sent)}"
-            to = {"to": "bob"} if len(self.sent) % 2 else {"group": "team"}
-            await client.messages.send("ann", **to, text="hello", message_id=message_id)
-            self.sent.append(message_id)
-            await asyncio.sleep(0.02)
-            for each in (await client.messages.pull("bob", "phone")).deliveries:
-                self.received.append(each.message.message_id)
-                await client.messages.acknowledge("bob", "phone", through_seq=each.seq)
-
-    async def _level_dependent_commands(self, node_id: int) -> None:
-        """Sends through one node the commands that feature level 2 applies differently."""
-        cluster = self.cluster
-        self.rounds += 1
-        user, eve = f"user{self.rounds}", f"eve{self.rounds}"
-        async with cluster.client(node_id) as service, cluster.admin(node_id) as admin:
-            for device in ((user, "phone"), (user, "tablet"), (eve, "phone")):
-                await service.sessions.register_device(*device)
-            is_final = (await admin.cluster.status()).feature_level >= 2
-            for sender in ("ann", eve):
-                async with cluster.client(node_id, token=cluster.user_token(sender)) as own:
-                    await own.messages.send(sender, to=user, text="here", collapse_key="location")
-            assert len((await service.messages.pull(user, "phone")).deliveries) == (2 if is_final else 1)
-            await service.contacts.block(user, eve)
-            async with cluster.client(node_id, token=cluster.user_token(eve)) as own:
-                await own.groups.create(eve, eve, member_ids=[user])
-            await service.sessions.revoke(user, "tablet")
+    async def _use(self, cell: Cluster, node_id: int) -> list[str]:
+        """Sends commands that the new feature level applies differently, so that a version that does so too
+        early gets another digest. Returns the texts that remain of two with the same collapse key."""
+        self._users.append(user := f"bob{len(self._users)}")
+        async with cell.client(node_id) as service:
+            for device in ("phone", "tablet"):
+                await service.sessions.register_device(user, device)
+            for sender in ("carol", "dave"):
+                await service.messages.send(sender, to=user, text=f"from {sender}", collapse_key="location")
+            await service.messages.send("carol", to=user, text="kept", keep_history=True)
+            *collapsed, kept = (await service.messages.pull(user, "phone")).deliveries
+            await service.messages.acknowledge(user, "phone", nacks=[(kept.seq, "unreadable")])
             await service.sessions.remove_device(user, "tablet")
-            await service.sessions.register_device(user, "tablet")
-            await service.messages.send("ann", to=user, text="again")
-            await service.sessions.revoke(eve)
-            await admin.admin.erase_user(eve)
-
-            token = cluster.user_token(user, issued_s=int(time.time()) - 10)
-            async with cluster.client(node_id, token=token) as own:
-                assert (await own.messages.pull(user, "tablet")).deliveries
-            await service.sessions.revoke(user)
-        for revoked_user, revoked in self.revoked[:1] + self.revoked[-3:]:
-            async with cluster.client(node_id, token=revoked) as own:
+            if cell.auth:
+                self._revoked[user] = cell.user_token(user, age_s=10)
+                await service.sessions.revoke(user)
+        for token in ("", *list(self._revoked.values())[:1]) if cell.auth else ():
+            async with client_with(cell, node_id, token) as stranger:
                 with pytest.raises(Unauthenticated):
-                    await own.messages.pull(revoked_user, "phone")
-        self.revoked.append((user, token))
-
-    def read_through_gateway(self, tree: Tree) -> None:
-        cluster = self.cluster
-        with (
-            mock.patch.dict(os.environ, tree.environment),
-            front(cluster.endpoints, *tls_flags(cluster.tls)) as gateway,
-        ):
-            for user, token, status in (("bob", cluster.user_token("bob"), 200), (*self.revoked[0], 401)):
-                headers = {"Authorization": f"Bearer {token}"}
-                answer = gateway.ask("GET", f"/v1/users/{user}/devices/phone/messages", headers=headers)
-                assert answer.status == status, answer.body
+                    await stranger.messages.pull(self._users[0], "phone")
+        return [each.message.text for each in collapsed]
 
 
-async def _register(admin: Client, level: int) -> None:
-    async def is_reached() -> bool:
-        return (await admin.cluster.status()).feature_level == level
-
-    await eventually(is_reached, f"the new cluster is at feature level {level}")
-    for user in ("ann", "bob"):
-        await admin.sessions.register_device(user, "phone")
-    await admin.groups.create("team", "ann", member_ids=["bob"])
+def client_with(cell: Cluster, node_id: int, token: str) -> Client:
+    """Returns a client with a certificate of no principal. The token may be empty."""
+    address = cell.members[node_id].client_address
+    return Client(address, tls=cell.tls, token=token or None, timeout_s=PATIENCE_S)
 
 
-async def _story(upgrade: Upgrade) -> None:
-    old, old_level = upgrade.old, upgrade.old_tree.level
-    async with upgrade.cluster as cluster, cluster.admin() as admin:
-        await _register(admin, old_level)
-        await upgrade.install(1, NEW)
-        for leader in (1, 2, 1):
-            await upgrade.lead(leader)
-        if old_level < features.LATEST:
-            with pytest.raises(RefusedError) as refused:
-                await admin.cluster.finalize_upgrade()
-            assert refused.value.reason == "MEMBER_TOO_OLD"
-        await upgrade.install(2, NEW, signal.SIGKILL)
-        await upgrade.install(3, NEW)
-
-        await upgrade.install(1, old, signal.SIGKILL)
-        await upgrade.install(2, old)
-        await upgrade.install(3, old)
-        upgrade.read_through_gateway(CURRENT)
-
-        for node_id in cluster.node_ids:
-            await upgrade.install(node_id, NEW)
-        async with upgrade.load():
-            raised = await admin.cluster.finalize_upgrade()
-        assert (raised.previous_level, raised.feature_level) == (old_level, features.LATEST)
-        upgrade.read_through_gateway(upgrade.old_tree)
-
-        await cluster.kill(1)
-        if old_level < features.LATEST:
-            upgrade.select(1, old)
-            cluster.start(1)
-            assert await cluster.ended(1) == exit_codes.FEATURE_LEVEL
-        upgrade.select(1, NEW)
-        cluster.start(1)
-        await cluster.assert_equal_states()
-        assert (await admin.messages.send("ann", group="team", text="hello", message_id="m0")).duplicate
-        assert [finding async for step in admin.admin.check() for finding in step.findings] == []
+async def roll_and_finalize(cells: Deployment, upgrade: Upgrade, old: Tree) -> None:
+    """Each version of the gateway meets each version of the nodes."""
+    with cells.gateway(old) as gateway:
+        await upgrade.roll_in_turns(gateway)
+    with cells.gateway(CURRENT) as gateway:
+        await upgrade.roll(old, gateway)
+        await upgrade.roll(CURRENT, gateway)
+        await at_level(cells, old.level)
+        await upgrade.finalize()
+        await upgrade.check(gateway)
 
 
-@pytest.mark.parametrize("old", since("0.2.0"))
+async def assert_no_rollback(cell: Cluster, old: Tree) -> None:
+    await cell.kill(1)
+    select(cell, old, 1)
+    cell.start(1)
+    assert await cell.ended(1) == exit_codes.FEATURE_LEVEL
+    select(cell, CURRENT, 1)
+    cell.start(1)
+    await at_level([cell], features.LATEST)
+
+
+async def assert_closed_without_auth(cell: Cluster) -> None:
+    """`defaults = "0.9"` still means `require_auth`, even on loopback and for a client certificate."""
+    await kvctl(cell, "auth", "disable", "--yes")
+    await cell.assert_equal_states()
+    for node_id in cell.node_ids:
+        async with client_with(cell, node_id, "") as stranger:
+            with pytest.raises(KvraftError) as refused:
+                await stranger.kv.get(b"chat/counter/0")
+        assert refused.value.reason == "AUTH_DISABLED"
+
+
+@pytest.mark.parametrize(
+    ("is_secured", "count"),
+    [
+        pytest.param(True, 2, id="secured, two cells"),
+        pytest.param(False, 1, id="open, one cell"),
+        pytest.param(True, 1, id="secured, one cell", marks=pytest.mark.release),
+        pytest.param(False, 2, id="open, two cells", marks=pytest.mark.release),
+    ],
+)
 def test_rolling_upgrade_can_be_rolled_back_and_finalized(
-    tmp_path: Path, releases: dict[str, Tree], old: str
+    tmp_path_factory: pytest.TempPathFactory, last: Tree, is_secured: bool, count: int
 ) -> None:
-    asyncio.run(_story(Upgrade(Cluster(tmp_path, auth=True), old, releases[old])))
+    cells = Deployment(tmp_path_factory.mktemp("up"), last, cells=count, is_secured=is_secured)
 
-
-@pytest.mark.release(covered_by="test_rolling_upgrade_can_be_rolled_back_and_finalized")
-def test_a_release_refuses_a_finalized_log_with_lease_promises(
-    tmp_path: Path, releases: dict[str, Tree]
-) -> None:
     async def story() -> None:
-        async with Cluster(tmp_path, flags=["--lease-reads"]) as cluster:
-            node_id, _ = await cluster.followers()
-
-            async def has_promised() -> bool:
-                await cluster.assert_equal_states()
-                await cluster.kill(node_id)
-                with closing(SegmentedLog.examine(cluster.data_directory(node_id) / "log")) as log:
-                    if log.recovered.hard_state.promise_ms:
-                        return True
-                cluster.start(node_id)
-                return False
-
-            await eventually(has_promised, "the follower has stored a promise")
-            cluster.flags.remove("--lease-reads")
-            for version, code in (("0.6.0", exit_codes.CORRUPTION), ("0.7.0", exit_codes.FEATURE_LEVEL)):
-                cluster.variables[node_id] = releases[version].environment
-                cluster.start(node_id)
-                assert await cluster.ended(node_id) == code
-            del cluster.variables[node_id]
-            cluster.start(node_id)
-            await cluster.assert_equal_states()
+        async with cells, chat_in(cells) as chat:
+            async with Load(cells[0], writers=3, pause_s=0.1) as load, chat.talking():
+                await roll_and_finalize(cells, Upgrade(cells, chat, load), last)
+            assert load.failed == 0
+            await assert_no_rollback(cells[0], last)
+            if count > 1:
+                await cells.settled()
+            await chat.assert_once_and_in_order()
+            await load.assert_nothing_lost()
+            await cells.assert_equal_states()
+            assert (await kvctl(cells[0], "check")).count("no violations") == count
+            assert [key for key in SWITCHES if key not in cells[0].log(1)] == []
+            if is_secured:
+                await assert_closed_without_auth(cells[0])
 
     asyncio.run(story())
 
 
 @pytest.mark.parametrize("is_sender_old", [True, False], ids=["to new", "to old"])
-@pytest.mark.parametrize("old", since("0.2.0"))
-def test_a_snapshot_is_installed_across_versions(
-    tmp_path: Path, releases: dict[str, Tree], old: str, is_sender_old: bool
-) -> None:
-    sender, receiver = (old, NEW) if is_sender_old else (NEW, old)
+def test_a_snapshot_is_installed_across_versions(tmp_path: Path, last: Tree, is_sender_old: bool) -> None:
+    flags = "--log-retained-bytes=0", "--segment-bytes=65536", "--flush-interval-ms=100"
+    cluster = Cluster(tmp_path, auth=True, flags=flags)
+    select(cluster, last)
 
     async def story() -> None:
-        flags = "--log-retained-bytes=0", "--segment-bytes=65536", "--flush-interval-ms=100"
-        upgrade = Upgrade(Cluster(tmp_path, auth=True, flags=flags), old, releases[old])
-        async with upgrade.cluster as cluster, cluster.admin() as admin:
-            await _register(admin, releases[old].level)
-            for node_id in (1, 2):
-                await upgrade.install(node_id, sender)
+        async with cluster, cluster.admin() as admin:
+            await admin.sessions.register_device("bob", "phone")
+            for node_id in () if is_sender_old else (1, 2):
+                await install(cluster, node_id)
             await cluster.kill(3)
             await admin.kv.put(b"missed", b"")
             missed = max([(await cluster.status(node_id)).last_log_index for node_id in (1, 2)])
 
             async def is_compacted() -> bool:
-                await admin.messages.send("ann", group="team", payload=os.urandom(40_000))
+                await admin.messages.send("ann", to="bob", payload=os.urandom(40_000))
                 return all(each.first_log_index > missed + 1 for each in await cluster.statuses(1, 2))
 
             await eventually(is_compacted, "the log no longer has what node 3 needs")
-            upgrade.select(3, receiver)
+            select(cluster, CURRENT if is_sender_old else last, 3)
             cluster.start(3)
             await cluster.assert_equal_states()
             await cluster.said(3, "snapshot received")

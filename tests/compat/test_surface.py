@@ -1,74 +1,67 @@
-"""The commands, settings, chart values, routes, errors, metrics and device protocol of releases remain."""
+"""The commands, settings, chart values, routes, errors, metrics and device protocol of 0.9.0 remain."""
 
 from __future__ import annotations
 
 import json
-from dataclasses import replace
 from pathlib import Path
 
 import click
 import pytest
 
-from kvraft.api import recommended
 from kvraft.gateway import chat_module
 from kvraft.gateway.devices import endpoints, json_frames
-from kvraft.proxy import problems
+from kvraft.proxy import problems as http_problems
 from tests.compat import surface
-from tests.compat.releases import COMMITS
+from tests.compat.breaks import problems
 
 
-def _breaks(version: str) -> list[str]:
-    released = set((surface.FROZEN / version / "surface.txt").read_text().splitlines())
-    return surface.breaks(released, surface.facts())
+@pytest.fixture(scope="module")
+def today() -> set[str]:
+    return surface.facts()
 
 
-def test_every_release_is_frozen() -> None:
-    assert {each.name for each in surface.FROZEN.iterdir()} == set(COMMITS)
+def _breaks(before: set[str]) -> list[str]:
+    return surface.breaks(before, surface.facts())
 
 
-@pytest.mark.parametrize("version", COMMITS)
-def test_the_surface_of_a_release_is_kept(version: str) -> None:
-    assert _breaks(version) == []
+def test_the_surface_of_the_last_release_is_kept(today: set[str]) -> None:
+    assert problems("surface", surface.breaks(surface.released(), today)) == []
 
 
-def test_a_removed_flag_and_a_new_required_flag_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_removed_flag_and_a_new_required_flag_are_detected(
+    today: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     serve = surface.kvraft_command.commands["serve"]
     kept = [each for each in serve.params if "--segment-bytes" not in each.opts]
     monkeypatch.setattr(serve, "params", [*kept, click.Option(["--zone"], required=True)])
-    assert _breaks("0.2.0") == [
+    assert _breaks(today) == [
         "new: command kvraft serve requires --zone",
         "removed: command kvraft serve --segment-bytes VALUE",
     ]
 
 
-@pytest.mark.parametrize("key", ["flush_replay_ms", "lease_reads"], ids=["changed", "added"])
-def test_other_defaults_of_a_release_are_detected(monkeypatch: pytest.MonkeyPatch, key: str) -> None:
-    released, rows = set(surface._defaults()), recommended.SETTINGS
-    row = replace(rows[0], component="node", key=key, value=1, release="0.8")
-    monkeypatch.setattr(recommended, "SETTINGS", (*rows, replace(row, release="99.0")))
-    assert surface.breaks(released, surface.facts()) == []
-    monkeypatch.setattr(recommended, "SETTINGS", (*rows, row))
-    assert surface.breaks(released, surface.facts())[0].startswith("removed: defaults 0.8 ")
+def test_a_removed_config_key_is_detected(today: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(surface.KEYS, "slow_call_ms")
+    assert _breaks(today) == ["removed: config slow_call_ms", "removed: variable KVRAFT_SLOW_CALL_MS"]
 
 
-def test_a_removed_config_key_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(surface.FORMER_KEYS, "members")
-    assert _breaks("0.1.0") == ["removed: config members", "removed: variable KVRAFT_MEMBERS"]
-
-
-def test_a_renamed_gateway_key_and_a_removed_init_flag_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_renamed_gateway_key_and_a_removed_init_flag_are_detected(
+    today: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     context = click.Context(surface.kvraft_command)
     gateway, init = (surface.kvraft_command.get_command(context, name) for name in ("gateway", "init"))
     (workers,) = (each for each in gateway.params if "--workers" in each.opts)
     monkeypatch.setattr(workers, "opts", ["--processes", "--workers"])  # only the first name is a key
     monkeypatch.setattr(init, "params", [each for each in init.params if "--issuer" not in each.opts])
-    assert _breaks("0.4.0") == [
+    assert _breaks(today) == [
         "removed: command kvraft init --issuer VALUE",
         "removed: gateway-config workers",
     ]
 
 
-def test_changed_chart_values_are_detected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_changed_chart_values_are_detected(
+    today: set[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     schema = json.loads(surface.CHART_SCHEMA.read_text())
     values = schema["properties"]
     del values["gateway"]["properties"]["workers"]
@@ -76,7 +69,7 @@ def test_changed_chart_values_are_detected(monkeypatch: pytest.MonkeyPatch, tmp_
     values["image"]["required"] = ["tag"]
     monkeypatch.setattr(surface, "CHART_SCHEMA", tmp_path / "schema.json")
     surface.CHART_SCHEMA.write_text(json.dumps(schema))
-    assert _breaks("0.4.0") == [
+    assert _breaks(today) == [
         "new: chart values.image requires tag",
         "removed: chart values.balance.by=count",
         "removed: chart values.gateway.workers",
@@ -84,14 +77,14 @@ def test_changed_chart_values_are_detected(monkeypatch: pytest.MonkeyPatch, tmp_
     ]
 
 
-def test_a_changed_device_protocol_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_changed_device_protocol_is_detected(today: set[str], monkeypatch: pytest.MonkeyPatch) -> None:
     read, write = json_frames.read_frame, json_frames.write_frame
     monkeypatch.setattr(endpoints, "SOCKET_PATH", "/v1/devices")
     monkeypatch.setattr(endpoints, "JSON", "kvraft.json")
-    monkeypatch.setitem(problems._OF_REASONS, "SESSION_SUPERSEDED", 410)
+    monkeypatch.setitem(http_problems._OF_REASONS, "SESSION_SUPERSEDED", 410)
     monkeypatch.setattr(json_frames, "read_frame", lambda text: read(text.replace(b'"ping"', b'"echo"')))
     monkeypatch.setattr(json_frames, "write_frame", lambda *each: write(*each).replace('g":"1"', 'g":1'))
-    assert _breaks("0.4.0") == [
+    assert _breaks(today) == [
         'removed: device accepts {"ping": "1"}',
         "removed: device close SESSION_SUPERSEDED 4409",
         'removed: device sends frame.pong "1"',
@@ -100,8 +93,10 @@ def test_a_changed_device_protocol_is_detected(monkeypatch: pytest.MonkeyPatch) 
     ]
 
 
-def test_a_changed_chat_module_is_detected(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_a_changed_chat_module_is_detected(
+    today: set[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     (tmp_path / "chat.js").write_text(chat_module.FILE.read_text().replace(" as connect,", " as open,"))
     monkeypatch.setattr(chat_module, "FILE", tmp_path / "chat.js")
     monkeypatch.setattr(chat_module, "PATH", "/chat.js")
-    assert _breaks("0.4.0") == ["removed: chat.js export connect", "removed: route gateway /v1/chat.js"]
+    assert _breaks(today) == ["removed: chat.js export connect", "removed: route gateway /v1/chat.js"]

@@ -17,7 +17,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
 MANUAL = ROOT / "docs"
-"""The manual whose steps the tests follow. When a release's tests are rerun, it is that release's."""
+"""The manual whose steps the tests follow."""
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 PROSE = frozenset({"text", "proto", "mermaid", "diff", "yaml"})
 """Languages of blocks that show something and are not code to be run."""

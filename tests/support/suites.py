@@ -94,7 +94,6 @@ LONGEST = (
     "clients/test_uploads.py",
     "cluster/messaging/test_media_faults.py",
     "cluster/backups/test_cell_restore.py",
-    "compat/test_sharded_upgrade.py",
     "compat/test_old_clients.py",
     "cluster/backups/test_point_in_time.py",
     "docs/test_messenger_offline.py",

@@ -16,6 +16,7 @@ from tests.cluster.support.harness import PATIENCE_S
 from tests.compat.golden.chapters import b64
 from tests.compat.golden.messenger import Messenger
 from tests.compat.golden.story import GOLDEN
+from tests.compat.upgrading import finalize_unless_served
 from tests.unit.cli.served import run_at
 
 LOG_ARCHIVES = sorted(GOLDEN.glob("archives/*/*.tar.xz"))
@@ -63,6 +64,8 @@ async def restore_all(m: Messenger, recording: Path, target: Target, time_s: flo
         await rejoin(m, 1, "--no-wait")
         await rejoin(m, 0)
         await rejoin(m, 1)
+    await finalize_unless_served(*m.cells)
+    if m.is_sharded:
         await m.cells.settled()
 
 

@@ -13,11 +13,25 @@ from typing import Any
 
 import grpc
 
-from tests.cluster.support.harness import Cluster
+from kvraft.machine import features
+from tests.cluster.support.harness import Cluster, eventually
 from tests.compat.golden import record
 from tests.compat.golden.story import GOLDEN
+from tests.compat.upgrading import finalize
 
 RELEASES = sorted(folder.name for folder in (GOLDEN / "clusters").iterdir())
+LEVELS = {
+    "0.1.0": 2,
+    "0.2.0": 1,
+    "0.3.0": 2,
+    "0.4.0": 3,
+    "0.5.0": 4,
+    "0.6.0": 5,
+    "0.7.0": 6,
+    "0.8.0": 7,
+    "0.9.0": 8,
+}
+"""The feature level of each release's cluster when this version has opened it."""
 
 VOLATILE = frozenset({"cluster_id", "member_id", "leader_id", "leader_address", "term", "remaining_ms"})
 """Fields that depend on the serving node or on the time of the call."""
@@ -50,6 +64,29 @@ class Recorded:
         async with contextlib.AsyncExitStack() as stack:
             stack.push_async_exit(cluster)
             yield cluster
+
+    @property
+    def is_served(self) -> bool:
+        """Whether its cluster serves without finalization."""
+        return LEVELS[self.folder.name] >= features.SERVED
+
+    async def start_majority(self, cluster: Cluster) -> None:
+        """Starts the nodes that lack the uncommitted entry, and lets them serve. Finalization needs all
+        members, so for that the third follows once its entry has lost."""
+        majority = self.behind, self.current
+
+        async def has_committed() -> bool:
+            return [each.applied_index >= last_index for each in await cluster.statuses(*majority)] == [
+                True
+            ] * 2
+
+        for node_id in majority:
+            cluster.start(node_id)
+        last_index = (await cluster.status(await cluster.leader(among=majority))).last_log_index
+        await eventually(has_committed, "the majority applies its new leader's log")
+        if not self.is_served:
+            cluster.start(self.ahead)
+            await finalize(cluster)
 
     async def assert_responses(
         self, cluster: Cluster, node_id: int, *, only: Iterable[str] = (), ignored: Iterable[str] = ()

@@ -13,6 +13,7 @@ from kvraft.version import __version__
 from tests.cluster.support.harness import Cluster, run
 from tests.compat.golden import deployment, files, frames
 from tests.compat.golden.story import FLAGS, GOLDEN, answers
+from tests.compat.upgrading import finalize_unless_served
 
 VERSIONS = sorted(file.parent for file in GOLDEN.glob("*/node.tar.xz"))
 
@@ -30,6 +31,7 @@ def test_node_starts_from_a_golden_data_directory(kept: Path, tmp_path: Path) ->
         ]  # as it was then: nothing has come to its end
         await run("kvraft", "inspect", "--check", cluster.data_directory(1))
         async with cluster, cluster.client() as client:
+            await finalize_unless_served(cluster)
             assert await answers(client) == (kept / "answers.jsonl").read_text()
             await client.messages.send("ann", to="bob", text="and goes on")
 

@@ -15,13 +15,15 @@ import pytest
 
 from tests.cluster.support.harness import Cluster, Load
 from tests.compat.golden.recorded import Recorded
-from tests.compat.releases import CURRENT, Tree, extract
+from tests.compat.releases import CURRENT, LAST, Tree, extract
+from tests.compat.upgrading import finalize
 
 pytestmark = pytest.mark.needs("releases")
 
 
-def start(cluster: Cluster, tree: Tree, *node_ids: int, member: str = "--member") -> None:
-    """Starts nodes of any version, by default with the command line of 0.1.0."""
+def start(cluster: Cluster, tree: Tree, *node_ids: int) -> None:
+    """Starts nodes of any version, even 0.1.0."""
+    member = "--member" if tree.version == "0.1.0" else "--initial-member"
     for node_id in node_ids:
         script, *arguments = cluster.programs.get(node_id, ["wrong_clock.py", "0"])
         command = [
@@ -43,7 +45,7 @@ def start(cluster: Cluster, tree: Tree, *node_ids: int, member: str = "--member"
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("how", ["killed at once", "one by one", "one disk lost"])
+@pytest.mark.parametrize("how", ["killed at once", "one disk lost"])
 @pytest.mark.release(
     covered_by="compat/golden/test_releases.py::test_a_majority_serves_everything_and_a_late_node_drops_its_tail"
 )
@@ -56,39 +58,20 @@ def test_no_acknowledged_write_is_lost_under_load(how: str, tmp_path: Path) -> N
             start(cluster, old, 1, 2, 3)
             async with Load(cluster, writers=12) as load:
                 await load.more(1_500)
-                if how == "one by one":
-                    await upgrade_one_by_one(cluster, old, load)
-                else:
-                    await cluster.kill(1, 2, 3)
-                    if how == "one disk lost":
-                        shutil.rmtree(cluster.data_directory(3))
-                    start(cluster, CURRENT, 1, 2, 3)
+                await cluster.kill(1, 2, 3)
+                if how == "one disk lost":
+                    shutil.rmtree(cluster.data_directory(3))
+                start(cluster, CURRENT, 1, 2, 3)
+                await finalize(cluster)
                 await load.more(200)
             await load.assert_nothing_lost()
 
     asyncio.run(scenario())
 
 
-async def upgrade_one_by_one(cluster: Cluster, old: Tree, load: Load) -> None:
-    async def restart(node_id: int, tree: Tree) -> None:
-        await cluster.kill(node_id)
-        start(cluster, tree, node_id)
-
-    await restart(1, CURRENT)
-    await cluster.said(1, "wait for a majority")
-    await restart(1, old)
-    await cluster.kill(2)
-    await load.more(100)  # needs the node that was rolled back
-    assert len(os.listdir(cluster.data_directory(1) / "state")) == 1
-    start(cluster, CURRENT, 2)
-    await restart(1, CURRENT)
-    await cluster.said(2, "migration finished")
-    await restart(3, CURRENT)
-
-
-def test_format_9_can_be_rolled_back(tmp_path: Path) -> None:
+def test_the_last_release_opens_what_this_version_wrote_before_finalization(tmp_path: Path) -> None:
     async def scenario() -> None:
-        old, golden = extract("0.2.0"), Recorded("0.2.0")
+        old, golden = extract(LAST), Recorded(LAST)
         golden.unpack(tmp_path)
         majority = golden.current, golden.behind
         async with golden.cluster(tmp_path) as cluster:
@@ -99,7 +82,7 @@ def test_format_9_can_be_rolled_back(tmp_path: Path) -> None:
             cluster.signal(golden.current, signal.SIGTERM)
             await cluster.ended(golden.current)
             await cluster.kill(golden.behind)
-            start(cluster, old, 1, 2, 3, member="--initial-member")
+            start(cluster, old, 1, 2, 3)
             await golden.assert_responses(cluster, golden.current, ignored={"header", "sync_revision"})
             async with cluster.client() as client:
                 assert (await client.messages.queue("new", "phone")).queue.live == 1

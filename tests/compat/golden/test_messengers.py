@@ -16,7 +16,8 @@ from tests.compat.golden.episodes import Run, cursors, expiring_files
 from tests.compat.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, kind_of, name_of, unpack
 from tests.compat.golden.recorded import assert_same
 from tests.compat.golden.test_releases import assert_consistent
-from tests.compat.releases import unless_first_or_last, unless_last
+from tests.compat.releases import LAST, unless_first_or_last, unless_last
+from tests.compat.upgrading import finalize, finalize_unless_served, kvctl
 
 
 async def assert_waiting_messages_arrived_once(m: Messenger, tag: str, near: int, far: int) -> None:
@@ -83,10 +84,10 @@ async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
 
 def marks_of(archive: Path, source: str) -> list[pytest.MarkDecorator]:
     """The landing gate opens the sharded directories of the first and the last release. Of the last one,
-    it also opens the other directories, and restores one backup of each layout."""
+    it also opens the other directories, and restores and finalizes one recording of each layout."""
     if (kind_of(archive), source) == ("sharded", "directories"):
         return unless_first_or_last(archive.parent.name, OF_NODES[0].parent.name)
-    if source == "backup" and kind_of(archive) not in ("single", "sharded"):
+    if source != "directories" and kind_of(archive) not in ("single", "sharded"):
         return [pytest.mark.release]
     return unless_last(archive.parent.name)
 
@@ -96,7 +97,8 @@ def marks_of(archive: Path, source: str) -> list[pytest.MarkDecorator]:
     [
         pytest.param(archive, source, id=f"{name_of(archive)}-{source}", marks=marks_of(archive, source))
         for archive in OF_NODES
-        for source in ("directories", "backup")
+        for source in ("directories", "backup", "finalized")
+        if source != "finalized" or archive.parent.name == LAST  # the others are always finalized
     ],
 )
 def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_path: Path) -> None:
@@ -110,7 +112,9 @@ def test_users_see_what_they_saw_in_the_release(archive: Path, source: str, tmp_
         async with m.running():
             await m.start(time_s)
             if m.is_sharded:
-                await m.cells.add(1)  # at its new address
+                await kvctl(m.cells[0], "cell", "add", "1", *m.cells.peer_addresses(1))  # its new address
+            await (finalize if source == "finalized" else finalize_unless_served)(*m.cells)
+            if m.is_sharded:
                 await m.cells.settled()
             if source == "backup":
                 assert "error" not in await m.call("Media.AdoptMediaStore", {})

@@ -19,6 +19,7 @@ from tests.cluster.support.harness import eventually
 from tests.compat.golden import logs
 from tests.compat.golden.messenger import HOLD_S, OF_NODES, Messenger, facts_of, name_of, unpack
 from tests.compat.golden.test_messengers import assert_whole
+from tests.compat.upgrading import finalize
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.users.history_store import HistoryStore
 
@@ -88,10 +89,7 @@ def test_a_node_packs_its_directory_after_the_upgrade_and_users_see_the_same(
     async def scenario() -> None:
         async with m.running():
             await m.start(facts["time"] + 2 * HOLD_S)
-            await assert_whole(m, facts)
-            assert not await is_packed()
-            async with m.cells.admin() as admin:
-                await admin.cluster.finalize_upgrade()
+            await finalize(*m.cells)
             await eventually(is_packed, "the history is packed")
             await assert_whole(m, facts)
 

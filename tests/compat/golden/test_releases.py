@@ -14,29 +14,18 @@ from pathlib import Path
 import pytest
 
 from kvraft.client import Client
+from kvraft.machine import features
 from kvraft.process import exit_codes
 from kvraft.storage.log.segmented_log import SegmentedLog
-from kvraft.version import __version__
 from tests.cluster.programs.changed_layout import LAYOUTS
 from tests.cluster.support.harness import Cluster, eventually
 from tests.compat.golden import record
-from tests.compat.golden.recorded import RELEASES, Recorded, assert_same
+from tests.compat.golden.recorded import LEVELS, RELEASES, Recorded, assert_same
 from tests.compat.golden.story import GOLDEN
 from tests.compat.releases import unless_last
+from tests.compat.upgrading import finalize, finalize_unless_served
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
-LEVELS = {
-    "0.1.0": 2,
-    "0.2.0": 1,
-    "0.3.0": 2,
-    "0.4.0": 3,
-    "0.5.0": 4,
-    "0.6.0": 5,
-    "0.7.0": 6,
-    "0.8.0": 7,
-    "0.9.0": 8,
-}
-"""The feature level of each release's cluster when this version has opened it."""
 DEFAULT_QUOTAS = dict.fromkeys(
     ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"], (25, 64 << 20, 64 << 20, 256 << 20)
 )
@@ -82,8 +71,7 @@ def test_a_majority_serves_everything_and_a_late_node_drops_its_tail(version: st
         golden = Recorded(version)
         golden.unpack(tmp_path)
         async with golden.cluster(tmp_path) as cluster:
-            cluster.start(golden.behind)
-            cluster.start(golden.current)
+            await golden.start_majority(cluster)
             await golden.assert_responses(cluster, golden.behind)
             async with cluster.client(golden.current) as client:
                 assert (
@@ -91,12 +79,14 @@ def test_a_majority_serves_everything_and_a_late_node_drops_its_tail(version: st
                 )
                 assert_same(await record.exports(client), golden.answers["exports"], "exports")
                 await use_old_rows(client)
-            cluster.start(golden.ahead)
+            if golden.is_served:
+                cluster.start(golden.ahead)
             await cluster.assert_equal_states()
             async with cluster.client(golden.ahead) as client:
                 assert (await client.kv.get(b"uncommitted")).kv is None
                 # A rolling upgrade must not raise the level: that would prevent a rollback.
-                assert (await client.cluster.status()).feature_level == LEVELS[version]
+                level = LEVELS[version] if golden.is_served else features.LATEST
+                assert (await client.cluster.status()).feature_level == level
 
     asyncio.run(scenario())
 
@@ -110,9 +100,11 @@ def test_an_uncommitted_tail_that_wins_is_on_all_nodes(version: str, tmp_path: P
         async with golden.cluster(tmp_path) as cluster:
             cluster.start(golden.behind)
             cluster.start(golden.ahead)
+            assert await cluster.leader(among=[golden.behind, golden.ahead]) == golden.ahead
+            cluster.start(golden.current)
+            await finalize_unless_served(cluster)
             async with cluster.client() as client:
                 await client.kv.put(b"new", b"")
-            cluster.start(golden.current)
             await cluster.assert_equal_states()
             async with cluster.client(golden.current) as client:
                 for key in (b"acknowledged", b"uncommitted", b"new"):
@@ -138,7 +130,12 @@ def test_migration_to_mtls_survives_a_cluster_kill(line: str, tmp_path: Path) ->
             await eventually(is_reached, line)
         finally:
             await cluster.kill(*cluster.processes)
-        async with cluster, cluster.admin() as client:
+        async with contextlib.AsyncExitStack() as stack, cluster.admin() as client:
+            stack.push_async_exit(cluster)
+            for node_id in cluster.node_ids:
+                cluster.start(node_id)
+            await finalize(cluster)
+            await cluster.provision()
             assert (await client.kv.get(b"acknowledged")).kv is not None
             await assert_consistent(client)
             await cluster.assert_equal_states()
@@ -187,6 +184,7 @@ def test_time_and_erasure_act_on_migrated_data(tmp_path: Path) -> None:
                 return False
 
             cluster.start(1)
+            await finalize(cluster)
             await eventually(is_delivered, "scheduled messages are queued and one expires")
             assert not (
                 await client.messages.send("ann-a", to="bob-a", text="once", message_id="id1")
@@ -236,6 +234,7 @@ def test_backup_of_a_release_is_restored(backup: Path, tmp_path: Path) -> None:
         async with golden.cluster(tmp_path, nodes=1) as cluster:
             await asyncio.to_thread(restore, golden, backup, cluster)
             cluster.start(1)
+            await finalize_unless_served(cluster)
             await golden.assert_responses(cluster, 1, only=kept, ignored=renumbered)
             async with cluster.client() as client:
                 found = await record.exports(client)
@@ -266,15 +265,10 @@ def test_an_upgrade_neither_adds_nor_changes_quotas(version: str, tmp_path: Path
         golden = Recorded(version)
         golden.unpack(tmp_path)
         async with golden.cluster(tmp_path) as cluster:
-
-            async def all_upgraded() -> bool:
-                return {member.version for each in await cluster.statuses() for member in each.members} == {
-                    __version__
-                }
-
             for node_id in cluster.node_ids:
                 cluster.start(node_id)
-            await eventually(all_upgraded, "the nodes know each other's versions")
+            await cluster.leader()
+            await finalize(cluster)
             async with cluster.client(await cluster.leader()) as client:
                 await assert_quotas_are_kept(client, version)
                 await assert_consistent(client)
@@ -311,8 +305,7 @@ def test_a_changed_row_layout_is_detected(layout: str, tmp_path: Path) -> None:
         golden.unpack(tmp_path)
         golden.program[:1] = ["changed_layout.py", layout]
         async with golden.cluster(tmp_path) as cluster:
-            cluster.start(golden.behind)
-            cluster.start(golden.current)
+            await golden.start_majority(cluster)
             with pytest.raises(AssertionError, match="differs"):
                 await golden.assert_responses(cluster, golden.current)
 

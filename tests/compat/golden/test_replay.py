@@ -11,7 +11,7 @@ import pytest
 from kvraft.internal.v1.command_pb2 import Command, CommandBatch
 from tests.compat.golden import logs
 from tests.compat.golden.messenger import ARCHIVES, HOLD_S, facts_of, name_of
-from tests.compat.releases import EARLIER, ROOT, unless_last
+from tests.compat.releases import LAST, ROOT, unless_last
 
 SHARDED = [each for each in ARCHIVES if each.name == "sharded.tar.xz"]
 TO_CELL_0 = {
@@ -67,7 +67,7 @@ def assert_a_follower_has_the_same_rows(archive: Path) -> None:
 
 
 def test_a_follower_that_pauses_has_the_rows_of_the_last_release() -> None:
-    (archive,) = (each for each in SHARDED if each.parent.name == EARLIER[-1])
+    (archive,) = (each for each in SHARDED if each.parent.name == LAST)
     assert_a_follower_has_the_same_rows(archive)
 
 

@@ -1,4 +1,4 @@
-"""The Go, Java and TypeScript sources of the releases, and helpers to run their toolchains."""
+"""The Go, Java and TypeScript sources of the last release, and helpers to run their toolchains."""
 
 from __future__ import annotations
 
@@ -7,10 +7,7 @@ import subprocess
 from pathlib import Path
 
 from tests.clients.languages import LANGUAGES
-from tests.compat.releases import COMMITS, ROOT, unpack
-
-VERSIONS = [version for version in COMMITS if version != "0.1.0"]
-"""The releases that have these libraries."""
+from tests.compat.releases import LAST, ROOT, unpack
 
 
 def require(language: str) -> Path:
@@ -18,10 +15,10 @@ def require(language: str) -> Path:
     return LANGUAGES[language].directory
 
 
-def extract(version: str, language: str, directory: Path) -> Path:
-    """Writes a release's library and `protos` into a directory, and returns the library's directory."""
+def extract(language: str, directory: Path) -> Path:
+    """Writes the released library and `protos` into a directory, and returns the library's directory."""
     library = require(language).relative_to(ROOT)
-    unpack(version, directory, library, "protos")
+    unpack(LAST, directory, library, "protos")
     return directory / library
 
 

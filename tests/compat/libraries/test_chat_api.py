@@ -1,4 +1,4 @@
-"""tsc checks that the chat SDK's declarations can stand in for those of every release, in every entry point.
+"""tsc checks that the declarations of each entry point of the chat SDK can stand in for the last release's.
 
 A program may read, pass or implement any exported type, so each must be assignable in both directions.
 
@@ -18,34 +18,21 @@ from pathlib import Path
 import pytest
 
 from tests.clients.languages import LANGUAGES
-from tests.compat.libraries.sources import VERSIONS, replace, require, run
-from tests.compat.libraries.test_typescript_api import COMPARISONS, failed_checks
-from tests.compat.releases import ROOT, unless_last, unpack
+from tests.compat.libraries.sources import replace, require, run
+from tests.compat.libraries.test_typescript_api import COMPARISONS, failed_checks, unlisted_failures
+from tests.compat.releases import LAST, ROOT, unpack
 
 pytestmark = pytest.mark.needs("node", "releases")
 
 SDK = Path("clients/chat")
 PROGRAMS = Path(__file__).with_name("programs")
 CURRENT = "current"
-RELEASES = [version for version in VERSIONS if version not in ("0.2.0", "0.3.0")]
 GENERIC = {
     "Observable": "<string>",
     "RequestOf": '<"SendMessage">',
     "ResponseOf": '<"SendMessage">',
     "Sendable": "<Blob>",
 }
-EXTENDED = {
-    "0.4.0": {
-        "Chat_input",
-        "Conversation_input",
-        "ConversationDetails_input",
-        "ConversationState_input",
-        "Message_input",
-        "Status_input",
-        "Timeline_input",
-    }
-}
-"""The checks that fail because 0.5.0 added required members, on which later programs rely."""
 PRELUDE = """
 type OldArguments = ConstructorParameters<typeof Old.ChatError>;
 const ChatError_constructor: ConstructorParameters<typeof New.ChatError> = value<OldArguments>();
@@ -128,27 +115,17 @@ def _checks(entry_point: Path) -> Iterator[str]:
         yield f"const {label}_names: Names<{now}> = value<Names<{was}>>();"
 
 
-def _prepare_release(declared: Declared, version: str, directory: Path) -> None:
-    _prepare(declared(version), declared(CURRENT), directory)
-    if version == "0.8.0":
-        # It requires this method, which an implementation for 0.7.0 lacks. `PROGRAMS` check its callers.
-        method = "retryNow(options?: {\n        newNetwork?: boolean;\n    }): void;"
-        replace(directory / "old" / "types.d.ts", method, "retryNow?: any;")
-
-
-@pytest.mark.parametrize("version", [pytest.param(each, marks=unless_last(each)) for each in RELEASES])
-def test_the_api_of_a_release_is_kept(declared: Declared, version: str, tmp_path: Path) -> None:
-    _prepare_release(declared, version, tmp_path)
-    failed = failed_checks(tmp_path)
-    assert failed.keys() == EXTENDED.get(version, set()), failed
+def test_the_api_of_the_last_release_is_kept(declared: Declared, tmp_path: Path) -> None:
+    _prepare(declared(LAST), declared(CURRENT), tmp_path)
+    assert unlisted_failures(tmp_path, "chat") == []
 
 
 @pytest.mark.parametrize("program", sorted(each.name for each in PROGRAMS.glob("chat_*.ts")))
 @pytest.mark.parametrize("is_current", [True, pytest.param(False, marks=pytest.mark.release)])
-def test_a_program_compiles_with_its_release_and_with_this_version(
+def test_a_program_compiles_with_the_last_release_and_with_this_version(
     declared: Declared, modules: Path, program: str, is_current: bool, tmp_path: Path
 ) -> None:
-    sdk = declared(CURRENT if is_current else Path(program).stem.split("_")[1])
+    sdk = declared(CURRENT if is_current else LAST)
     shutil.copy(PROGRAMS / program, tmp_path)
     (tmp_path / "node_modules").mkdir()
     (tmp_path / "node_modules" / "kvraft-chat").symlink_to(sdk)
@@ -197,9 +174,3 @@ def test_breaking_chat_api_changes_are_detected(declared: Declared, tmp_path: Pa
         "expo_ExpoOptions_names",
         "expo_values",
     }
-
-
-@pytest.mark.release(covered_by="test_breaking_chat_api_changes_are_detected")
-def test_the_breaks_between_two_releases_are_detected(declared: Declared, tmp_path: Path) -> None:
-    _prepare(declared("0.7.0"), declared("0.8.0"), tmp_path)
-    assert set(failed_checks(tmp_path)) == {"Chat_input", "Content_output", "Conversation_input"}

@@ -1,4 +1,4 @@
-"""japicmp compares the package `dev.kvraft` with every release.
+"""japicmp compares the package `dev.kvraft` with the last release.
 
 Each version is compiled against the current `dev.kvraft.v1`, which is generated and checked by buf.
 """
@@ -13,8 +13,9 @@ from pathlib import Path
 import pytest
 
 from tests.clients.languages import LANGUAGES
-from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
-from tests.compat.releases import ROOT, first_and_last
+from tests.compat.breaks import problems
+from tests.compat.libraries.sources import extract, replace, require, run
+from tests.compat.releases import ROOT
 from tests.support.runtimes import SHORT_LIVED_JVM
 
 pytestmark = pytest.mark.needs("java", "releases")
@@ -63,10 +64,9 @@ def current(java: Toolchain, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return java.build(require("java"), ROOT / "protos", tmp_path_factory.mktemp("current"))
 
 
-@pytest.mark.parametrize("version", first_and_last(VERSIONS))
-def test_the_api_of_a_release_is_kept(java: Toolchain, current: Path, version: str, tmp_path: Path) -> None:
-    released = java.build(extract(version, "java", tmp_path), tmp_path / "protos", tmp_path)
-    assert java.breaks(released, current) == []
+def test_the_api_of_the_last_release_is_kept(java: Toolchain, current: Path, tmp_path: Path) -> None:
+    released = java.build(extract("java", tmp_path), tmp_path / "protos", tmp_path)
+    assert problems("java", java.breaks(released, current)) == []
 
 
 def test_breaking_java_api_changes_are_detected(java: Toolchain, current: Path, tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
-"""tsc checks that the package's declarations can stand in for those of every release.
+"""tsc checks that the package's declarations can stand in for those of the last release.
 
-A release's declarations are built against the current generated modules, whose contents buf checks. Only the
+Its declarations are built against the current generated modules, whose contents buf checks. Only the
 names that each of these modules exports are checked here.
 """
 
@@ -16,17 +16,15 @@ from pathlib import Path
 import pytest
 
 from tests.clients.languages import LANGUAGES
-from tests.compat.libraries.sources import VERSIONS, extract, replace, require, run
-from tests.compat.releases import unless_last
+from tests.compat.breaks import problems
+from tests.compat.libraries.sources import extract, replace, require, run
 from tests.compat.test_proto_builds import released_files
 
 pytestmark = pytest.mark.needs("node", "releases")
 
 INPUTS = {"Config", "Device", "TlsFiles", "WatchKeys"}
-"""Types that programs pass to the library. They receive all others from it."""
-BOTH_WAYS_SINCE = VERSIONS.index("0.7.0")
-"""From this release on, every type must also fit in the opposite direction: a program may read the options
-that it passes, and implement or construct what it receives, as a test's fake does."""
+"""Types that programs pass to the library. They receive all others from it. Every type must also fit in the
+opposite direction: a program may read its options, and implement what it receives, as a test's fake does."""
 COMPARISONS = """
 import type * as Old from "./old/index.js";
 import type * as New from "./new/index.js";
@@ -54,9 +52,9 @@ def package() -> Path:
     return directory
 
 
-def _prepare(package: Path, version: str, directory: Path) -> None:
-    """Writes the declarations of a release to `old`, the current ones to `new`, and the checks."""
-    release = extract(version, "typescript", directory)
+def _prepare(package: Path, directory: Path) -> None:
+    """Writes the declarations of the release to `old`, the current ones to `new`, and the checks."""
+    release = extract("typescript", directory)
     (directory / "node_modules").symlink_to(package / "node_modules")
     (directory / "package.json").write_text(json.dumps({"type": "module"}))
     shutil.copytree(package / "dist", directory / "new")
@@ -76,7 +74,7 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     for file in [*directory.glob("old/*.d.ts"), *directory.glob("new/*.d.ts")]:
         # A class with private members is compatible only with itself.
         file.write_text(re.sub(r"(?m)^ *(#private;|private (?!constructor).*)\n", "", file.read_text()))
-    checks = [*_export_checks(directory / "old", version), *_generated_name_checks(version)]
+    checks = [*_export_checks(directory / "old"), *_generated_name_checks()]
     (directory / "check.ts").write_text(COMPARISONS + PRELUDE + "\n".join(checks))
     config = {
         "extends": str(package / "tsconfig.json"),
@@ -86,7 +84,7 @@ def _prepare(package: Path, version: str, directory: Path) -> None:
     (directory / "tsconfig.json").write_text(json.dumps(config))
 
 
-def _export_checks(old: Path, version: str) -> Iterator[str]:
+def _export_checks(old: Path) -> Iterator[str]:
     index, declarations = (old / "index.d.ts").read_text(), "".join(map(Path.read_text, old.glob("*.d.ts")))
     for is_type, names in re.findall(r"export (type )?\{(.*?)\}", index, re.DOTALL):
         for is_own_type, name in re.findall(r"(type )?(\w+)", names):
@@ -97,7 +95,7 @@ def _export_checks(old: Path, version: str) -> Iterator[str]:
             yield f"const {name}_type: Strict<{target}.{name}> = value<Expanded<Strict<{source}.{name}>>>();"
             # Only the library creates the instances of its classes, and `Reason` may grow.
             is_open = name != "Reason" and f"export declare class {name} " not in declarations
-            if is_open and VERSIONS.index(version) >= BOTH_WAYS_SINCE:
+            if is_open:
                 opposite = f"Strict<{source}.{name}> = value<Expanded<Strict<{target}.{name}>>>()"
                 yield f"const {name}_opposite: {opposite};"
             yield f"const {name}_names: Names<New.{name}> = value<Names<Old.{name}>>();"
@@ -105,8 +103,8 @@ def _export_checks(old: Path, version: str) -> Iterator[str]:
                 yield f"type {name}_value = typeof New.{name};"
 
 
-def _generated_name_checks(version: str) -> Iterator[str]:
-    for file in released_files(version).values():
+def _generated_name_checks() -> Iterator[str]:
+    for file in released_files().values():
         module = f"{Path(file.name).stem}_pb"
         yield f'import type * as {module} from "./new/gen/kvraft/v1/{module}.js";'
         for each in (*file.message_type, *file.enum_type):
@@ -123,21 +121,28 @@ def failed_checks(directory: Path) -> dict[str, str]:
     return {lines[int(number) - 1].split()[1].rstrip(":"): error for number, error in errors}
 
 
-@pytest.mark.parametrize("version", [pytest.param(each, marks=unless_last(each)) for each in VERSIONS])
-def test_the_api_of_a_release_is_kept(package: Path, version: str, tmp_path: Path) -> None:
-    _prepare(package, version, tmp_path)
-    assert failed_checks(tmp_path) == {}
+def unlisted_failures(directory: Path, check: str = "typescript") -> list[str]:
+    return problems(check, (f"{name}: {error}" for name, error in failed_checks(directory).items()))
+
+
+def names_of(failures: list[str]) -> set[str]:
+    return {each.partition(":")[0] for each in failures}
+
+
+def test_the_api_of_the_last_release_is_kept(package: Path, tmp_path: Path) -> None:
+    _prepare(package, tmp_path)
+    assert unlisted_failures(tmp_path) == []
 
 
 def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: Path) -> None:
-    _prepare(package, "0.3.0", tmp_path)
+    _prepare(package, tmp_path)
     new = tmp_path / "new"
     replace(new / "client.d.ts", "timeoutMs?:", "deadlineMs?:")
     replace(new / "client.d.ts", "hold(ttlMs: number", "hold(ttlMs: 1000 | 2000")
     replace(new / "errors.d.ts", "retryAfterMs: number;", "retryAfterMs: number | undefined;")
     replace(new / "index.d.ts", "Revision, ", "")
     replace(new / "gen/kvraft/v1/history_pb.d.ts", 'export * from "./message_pb.js";', "")
-    assert set(failed_checks(tmp_path)) == {
+    assert names_of(unlisted_failures(tmp_path)) == {
         "Config_names",
         "Client_type",
         "KvraftError_type",
@@ -151,9 +156,13 @@ def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: P
 def test_a_changed_function_and_changes_in_the_opposite_direction_are_detected(
     package: Path, tmp_path: Path
 ) -> None:
-    _prepare(package, "0.7.0", tmp_path)
+    _prepare(package, tmp_path)
     new = tmp_path / "new"
     replace(new / "regions.d.ts", "function shardOf(", "function shardOf(shards: number, ")
     replace(new / "client.d.ts", "timeoutMs?: number", "timeoutMs?: string | number")
     replace(new / "watch.d.ts", "interface Revision {", "interface Revision { isLast: boolean;")
-    assert set(failed_checks(tmp_path)) == {"shardOf_function", "Config_opposite", "Revision_opposite"}
+    assert names_of(unlisted_failures(tmp_path)) == {
+        "shardOf_function",
+        "Config_opposite",
+        "Revision_opposite",
+    }

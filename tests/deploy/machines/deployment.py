@@ -7,7 +7,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from tests.deploy.lab.commands import eventually, run
+from tests.deploy.lab.commands import eventually
 from tests.deploy.lab.load import Issuer, Load
 from tests.deploy.lab.reader import Reader
 from tests.deploy.machines import file_server, site
@@ -41,9 +41,9 @@ class Deployment:
         self._scratch.chmod(0o777)
         self._terminal: Reader | None = None
 
-    def add_workstation(self, *layers: Path) -> None:
+    def add_workstation(self) -> None:
         """Opens a terminal in the operator's private home directory, which has the wheels in `dist`."""
-        workstation = self.machines[WORKSTATION] = Machine(WORKSTATION, *layers, *self._image())
+        workstation = self.machines[WORKSTATION] = Machine(WORKSTATION, *self._image())
         boot(workstation)
         file_server.connect(workstation)
         workstation.console(f"groupadd --gid {file_server.GROUP_ID} --users op backups")
@@ -58,12 +58,12 @@ class Deployment:
         else:
             self.operator.follow(DEPLOYING, "Installation")
 
-    def add_machines(self, *addresses: str, layers: tuple[Path, ...] = (), has_disks: bool = True) -> None:
+    def add_machines(self, *addresses: str) -> None:
         """Boots new machines. Those of nodes mount the file server, and differ in the IDs of new users."""
-        new = [Machine(each, *layers, *self._image()) for each in addresses]
+        new = [Machine(each, *self._image()) for each in addresses]
         self.machines |= {each.address: each for each in new}
         nodes = [each for each in new if each.address not in GATEWAYS]
-        for each in nodes if has_disks else ():
+        for each in nodes:
             each.add_data_disk()
         boot(*new)
         for each in nodes:
@@ -90,12 +90,6 @@ class Deployment:
         for each in addresses:
             self.machines.pop(each).destroy()
         self._publish_gateways()
-
-    def copy_software(self, source: str, version: str) -> None:
-        """Saves the other machines the time of pip, by giving them what it has installed on this one."""
-        (build,) = self.machines[source].path("/opt/kvraft-builds").glob(f"{version}-*")
-        for address in self.machines.keys() - {source, WORKSTATION}:
-            run("cp", "-a", build, self.machines[address].path("/opt/kvraft-builds"))
 
     def hand_over(self, directory: Path, name: str) -> None:
         """Copies a directory into the operator's home."""

@@ -5,13 +5,11 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-import tempfile
 from pathlib import Path
 
 from tests.compat.releases import COMMITS, EARLIER, unpack
 from tests.deploy.lab.preparation import LOCK, create_debian, dependencies, in_root, once, run_quietly
-from tests.deploy.lab.reader import blocks_under
-from tests.deploy.machines.cache import CACHE, DEBIAN, DIST, HERE, IMAGE, MIRROR, RELEASE, ROOT, WITH_RELEASE
+from tests.deploy.machines.cache import CACHE, DEBIAN, DIST, HERE, IMAGE, MIRROR, RELEASE, ROOT
 
 DEBIAN_RELEASE = "bookworm"
 PYTHON = "3.11"
@@ -29,7 +27,7 @@ def prepare() -> None:
     wheels = ((ROOT / LOCK).read_text(), *dependencies(ROOT, EXTRAS))
     once(CACHE, "debian", system, _create_system)
     once(CACHE, "wheels", wheels, _download_wheels)
-    once(CACHE, "release", (COMMITS[LAST_RELEASE], *system, *wheels), _install_release)
+    once(CACHE, "release", (COMMITS[LAST_RELEASE], *wheels), _build_release)
     print("building the wheels ...", flush=True)
     earlier = _wheels()
     shutil.rmtree(DIST, ignore_errors=True)
@@ -72,22 +70,7 @@ def _build(tree: Path, dist: Path, **variables: str) -> None:
     run_quietly(sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", dist, cwd=tree, **variables)
 
 
-def _install_release() -> None:
-    """Follows the release's own manual in an overlay of a bare machine, and keeps the changes."""
-    _replace("release", RELEASE, WITH_RELEASE)
+def _build_release() -> None:
+    _replace("release", RELEASE)
     unpack(LAST_RELEASE, RELEASE)
     _build(RELEASE, RELEASE / "dist", KVRAFT_COMPILE="0")
-    (installation,) = blocks_under(RELEASED_GUIDE, "Installation")
-    script = f"apt-get install -qq python3-venv\ncd /mnt\n{installation.code}"
-    enter = """
-        mkdir "$2" work root
-        mount -t overlay -o "lowerdir=$1,upperdir=$2,workdir=work" overlay root
-        mount --bind -o ro "$3" root/mirror
-        mount --bind -o ro "$4" root/mnt
-        mount -t proc proc root/proc
-        exec env -i "PATH=$PATH" chroot root sh -ec "$5"
-    """
-    namespaces = ("unshare", "--mount", "--net", "--pid", "--fork", "--kill-child")
-    with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
-        arguments = (DEBIAN, WITH_RELEASE, MIRROR, RELEASE, script)
-        run_quietly(*namespaces, "sh", "-ec", enter, "-", *arguments, cwd=scratch)

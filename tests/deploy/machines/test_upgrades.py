@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import kvraft
 from tests.deploy.machines import file_server
-from tests.deploy.machines.cache import RELEASE, WITH_RELEASE
-from tests.deploy.machines.deployment import GATEWAYS, NODES, PAUSE_MAX_S, SECOND_GATEWAY, Deployment
+from tests.deploy.machines.cache import RELEASE
+from tests.deploy.machines.deployment import GATEWAY, GATEWAYS, NODES, PAUSE_MAX_S, SECOND_GATEWAY, Deployment
 from tests.deploy.machines.machine import PATIENCE_S
 from tests.deploy.machines.manual import UPGRADES
 from tests.deploy.machines.prepare import LAST_RELEASE, RELEASED_GUIDE
@@ -13,17 +13,20 @@ from tests.deploy.machines.prepare import LAST_RELEASE, RELEASED_GUIDE
 
 def deploy_last_release(deployment: Deployment) -> None:
     """It has two gateways, because the restart of a single one cannot be rolling. On two nodes, a link leads
-    the storage into a directory that the new unit would make read-only."""
+    the storage into a directory that the unit would make read-only."""
     deployment.mount_points = {NODES[0]: "/usr/nas", NODES[1]: "/var/lib/nas"}
-    deployment.add_workstation(WITH_RELEASE)
-    deployment.hand_over(RELEASE / "dist", f"dist-{LAST_RELEASE}")
-    # That release needs the same user ID on all nodes, and refuses a data directory with lost+found.
-    deployment.add_machines(*NODES, *GATEWAYS, layers=(WITH_RELEASE,), has_disks=False)
-    for each in NODES:
-        deployment.machines[each].console("useradd --system --uid 800 kvraft; chown kvraft /mnt/backups")
-    deployment.operator.follow(RELEASED_GUIDE, "Three machines", {"root@": ""})
-    deployment.operator.type(f"kvraft init chat --add gateway {SECOND_GATEWAY}")
-    deployment.operator.type(f"chat/gateway2/install.sh {SECOND_GATEWAY}")
+    deployment.add_workstation()
+    deployment.hand_over(RELEASE / "dist", dist := f"dist-{LAST_RELEASE}")
+    deployment.add_nodes(*NODES)
+    deployment.add_machines(*GATEWAYS)
+    operator = deployment.operator
+    own_environment = {"venv venv": "venv released", "venv/bin": "released/bin", "dist/": f"{dist}/"}
+    operator.follow(RELEASED_GUIDE, "Installation", own_environment)
+    operator.follow(RELEASED_GUIDE, "Three machines", {"--wheels dist": f"--wheels {dist}"})
+    operator.type(f"kvraft init chat --add gateway {SECOND_GATEWAY}")
+    operator.type(f"echo {GATEWAY} > chat/gateway/host")
+    operator.type("kvraft apply chat")
+    operator.type(". chat/admin/env")
 
 
 def running_versions(deployment: Deployment) -> set[str]:
@@ -57,8 +60,6 @@ def test_an_upgrade_and_a_rollback_lose_nothing_and_pause_briefly(empty: Deploym
             ["/etc/kvraft", "/usr", "/var/lib"],
         ]
         with load.phase("the rollback", PAUSE_MAX_S):
-            operator.type(f"kvraft apply chat node1 --wheels dist-{LAST_RELEASE}")  # pip runs beside a node
-            empty.copy_software(NODES[0], LAST_RELEASE)
             operator.follow(UPGRADES, "Rollback")
         assert running_versions(empty) == {LAST_RELEASE}
         with load.phase("the second upgrade, and its finalization", PAUSE_MAX_S):
@@ -77,5 +78,5 @@ def test_an_upgrade_and_a_rollback_lose_nothing_and_pause_briefly(empty: Deploym
         load.stop()
         empty.await_no_alarm()
         empty.verify(load)
-    operator.quote(UPGRADES, "Lifetime policy", "legacy")
+    operator.type("kvctl policy set legacy")
     operator.follow(UPGRADES, "Lifetime policy")

@@ -1,4 +1,4 @@
-"""A back end written for 0.3.0: `python old_lifetimes.py ENDPOINTS TAG` prints what lifetimes do to it."""
+"""A back end: `python lifetimes_program.py ENDPOINTS TAG` prints what the lifetime policy does to it."""
 
 from __future__ import annotations
 

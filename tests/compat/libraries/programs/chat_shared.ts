@@ -1,4 +1,4 @@
-// Code for 0.8.0 that a web app shares with a phone app. It does not import `kvraft-chat/expo`.
+// Code that a web app shares with a phone app. It does not import `kvraft-chat/expo`.
 import { type Chat, type Conversation, connect, type FileUri } from "kvraft-chat";
 
 export function sendPhoto(conversation: Conversation, file: Blob | FileUri): Promise<string> {

@@ -17,11 +17,7 @@ from tests.unit.cli.served import serving
 from tests.unit.cli.test_scripts import _cluster, _commands, _run
 
 SCRIPTS = Path("tests", "unit", "cli", "scripts")
-_PRINT_FIELDS = """
-import importlib, json, pkgutil, kvctl
-(name,) = (m.name for m in pkgutil.walk_packages(kvctl.__path__, "kvctl.") if "message_lines" in m.name)
-print(json.dumps(sorted(importlib.import_module(name).FIELDS)))
-"""  # the module's package depends on the release
+_PRINT_FIELDS = "from kvctl.import_export.message_lines import FIELDS; print(*FIELDS)"
 VALUES = ("text", 0, 1.5, True, [], {})
 
 
@@ -74,9 +70,9 @@ def _outputs(text: str) -> dict[str, list[str]]:
     return found
 
 
-def differences(release: Path, version: str, directory: Path) -> dict[str, str]:
+def differences(release: Path, comparison: Comparison, directory: Path) -> dict[str, str]:
     """Replays the transcripts that today's do not repeat, which their own test checks."""
-    comparison, found = Comparison(version, Tree(release).level), {}
+    found = {}
     for script in sorted((release / SCRIPTS).glob("*.txt")):
         old, today = script.read_text(), ROOT / SCRIPTS / script.name
         new = today.read_text() if today.exists() else ""
@@ -90,7 +86,7 @@ def differences(release: Path, version: str, directory: Path) -> dict[str, str]:
 def refused_fields(release: Tree) -> dict[str, str]:
     """`kvctl msg import` ignores unknown fields, so a new one must not refuse what the release imported.
     No test of the release can name such a field."""
-    known = json.loads(release.python("-c", _PRINT_FIELDS))
+    known = release.python("-c", _PRINT_FIELDS).split()
     message = {"from": "ann", "to": "bob", "text": "hello"}
     extras = [{name: value} for name in sorted(FIELDS - set(known)) for value in VALUES]
     found = {}

@@ -1,4 +1,4 @@
-// An Expo app for 0.8.0, whose files are URIs.
+// An Expo app whose files are URIs.
 import type { Chat, Content, Conversation } from "kvraft-chat";
 import { connect } from "kvraft-chat/expo";
 

@@ -1,0 +1,27 @@
+"""The deliberate breaks of the programs that follow the last release's manual. A release empties the list."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+
+Breaks = Mapping[str, Mapping[str, str]]
+
+BREAKS: Breaks = {
+    "`defaults`": {"surface": r"^removed: defaults 0\.[89] "},
+    "`--member`": {"surface": r" kvraft .* --member (VALUE|REPEATED)$|config members$|KVRAFT_MEMBERS$"},
+}
+"""By words of a row in the changelog's table: for each check that finds the break, a regular expression that
+occurs in the differences that it reports."""
+
+
+def is_listed(check: str, difference: str, breaks: Breaks = BREAKS) -> bool:
+    return any(re.search(each[check], difference) for each in breaks.values() if check in each)
+
+
+def problems(check: str, differences: Iterable[str], breaks: Breaks = BREAKS) -> list[str]:
+    """Returns the differences that are not listed, and the entries that match none."""
+    found, patterns = list(differences), [each[check] for each in breaks.values() if check in each]
+    unlisted = [each for each in found if not is_listed(check, each, breaks)]
+    obsolete = [each for each in patterns if not any(re.search(each, text) for text in found)]
+    return [*unlisted, *(f"{each!r} is listed in breaks.py, but nothing differs" for each in obsolete)]
