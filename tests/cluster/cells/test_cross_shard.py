@@ -100,6 +100,7 @@ async def _conversations(cells: Cells, client, ann: str, ben: str, cat: str) -> 
     assert await unread(cat) == [1]
     await client.history.mark_read(cat, last.header.revision, group=group)
     assert await unread(cat) == [0]
+    await client.messages.send(ann, to=ben, text="three", keep_history=True)
     assert [each.user_id for each in (await client.push.lease(wait_s=10)).entries] == [ben]
     await _assert_consistent(cells)
 

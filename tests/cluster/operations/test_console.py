@@ -288,11 +288,13 @@ def test_the_user_page_says_why_a_device_was_not_notified(client: SyncClient, vi
 
     until = datetime(2099, 1, 1, tzinfo=UTC)
     client.settings.update_conversation("kim", peer=markup, mute_until=until, disappear_after_s=7_200)
-    notify(PushOutcome.SENT)
+    client.messages.send(markup, to="kim", text=SECRET, keep_history=True)
+    assert client.push.lease().entries == ()
     assert "had no alert, because the new messages were muted" in state()
     assert row_of(visitor.page, "Conversations", markup).endswith(" 2 2099-01-01 00:00:00 2 h 0 min")
     assert [each for each in (markup, SECRET, "secret-1") if each in visitor.page] == []
 
+    client.settings.update_conversation("kim", peer=markup, mute_until=None)
     notify(PushOutcome.RETRY, 600)
     assert "failed in 1 attempt and will be retried at" in state()
     client.push.set_token(markup, "phone", "secret-1", provider=markup)
