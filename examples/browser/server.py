@@ -36,7 +36,6 @@ ENCRYPTED_SDK = Path(__file__).parents[1] / "encrypted" / "dist" / "encrypted.js
 KVRAFT = (sys.executable, "-P", "-m", "kvraft")
 NODES = 3
 PUSH_CONFIG = """\
-defaults = "0.9"
 endpoints = "{endpoints}"
 ca_file = "certs/client/ca.pem"
 cert_file = "certs/client/client.pem"
@@ -155,7 +154,7 @@ def dev_cluster(
     """Runs `kvraft dev --auth` and yields its gateway's origin. If the cluster exits, so does `server`."""
     port = base_port + 2 * NODES
     command = [*KVRAFT, "dev", "--auth", f"--nodes={NODES}", f"--data-dir={data_dir}"]
-    command += ["--defaults=0.9", f"--base-port={base_port}", f"--allow-origin={origin}"]
+    command += [f"--base-port={base_port}", f"--allow-origin={origin}"]
     command += [f"--gateway-config={gateway_config}"] if gateway_config else []
     with _child(command) as cluster:
         while not (_is_listening(port) and LocalIssuer.exists(data_dir)):

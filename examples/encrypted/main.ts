@@ -13,7 +13,8 @@ const first = <T, R>({ subscribe }: Observable<T>, pick: (value: T) => R | undef
   });
 
 const open = (userId: string) => {
-  const encryption = endToEnd(mlsHooks(), { required: true });
+  // Both users run in this process, which has nobody to ask. An app trusts only keys that its users have checked.
+  const encryption = endToEnd(mlsHooks({ isTrusted: () => true }));
   return connect({ url: process.argv[2], userId, deviceId: "example", encryption });
 };
 const [ann, bob] = await Promise.all([open("ann"), open("bob")]);

@@ -26,12 +26,13 @@ export interface Options {
    * Returns whether a device's key may be used. Only this check keeps the server from inventing a device. It is called
    * for every device of every message, so it must be fast.
    */
-  isTrusted?(device: DeviceIdentity): boolean | Promise<boolean>;
+  isTrusted(device: DeviceIdentity): boolean | Promise<boolean>;
   /** Whether a reinstalled app gets the messages that none of its user's devices has received. Default: true. */
   newDevices?: boolean;
 }
 
-export function mlsHooks({ isTrusted = () => true, newDevices = true }: Options = {}): EncryptionHooks {
+export function mlsHooks({ isTrusted, newDevices = true }: Options): EncryptionHooks {
+  if (typeof isTrusted !== "function") throw new ChatError("INVALID_ARGUMENT", "Pass the function `isTrusted`.");
   // A stored state may come from a backup and have been used since. Only an epoch from this run is safe to continue.
   const epochs = new Map<string, { id: string; time: number; messages: number }>();
   const restarts = new Map<string, { epoch: string; time: number }>();

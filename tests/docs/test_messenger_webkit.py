@@ -41,7 +41,7 @@ SEND_AFTER_A_RESTART = """
 const { gateway } = await (await fetch("config.json")).json();
 const { connect } = await import(`${gateway}/v1/chat.js`);
 const getToken = async () => (await (await fetch("token?user=USER&device=strict")).json()).token ?? "";
-const options = { url: gateway, userId: "USER", deviceId: "strict", sendUnstored: false };
+const options = { url: gateway, userId: "USER", deviceId: "strict" };
 if (await getToken()) options.getToken = getToken;
 const first = await connect(options);
 const send = XMLHttpRequest.prototype.send;

@@ -9,6 +9,7 @@ import { Engine } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { closedError, errorRow, ignoring, storageError } from "./failures.js";
 import { Files, type LocalFiles } from "./files.js";
+import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { checkGuess, type Identity, identify } from "./identity.js";
 import type { Arrival } from "./inbox.js";
 import {
@@ -34,11 +35,12 @@ import {
   type Secret,
 } from "./records.js";
 import { findWebSocket } from "./socket.js";
-import { defaultStorage } from "./storage.js";
+import { defaultStorage, isInMemory } from "./storage.js";
 import { LOAD_MS, Store } from "./store.js";
 import { Tabs } from "./tabs.js";
 import { claimsOf, Tokens } from "./tokens.js";
 import type { Attachment, Chat, ChatDatabase, ConnectOptions, Conversation, Message, SilentMessage } from "./types.js";
+import { Unsent } from "./unsent.js";
 import { Views } from "./views.js";
 import { watchBackground } from "./visibility.js";
 
@@ -68,16 +70,11 @@ export function connect(options: ConnectOptions = {}): Promise<Chat> {
   return assemble(options);
 }
 
-/** A `Chat` of this SDK, as opposed to an application's own implementation. */
-export interface AssembledChat extends Chat {
-  retryNow(options?: { newNetwork?: boolean }): void;
-}
-
 /** `createLocal` receives the name of the chat's database. */
 export async function assemble(
   options: ConnectOptions,
   createLocal?: (name: string, store: Store, files: Files) => LocalFiles,
-): Promise<AssembledChat> {
+): Promise<Chat> {
   const url = baseUrl(options.url);
   const WebSocket = options.WebSocket ?? findWebSocket();
   check(!options.getToken || typeof options.getToken === "function", "`getToken` must be a function.");
@@ -86,15 +83,13 @@ export async function assemble(
   const tokens = new Tokens(options.getToken);
   const replaceIdleDevice = isOn(options, "replaceIdleDevice");
   const pushWhenUnreachable = isOn(options, "pushWhenUnreachable");
-  const acknowledgeUnstored = isOn(options, "acknowledgeUnstored");
   const sendFileNames = isOn(options, "sendFileNames");
-  const sendUnstored = isOn(options, "sendUnstored");
   const deviceId = options.deviceId || undefined;
   const storage = options.storage ?? defaultStorage();
   const isShared = Boolean(storage.shared);
   const databases = databasesOf(storage);
   const { userId, issuer, isGuess, forget, name, database } = await openDatabase(url, options, tokens, databases);
-  const store = new Store(database, acknowledgeUnstored);
+  const store = new Store(database);
   tokens.clockOffset = () => store.get(CLOCK_OFFSET) ?? 0;
   const devices = new Devices(url, userId, tokens);
   const files = new Files(url, userId, tokens, store, () => {
@@ -103,12 +98,13 @@ export async function assemble(
   });
   const local = createLocal?.(name, store, files);
   files.local = local;
-  const sending = { encryption, local, sendFileNames, sendUnstored };
   const decryptedFiles = new Map<string, Promise<Blob>>();
   const conversations = new Map<string, Conversation>();
   const listeners = new Set<(message: Message, conversation: Conversation) => void>();
   const silentListeners = new Set<(message: SilentMessage, conversation: Conversation) => void>();
   const views: Views = new Views(store, userId, (interests) => tabs.setInterests(interests));
+  const unsent = isInMemory(storage) ? new Unsent(store, views.status) : undefined;
+  const sending = { encryption, local, sendFileNames, unsent: options.storage ? undefined : unsent };
   const device = { deviceId, deviceLabel: options.deviceLabel, replaceIdleDevice, pushWhenUnreachable };
   const network = { url, WebSocket, isSameRoute: WebSocket === globalThis.WebSocket || !options.WebSocket };
   const tabs: Tabs = new Tabs(name, isShared, store, database, {
@@ -217,6 +213,15 @@ export async function assemble(
     return close(isLoggingOut);
   }
 
+  /** An outbox in memory would end with the chat. */
+  async function deliverAndClose(): Promise<void> {
+    try {
+      if (unsent?.exists && !closed && !isLoggingOut) await unsent.deliverAll();
+    } finally {
+      await closeOrLogOut();
+    }
+  }
+
   async function logOut(): Promise<void> {
     isLoggingOut = true;
     local?.close(true);
@@ -306,9 +311,7 @@ export async function assemble(
     setContact: (contactId, { name = "" } = {}) => tabs.run("setContact", contactId, name),
     removeContact: (contactId) => tabs.run("removeContact", contactId),
     setBlocked: (blockedId, isBlocked, options) =>
-      isBlocked && options?.groups
-        ? tabs.run("blockInGroups", blockedId)
-        : tabs.run("setBlocked", blockedId, isBlocked),
+      tabs.run("setBlocked", blockedId, isBlocked, options?.groups ? BlockScope.DIRECT_AND_GROUPS : undefined),
     setPresenceVisibility: (visibility) => tabs.run("setPresenceVisibility", visibility),
     refreshAccount: () => tabs.run("refreshAccount"),
     async setPushToken(push) {
@@ -335,7 +338,7 @@ export async function assemble(
       if (options?.newNetwork) files.restartDownloads();
       tabs.run("retryNow", Boolean(options?.newNetwork)).catch(() => {});
     },
-    close: closeOrLogOut,
+    close: deliverAndClose,
     async logout() {
       if (!isLoggingOut) checkOpen();
       loggedOut ??= logOut();

@@ -7,9 +7,9 @@ import { backoff, randomId } from "./async.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
 import { asChatError, errorOfRow, inDoubt, mayBeApplied } from "./failures.js";
-import { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
+import type { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
-import { isLoggedOut } from "./logout.js";
+import { isLoggedOut, revocationOf } from "./logout.js";
 import { isWrite, type Method, type RequestOf } from "./methods.js";
 import { plaintextOf } from "./plaintexts.js";
 import {
@@ -176,12 +176,7 @@ export class Commands {
     return this.#online(({ synchronizer }) => synchronizer.loadAccount());
   }
 
-  /** It has its own name, so that a leading tab of 0.4.0 refuses it. */
-  editEncrypted(key: string, messageId: string, text: string): Promise<void> {
-    return this.edit(key, messageId, text, true);
-  }
-
-  async edit(key: string, messageId: string, text: string, mustEncrypt = false): Promise<void> {
+  async edit(key: string, messageId: string, text: string, mustEncrypt: boolean): Promise<void> {
     await this.#engine.settled(OUTBOX, messageId, Date.now() + TIMEOUT_MS);
     const row = await this.#find(key, messageId, this.#engine.model.userId);
     const { revision } = row;
@@ -302,11 +297,6 @@ export class Commands {
     return this.#writeAccount(({ socket, userId }) => socket.call("DeleteContact", { userId, contactId }));
   }
 
-  /** It has its own name, so that a leading tab of 0.5.0 refuses it. */
-  blockInGroups(blockedId: string): Promise<void> {
-    return this.setBlocked(blockedId, true, BlockScope.DIRECT_AND_GROUPS);
-  }
-
   setBlocked(blockedId: string, isBlocked: boolean, scope?: BlockScope): Promise<void> {
     const method = isBlocked ? "BlockUser" : "UnblockUser";
     return this.#writeAccount(({ socket, userId }) => socket.call(method, { userId, blockedId, scope }));
@@ -327,7 +317,7 @@ export class Commands {
     const { socket, userId = "", deviceId } = (await this.#engine.attempted(deadline)) ?? {};
     const { token } = this.#engine;
     await socket?.retry("DeletePushToken", { userId, deviceId }, deadline).catch(() => {});
-    const isConfirmed = await socket?.retry("RevokeSessions", { userId, deviceId }, deadline).then(
+    const isConfirmed = await socket?.retry("RevokeSessions", revocationOf(userId, deviceId), deadline).then(
       () => true,
       (error) => isLoggedOut(error.cause), // the revocation ends the connection
     );

@@ -35,8 +35,9 @@ const NEW_NETWORK = new ChatError("OFFLINE", "The network has changed.");
 const HELLO_OPTIONS = {
   ephemeralReadReceipts: true,
   splitFrames: true,
-  silentMessages: true,
   advanceCursor: true,
+  // A cluster that is rolled back to 0.9.0 needs these.
+  silentMessages: true,
   stayRemoved: true,
 };
 

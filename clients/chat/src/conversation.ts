@@ -6,11 +6,12 @@ import type { EncryptionModule } from "./cipher.js";
 import { serverNow } from "./clock.js";
 import { closedError } from "./failures.js";
 import type { LocalFiles } from "./files.js";
-import { type Draft, FILES, idOf, OUTBOX, PREPARING } from "./records.js";
+import { type Draft, idOf, type OutboxRow, PREPARING } from "./records.js";
 import { nextOrder } from "./snapshots.js";
 import type { Store } from "./store.js";
 import type { Tabs } from "./tabs.js";
 import type { Content, Conversation, FileUri } from "./types.js";
+import type { Unsent } from "./unsent.js";
 import type { Views } from "./views.js";
 import { bodyOf, utf8 } from "./wire.js";
 
@@ -23,7 +24,8 @@ export interface SendOptions {
   encryption: EncryptionModule | undefined;
   local: LocalFiles | undefined;
   sendFileNames: boolean;
-  sendUnstored: boolean;
+  /** Set if the chat has no storage, so that only the server can keep a message. */
+  unsent: Unsent | undefined;
 }
 
 export function createConversation(
@@ -32,23 +34,46 @@ export function createConversation(
   store: Store,
   views: Views,
   tabs: Tabs,
-  { encryption, local, sendFileNames, sendUnstored }: SendOptions,
+  { encryption, local, sendFileNames, unsent }: SendOptions,
 ): Conversation {
   const id = idOf(key);
   const encrypts = () => Boolean(encryption?.encrypts(idOf(key)));
   let typingTime = -Infinity;
-  /** Keeps a message behind an earlier one whose file is still being copied, encrypted or stored. */
+  /** Keeps a message behind an earlier one whose file is still being copied or encrypted. */
   let lastEnqueued: Promise<unknown> = Promise.resolve();
 
-  async function enqueue(id: string, { file, ...content }: Draft): Promise<void> {
-    if (views.status.get().state === "closed") throw closedError();
+  function rowOf(id: string, content: Omit<Draft, "file">): OutboxRow {
     const { replyTo } = content.body;
     const quoted = typeof replyTo === "string" && store.entries(key).find(replyTo, userId);
     const body = quoted ? { ...content.body, replyTo: quoted.revision } : content.body;
-    const row = { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content, body };
-    if (!sendUnstored) return store.insert(row, file);
-    store.set(FILES, id, file);
-    store.set(OUTBOX, id, row);
+    return { id, conversation: key, time: serverNow(store), order: nextOrder(store), ...content, body };
+  }
+
+  async function enqueue(id: string, { file, ...content }: Draft): Promise<void> {
+    if (views.status.get().state === "closed") throw closedError();
+    await store.insert(() => rowOf(id, content), file);
+  }
+
+  /** Puts a new message into the outbox, and returns its ID. */
+  async function add(content: string | Content<Blob | FileUri>): Promise<string> {
+    const id = randomId();
+    const parts = typeof content === "string" ? { text: content } : (content ?? {});
+    const given = parts.file ? (local?.describe(parts.file) ?? (parts.file as Blob)) : undefined;
+    const body = bodyOf(id, { ...parts, file: given }, sendFileNames);
+    typingTime = -Infinity;
+    const cipher = encrypts() ? encryption : undefined;
+    // Only the hook reads a file that is to be encrypted. It may do so by the file's URI, which a slice lacks.
+    const isForHook = cipher && given && !("close" in given);
+    const file = isForHook ? given : given && retained(given);
+    const prepare = async () => {
+      if (local && file) await local.add(id, { body, file }, Boolean(cipher), (draft) => enqueue(id, draft));
+      else await enqueue(id, cipher ? await cipher.conceal(body, file) : { body, file });
+    };
+    const enqueued = cipher || local ? lastEnqueued.then(prepare) : prepare();
+    store.set(PREPARING, id, true);
+    lastEnqueued = enqueued.catch(() => {}).then(() => store.set(PREPARING, id, undefined));
+    await enqueued;
+    return id;
   }
 
   function groupId(): string {
@@ -61,27 +86,16 @@ export function createConversation(
     state: views.state(key),
     timeline: views.timeline(key),
     members: views.members(key),
-    async send(content: string | Content<Blob | FileUri>) {
-      const id = randomId();
-      const parts = typeof content === "string" ? { text: content } : (content ?? {});
-      const given = parts.file ? (local?.describe(parts.file) ?? (parts.file as Blob)) : undefined;
-      const body = bodyOf(id, { ...parts, file: given }, sendFileNames);
-      typingTime = -Infinity;
-      const cipher = encrypts() ? encryption : undefined;
-      // Only the hook reads a file that is to be encrypted. It may do so by the file's URI, which a slice lacks.
-      const isForHook = cipher && given && !("close" in given);
-      const file = isForHook ? given : given && retained(given);
-      if (cipher || local || !sendUnstored) {
-        if (local) store.set(PREPARING, id, true);
-        const enqueued = lastEnqueued.then(async () => {
-          if (local && file) await local.add(id, { body, file }, Boolean(cipher), (draft) => enqueue(id, draft));
-          else await enqueue(id, cipher ? await cipher.conceal(body, file) : { body, file });
-        });
-        lastEnqueued = enqueued.catch(() => {}).then(() => store.set(PREPARING, id, undefined));
-        await enqueued;
-        if (sendUnstored) await store.flush();
-      } else await Promise.all([enqueue(id, { body, file }), store.flush()]);
-      return id;
+    send(content: string | Content<Blob | FileUri>) {
+      const added = add(content);
+      if (!unsent) return added;
+      const delivered = added.then((id) => unsent.deliverOne(id).then(() => id));
+      // A caller that does not wait learns of a failed delivery from the message's status.
+      added.then(
+        () => delivered.catch(() => {}),
+        () => {},
+      );
+      return delivered;
     },
     quote: (message) => views.quote(key, refOf(message)),
     async react(message, value = "") {
@@ -120,7 +134,7 @@ export function createConversation(
     discard: (messageId) => tabs.run("discard", messageId),
     async edit(messageId, text) {
       check(isString(text), "`text` must be a string.");
-      await tabs.run(encrypts() ? "editEncrypted" : "edit", key, messageId, text);
+      await tabs.run("edit", key, messageId, text, encrypts());
     },
     delete: (messageId, senderId = userId) => tabs.run("delete", key, messageId, senderId),
     loadOlder: () => tabs.run("loadOlder", key),

@@ -26,13 +26,13 @@ const UNTYPED = "application/octet-stream";
 const PASSIVE_TYPE = /^(image|audio|video)\/[\w.-]+(;[\w =.-]*)?$/;
 
 /**
- * Returns the `encryption` option of `connect`. It needs feature level 4.
+ * Returns the `encryption` option of `connect`.
  *
- * With `required`, which is recommended, the storage records that the user needs encryption. A chat without the option
- * then closes, and its `connect` rejects with `ENCRYPTION_FAILED`. A logout or a start without `required` ends that.
+ * The storage records that the user needs encryption. A chat without the option then closes, and its `connect` rejects
+ * with `ENCRYPTION_FAILED`. A logout or a start with `required: false` ends that.
  */
 export function endToEnd(hooks: EncryptionHooks, options: { required?: boolean } = {}): Encryption {
-  const isRequired = options.required ?? false;
+  const isRequired = options.required ?? true;
   check(typeof isRequired === "boolean", "`required` must be true or false.");
   for (const name of REQUIRED.split(" ")) {
     check(typeof hooks?.[name as keyof EncryptionHooks] === "function", `The hook \`${name}\` is missing.`);

@@ -3,20 +3,19 @@
  *
  * `reason` is one of the server's error reasons, such as `NOT_MEMBER`, or one of the SDK's:
  *
- * - `OFFLINE`: there is no connection, or it was lost before the response.
+ * - `OFFLINE`: there is no connection, it was lost before the response, or an outbox in memory makes no progress.
  * - `CLOSED`: the chat is closed.
  * - `CANCELED`: the operation's signal was aborted.
  * - `TOKEN_UNAVAILABLE`: `getToken` failed. `cause` is its error.
  * - `LOGOUT_PENDING`: the server does not know of the logout yet. The SDK keeps trying, also after a restart.
  * - `LOGOUT_INCOMPLETE`: the server could not be told of the logout, for example because the token has expired.
- * - `TOKEN_NOT_REVOKED`: the device is logged out, but its token has no `dev` claim and is valid until it expires.
  * - `STORAGE_FAILED`: the storage could not be read or written. `cause` is its error.
  * - `MESSAGE_LOST`: the server accepted the message, and was then restored from an older backup.
  * - `SEND_EXPIRED`: the message was unconfirmed for so long that an automatic retry could duplicate it.
  * - `UPLOAD_FAILED`: the connection works, but a file does not get through, as when a proxy refuses its size.
  * - `ENCRYPTION_FAILED`: an encryption hook has failed, the operation needs a message that is `undecryptable`, or the
  *   chat lacks the `encryption` option that its storage requires.
- * - `NO_RECIPIENT_KEYS`: no recipient has published a key, and the encryption hooks include `repair`.
+ * - `NO_RECIPIENT_KEYS`: no recipient of an encrypted message has published a key.
  * - `FILE_UNAVAILABLE`: the file to send cannot be read, or is no longer in the storage.
  */
 export class ChatError extends Error {

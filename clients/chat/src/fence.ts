@@ -4,15 +4,14 @@
 import { randomId, within } from "./async.js";
 import { storageError } from "./failures.js";
 import { addressOf, type Change, encodeAll, startingWith } from "./layout.js";
-import { EPOCH, LEAD } from "./records.js";
+import { LEAD } from "./records.js";
 import { LOAD_MS, STALL_MS } from "./store.js";
 import type { ChatDatabase, WriteGuard } from "./types.js";
 
 const LEADER = addressOf(LEAD, "tab");
 /** Changes with every write. A leader that could not store its ID sees by this that the previous one has continued. */
 const VERSION = addressOf(LEAD, "version");
-/** A leader of 0.5.0 stores no ID, but it stores its session's epoch before it encrypts or acknowledges anything. */
-const KEYS = [LEADER, addressOf(EPOCH, ""), VERSION];
+const KEYS = [LEADER, VERSION];
 
 export interface FenceHost {
   /** Called before the write fails, so that nothing that depends on it leaves the device. */
@@ -86,7 +85,7 @@ export class Fence {
 
   /** A missing value is no takeover: the database was deleted, and the chat continues from memory. */
   #check(values: readonly unknown[]): void {
-    const compared = this.#expected[0] === this.#id ? values.slice(0, 2) : values;
+    const compared = this.#expected[0] === this.#id ? values.slice(0, 1) : values;
     if (!this.isLost && compared.some((value, index) => value && value !== this.#expected[index])) this.#host.onLost();
     if (this.isLost) throw new Error("another tab leads");
   }

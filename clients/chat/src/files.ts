@@ -1,27 +1,22 @@
 // Uploads and downloads files over HTTP.
 import { base64Encode } from "@bufbuild/protobuf/wire";
-import { sha256 } from "@noble/hashes/sha2";
-import { hex, startTimer, type Timer } from "./async.js";
+import { startTimer, type Timer } from "./async.js";
 import { ChatError } from "./errors.js";
 import { ignoring } from "./failures.js";
 import { type Draft, FILES, TICKET } from "./records.js";
 import type { Store } from "./store.js";
 import type { Tokens } from "./tokens.js";
-import { bytesOf, chunksOf, type Reply, type Transfer, type Transport, transfer } from "./transfer.js";
+import { bytesOf, type Reply, type Transfer, type Transport, transfer } from "./transfer.js";
 import type { Attachment, FileUri } from "./types.js";
 
 const MEDIA_URI = /^kvraft:\/\/media\/((?:[\w.~-]|%[0-9A-Fa-f]{2})+)\/([\w-]+)$/;
 const TUS = { "Tus-Resumable": "1.0.0" };
 const TUS_CONTENT = "application/offset+octet-stream";
-/** How a cluster below feature level 4, or a gateway of 0.4.0, refuses to create a resumable upload. */
-const WITHOUT_TUS = ["FEATURE_LEVEL", "INVALID_ARGUMENT"];
 const STALL_MS = 30_000;
 /** A node records its progress every 10 s. */
 const APPEND_STALL_MS = 20_000;
 /** It reads the whole file before it confirms the last byte. */
 const VERIFIED_BYTES_PER_MS = 20_000;
-/** Nothing reveals the progress of such an upload while the device's buffers drain. */
-const WHOLE_STALL_MS = 120_000;
 const RENEWAL_CHECK_MS = 10_000;
 /** For a response without a body, as to HEAD, or with that of a proxy. */
 const REASONS: Record<number, string> = { 401: "CREDENTIALS_INVALID", 413: "MEDIA_TOO_LARGE", 429: "RATE_LIMITED" };
@@ -93,14 +88,10 @@ export class Files {
     const upload = { url: this.#contentUrl(uri), signal, headers: TUS, stallMs: STALL_MS };
     // The ID is random, so the content that it already has is this file's.
     const created = await this.#transfer({ ...upload, method: "POST", url, headers }).catch((error) =>
-      error.reason === "MEDIA_ID_REUSED"
-        ? this.#transfer({ ...upload, method: "HEAD" })
-        : ignoring(...WITHOUT_TUS)(error),
+      error.reason === "MEDIA_ID_REUSED" ? this.#transfer({ ...upload, method: "HEAD" }) : Promise.reject(error),
     );
-    if (!created?.headers.get("Upload-Offset")) {
-      await this.#uploadWhole(url, file, observer);
-      return { uri, mimeType, size }; // such a cluster has no names in messages
-    }
+    if (!created.headers.get("Upload-Offset"))
+      throw new ChatError("UPLOAD_FAILED", "The response lacks the header Upload-Offset. A proxy may remove it.");
     let stored = offsetOf(created);
     observer.onStored(stored);
     for (let offset = stored; offset !== size; ) {
@@ -132,21 +123,6 @@ export class Files {
   cancelUpload(mediaId: string): void {
     const url = this.#contentUrl(this.uriOf(mediaId));
     this.#transfer({ method: "DELETE", url, headers: TUS, stallMs: STALL_MS }).catch(() => {});
-  }
-
-  async #uploadWhole(url: string, body: Blob, { signal, onSent }: UploadObserver): Promise<void> {
-    const hash = sha256.create();
-    try {
-      for await (const chunk of chunksOf(body)) {
-        if (signal.aborted) break;
-        hash.update(chunk);
-      }
-    } catch (cause) {
-      unreadable(cause);
-    }
-    const query = `&sha256=${hex(hash.digest())}&sizeBytes=${body.size}`;
-    const headers = { "Content-Type": "application/octet-stream" }; // Android needs one; the query has the file's
-    await this.#transfer({ method: "POST", url: url + query, headers, body, signal, onSent, stallMs: WHOLE_STALL_MS });
   }
 
   /** It calls `createTransport` again after each `restartDownloads`. */

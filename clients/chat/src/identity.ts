@@ -10,7 +10,6 @@ import { claimsOf, type Tokens } from "./tokens.js";
 import type { ChatDatabase } from "./types.js";
 
 const TIMEOUT_MS = 10_000;
-const END_USER = "user:";
 
 export interface Identity {
   userId: string | undefined;
@@ -68,8 +67,8 @@ async function ask(url: string, token: string): Promise<Answer> {
       signal: request.signal,
     });
     if (response.status === 401) return { isRefused: true };
-    const { principal } = await response.json(); // gateways before 0.5.0 have no `userId`
-    return principal.startsWith(END_USER) ? { userId: principal.slice(END_USER.length) } : {};
+    const { userId } = await response.json();
+    return { userId: userId || undefined };
   } catch {
     return {};
   } finally {

@@ -1,4 +1,4 @@
-// Applies a connection's deliveries, and acknowledges them after the attempt to store them.
+// Applies a connection's deliveries, and acknowledges them once they are stored.
 import { base64Encode } from "@bufbuild/protobuf/wire";
 import { randomId, startTimer, type Timer } from "./async.js";
 import { moveCursor } from "./cursor.js";
@@ -71,15 +71,11 @@ export class Inbox {
   }
 
   #apply(deliveries: Delivery[]): void {
-    const { store } = this.#session.model;
     const batch: Batch = { seq: 0, arrivals: [] };
     for (const delivery of deliveries) this.#applyOne(delivery, batch);
-    if (!store.hasCache) this.#acknowledgeStored(batch);
-    // After a failure, the stored cursor of Synchronize stays behind, so the next start fetches the messages again.
-    else if (batch.seq) store.flush().then(() => store.isErased || this.#acknowledge(batch));
+    this.#acknowledgeStored(batch);
   }
 
-  /** The queue has the only copy that can be decrypted, so the acknowledgement waits for a write that succeeds. */
   async #decrypt(deliveries: Delivery[], cipher: Cipher): Promise<void> {
     const session = this.#session;
     const batch: Batch = { seq: 0, arrivals: [] };
@@ -90,6 +86,7 @@ export class Inbox {
     this.#acknowledgeStored(batch);
   }
 
+  /** The queue may have a message's only copy, so the acknowledgement waits for a write that succeeds. */
   #acknowledgeStored(batch: Batch): void {
     const session = this.#session;
     if (!batch.seq) return;

@@ -43,7 +43,7 @@ export function startingWith(start: string): KeyRange {
 
 const ALL_ENTRIES = startingWith(`["${messagesOf("")}`);
 const ALL_PLAINTEXTS = startingWith(`["${plaintextsOf("")}`);
-/** The SDK of 0.5.0 stored `LOGIN` and `LOGOUTS` under these keys, on which it and 0.4.0 fail in a chat's database. */
+/** A database of 0.5.0 has `LOGIN` and `LOGOUTS` under these keys. */
 const [OLD_LOGIN, OLD_LOGOUT] = ["userId", "logout "];
 const OLD_KEYS = [OLD_LOGIN, OLD_LOGOUT].map(startingWith);
 const ALL_BUT_ENTRIES = [

@@ -8,7 +8,6 @@ import { callSessions } from "./devices.js";
 import { ChatError } from "./errors.js";
 import { asChatError } from "./failures.js";
 import { LOGOUTS, type Logout } from "./records.js";
-import { claimsOf } from "./tokens.js";
 
 const LOGGED_OUT = ["SESSION_REVOKED", "DEVICE_NOT_FOUND", "USER_NOT_FOUND"];
 const REMAINS = "The server has not logged this device out, so its push notifications continue";
@@ -22,6 +21,9 @@ const unfinished = new Map<(login: Login) => void, Logout>();
 /** Whether an error shows that the server has logged the device out. */
 export const isLoggedOut = (error: unknown): boolean =>
   LOGGED_OUT.includes((error as ChatError | undefined)?.reason ?? "");
+
+/** Returns the request of a logout. Feature level 8 needs `stolen` to revoke a token without a `dev` claim. */
+export const revocationOf = (userId: string, deviceId: string | undefined) => ({ userId, deviceId, stolen: true });
 
 const channelOf = (name: string, isShared: boolean) =>
   isShared && globalThis.BroadcastChannel ? new BroadcastChannel(`${name} login`) : undefined;
@@ -73,13 +75,8 @@ export async function resumeStored(
 /** Calls `report` at once, and again when a pending logout has ended. `login` is one that has already begun. */
 export function finishLogout(logout: Logout, report: (error: ChatError | undefined) => void, login?: Login): void {
   const { url, name, userId, deviceId, token } = logout;
-  const { exp, dev } = claimsOf(token ?? "");
-  const remainder =
-    exp && dev !== deviceId
-      ? new ChatError("TOKEN_NOT_REVOKED", "The token has no `dev` claim, so it remains valid until it expires.")
-      : undefined;
   if (logout.isConfirmed || !deviceId) {
-    report(remainder);
+    report(undefined);
     return;
   }
   const incomplete = (cause: unknown) => new ChatError("LOGOUT_INCOMPLETE", `${REMAINS}: ${cause}`, { cause });
@@ -114,11 +111,11 @@ export function finishLogout(logout: Logout, report: (error: ChatError | undefin
     clearTimeout(timer);
     if (isWaiting || isOver) return;
     try {
-      await callSessions(url, token!, "RevokeSessions", { userId, deviceId }); // also deletes the push tokens
-      end(remainder);
+      await callSessions(url, token!, "RevokeSessions", revocationOf(userId, deviceId)); // also deletes the push tokens
+      end();
     } catch (error) {
       const { retryAfterMs } = asChatError(error);
-      if (!retryAfterMs) end(isLoggedOut(error) ? remainder : incomplete(error));
+      if (!retryAfterMs) end(isLoggedOut(error) ? undefined : incomplete(error));
       if (isOver) return;
       clearTimeout(timer);
       timer = startTimer(attempt, backoff(++failures, retryAfterMs));

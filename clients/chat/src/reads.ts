@@ -108,15 +108,14 @@ export async function loadMarkers({ socket, model, userId }: Session, key: strin
   model.update(key, { lacksMarkers: undefined });
 }
 
-/** Reads what a `STALE` row asks for. */
+/** Reads a `STALE` conversation again. */
 export async function refresh(session: Session, key: string, replay: () => void): Promise<void> {
   const { socket, model, userId } = session;
-  const isAll = model.store.get(STALE, key) === "all";
   const membership = model.conversation(key).group;
   if (membership) {
     const groupId = key.slice(1);
     const { group } = (await socket.call("GetGroup", { groupId }).catch(ignoring(...NOT_A_MEMBER))) ?? {};
-    const members = isAll ? await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER)) : [];
+    const members = await listMembers(socket, groupId).catch(ignoring(...NOT_A_MEMBER));
     const { role } = members?.find((member) => member.userId === userId) ?? membership;
     if (group) {
       const { title, adminsOnly, modRevision } = group;
@@ -124,21 +123,19 @@ export async function refresh(session: Session, key: string, replay: () => void)
       model.update(key, { title, disappearAfter, group: { role, adminsOnly, revision: Number(modRevision) } });
     }
   }
-  if (isAll) {
-    await model.store.open([key]);
-    const found = await socket
-      .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })
-      .catch(ignoring("CONVERSATION_NOT_FOUND", ...NOT_A_MEMBER));
-    if (found?.conversation?.lastEntry) await readPlaintexts(session, key, [found.conversation.lastEntry]);
-    if (found?.conversation) model.summarize(key, found.conversation);
-    else {
-      model.addOlder(key, [], true);
-      model.update(key, { unread: 0 });
-    }
-    replay();
-    const { from = 0 } = model.conversation(key);
-    if (!model.messages(key).some(({ revision }) => revision >= from)) await loadPage(session, key, replay);
+  await model.store.open([key]);
+  const found = await socket
+    .call("GetConversation", { userId, conversation: targetOf(key), omitReadMarkers: true })
+    .catch(ignoring("CONVERSATION_NOT_FOUND", ...NOT_A_MEMBER));
+  if (found?.conversation?.lastEntry) await readPlaintexts(session, key, [found.conversation.lastEntry]);
+  if (found?.conversation) model.summarize(key, found.conversation);
+  else {
+    model.addOlder(key, [], true);
+    model.update(key, { unread: 0 });
   }
+  replay();
+  const { from = 0 } = model.conversation(key);
+  if (!model.messages(key).some(({ revision }) => revision >= from)) await loadPage(session, key, replay);
   model.store.set(STALE, key, undefined);
 }
 

@@ -211,9 +211,9 @@ export const isUploading = ({ body }: OutboxRow) => Boolean(body.media?.uri.star
 // Tables with one row, whose ID is empty.
 /** It outlasts a logout, because a new ID at every login would use up the user's 6 devices. */
 export const DEVICE_ID: Table<string> = "deviceId";
-/** The issuer of the last token that was confirmed to be this user's. The SDK of 0.4.0 does not write it. */
+/** The issuer of the last token that was confirmed to be this user's. */
 export const ISSUER: Table<string> = "issuer";
-/** Set while the last chat with `encryption` has `required` it. */
+/** Set by a chat with `encryption`, unless that is not `required`. */
 export const REQUIRES_ENCRYPTION: Table<true> = "requiresEncryption";
 /** The epoch of the device's last session, which fences the next hello. */
 export const EPOCH: Table<string> = "epoch";
@@ -223,7 +223,7 @@ export const CLOCK_OFFSET: Table<number> = "clockOffset";
 export const REGISTRATION: Table<string> = "registration";
 /** `earlier` has the values of `seq` before its jumps, and is absent until a restore causes one. */
 export const QUEUE_CURSOR: Table<{ deviceRevision: number; seq: number; earlier?: number[] }> = "queueCursor";
-/** The SDK of 0.4.0 writes it without `hasPreviews`, and does not maintain them. */
+/** In a database of 0.4.0, it lacks `hasPreviews`, and the conversations have none. */
 export const SYNC_CURSOR: Table<{ deviceRevision: number; cursor: string; hasPreviews?: true }> = "syncCursor";
 /** Written by the first reload only. Without it, the database has been emptied under a running tab. */
 export const IS_LOADED: Table<true> = "isLoaded";
@@ -242,8 +242,8 @@ export const CONVERSATIONS: Table<ConversationRow> = "conversations";
 export const MEMBERS: Table<{ revision: number; members: Member[] }> = "members";
 /** Read markers that the server does not have yet. */
 export const UNSENT_READS: Table<number> = "unsentReads";
-/** Conversations to read again: only the group, or also the user's role, the unread count and the last entry. */
-export const STALE: Table<"group" | "all"> = "stale";
+/** Conversations whose group, role, unread count and last entry are to be read again. */
+export const STALE: Table<"all"> = "stale";
 /** The highest revision that has had a plaintext, and how often it has risen. The store maintains the last entry's. */
 export const PLAINTEXT_INDEX: Table<{ newest: number; count: number; last?: Plaintext }> = "plaintextIndex";
 /** The plaintexts after this revision may belong to messages that no longer exist. */
@@ -265,7 +265,7 @@ export const GONE: Table<true> = "~gone";
 // By message ID.
 export const OUTBOX: Table<OutboxRow> = "outbox";
 export const FILES: Table<Blob> = "files";
-/** With `kvraft-chat/expo`, the messages whose `send` is still copying, encrypting or storing them. */
+/** The messages whose `send` is still copying, encrypting or storing them. */
 export const PREPARING: Table<true> = "~preparing";
 export const PROGRESS: Table<number> = "~progress";
 
@@ -322,7 +322,3 @@ export const ownerOf = (table: string): string | undefined =>
 export type Span = [first: number, last: number];
 /** Plaintexts of which none disappears before `time`. With `isCleared`, all of them are to be removed. */
 export const expiringOf = (key: string): Table<{ span: Span; time: number; isCleared?: true }> => `expiring/${key}`;
-
-const CACHES: string[] = [CONVERSATIONS, MEMBERS, STALE, SYNC_CURSOR, IS_LOADED, CONTACTS, CONTACTS_CURSOR, PRIVACY];
-/** Whether a table can be read from the server again, so that it may be evicted. */
-export const isCache = (table: string) => table.startsWith(MESSAGES) || CACHES.includes(table);

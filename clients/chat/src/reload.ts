@@ -2,11 +2,11 @@
 
 import { serverNow } from "./clock.js";
 import { ignoring } from "./failures.js";
-import type { Conversation, SynchronizeResponse } from "./gen/kvraft/v1/history_pb.js";
+import type { SynchronizeResponse } from "./gen/kvraft/v1/history_pb.js";
 import { plaintextOf } from "./plaintexts.js";
-import { CONTACTS_CURSOR, CONVERSATIONS, type ConversationRow, type MessageRow, OUTBOX, STALE } from "./records.js";
+import { CONTACTS_CURSOR, CONVERSATIONS, type MessageRow, OUTBOX } from "./records.js";
 import { NOT_A_MEMBER, pages, type Session } from "./session.js";
-import { keyOfTarget, roleOf, settingsOf, targetOf } from "./wire.js";
+import { targetOf } from "./wire.js";
 
 const CLOCK_MARGIN_MS = 3_600_000;
 const LOST = { reason: "MESSAGE_LOST", message: "The server was restored from a backup that lacks this message." };
@@ -26,10 +26,8 @@ export async function reload(
   const lost = new Map<string, MessageRow[]>();
   if (isRenumbered)
     for (const key of [...store.rows(CONVERSATIONS).keys()]) lost.set(key, await findLost(session, key));
-  const applyLists = response.snapshot ? undefined : await readLists(session);
   return () => {
     model.discardAll(Number(response.header?.revision ?? Infinity));
-    applyLists?.();
     for (const [conversation, rows] of lost) {
       // They precede whatever else is in the outbox.
       for (const [order, row] of rows.entries()) {
@@ -41,38 +39,6 @@ export async function reload(
       for (const { id, revision, body } of rows) if (body) model.redirectReplies(conversation, revision, id);
     }
     store.set(CONTACTS_CURSOR, "", undefined);
-  };
-}
-
-/** Reads the conversations from a node of 0.4.0, which has no snapshots. Returns the function that adds them. */
-async function readLists({ socket, model, userId }: Session): Promise<() => void> {
-  const listed = new Map<string, Conversation>();
-  const fields = new Map<string, Partial<ConversationRow>>();
-  const stale = new Map<string, "group" | "all">();
-  const add = (key: string, more: Partial<ConversationRow>) => fields.set(key, { ...fields.get(key), ...more });
-  for await (const page of pages(socket, "ListConversationSettings", { userId }, true)) {
-    for (const { conversation, settings } of page.conversations) add(keyOfTarget(conversation), settingsOf(settings));
-  }
-  for await (const page of pages(socket, "ListConversations", { userId }, true)) {
-    for (const each of page.conversations) {
-      listed.set(keyOfTarget(each.conversation), each);
-      add(keyOfTarget(each.conversation), settingsOf(each.settings));
-    }
-  }
-  for await (const page of pages(socket, "ListUserGroups", { userId }, true)) {
-    for (const { groupId, role, unavailable } of page.groups) {
-      add(`g${groupId}`, { group: { role: roleOf(role), adminsOnly: false, revision: 0 } });
-      stale.set(`g${groupId}`, unavailable ? "all" : "group");
-    }
-  }
-
-  return () => {
-    for (const [key, row] of fields) {
-      model.update(key, { ...row, title: model.conversation(key).title ?? (key[0] === "g" ? "" : undefined) });
-      model.store.set(STALE, key, stale.get(key));
-      const conversation = listed.get(key);
-      if (conversation) model.summarize(key, conversation);
-    }
   };
 }
 

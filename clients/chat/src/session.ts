@@ -52,7 +52,7 @@ export interface Cipher {
   verify(key: string): Promise<void>;
 }
 
-/** Waits until the rows that only this device has are stored. Returns false if the connection ends first. */
+/** Waits until the changes so far are stored. Returns false if the connection ends first. */
 export async function committed({ socket, model }: Session): Promise<boolean> {
   for (let failures = 1; socket.isOpen; failures++) {
     if (await model.store.commit()) return socket.isOpen;

@@ -168,7 +168,7 @@ export class Snapshots {
       ...repair,
       ...showReactions(row.reactions, reaction?.value, read),
       ...(body
-        ? contentOf(plaintext?.body ?? body, encryption === "undecryptable")
+        ? contentOf(disappearing(plaintext?.body ?? body, disappearTime), encryption === "undecryptable")
         : { type: membership ? "membership" : "deleted", text: "", membership }),
     }));
   }
@@ -200,6 +200,11 @@ export class Snapshots {
     this.#cache.set(row, [inputs, message]);
     return message;
   }
+}
+
+/** A file carries its message's time, because the app may keep it for longer than the device keeps the message. */
+function disappearing(body: Body, disappearTime: number | undefined): Body {
+  return body.media && disappearTime ? { ...body, media: { ...body.media, disappearTime } } : body;
 }
 
 function contentOf(body: Body, isHidden = false) {

@@ -6,6 +6,11 @@ import type { ChatDatabase, ChatStorage } from "./types.js";
 const STORE = "records";
 const OPEN_TIMEOUT_MS = 15_000;
 
+const memoryStorages = new WeakSet<ChatStorage>();
+
+/** Whether a storage ends with the process. */
+export const isInMemory = (storage: ChatStorage) => memoryStorages.has(storage);
+
 export const defaultStorage = (): ChatStorage => (globalThis.indexedDB ? indexedDbStorage() : memoryStorage());
 
 /** Opening waits for a deletion of the database, which waits for every connection that does not close. */
@@ -103,10 +108,10 @@ export function indexedDbStorage(): ChatStorage {
   };
 }
 
-/** Returns a storage that lasts as long as the returned object. */
+/** Returns a storage that lasts as long as the returned object. `Chat.close` therefore first sends the outbox. */
 export function memoryStorage(): ChatStorage {
   const databases = new Map<string, Map<string, string | Blob>>();
-  return {
+  const storage: ChatStorage = {
     async open(name) {
       const stored = databases.get(name) ?? new Map<string, string | Blob>();
       databases.set(name, stored);
@@ -124,4 +129,6 @@ export function memoryStorage(): ChatStorage {
       };
     },
   };
+  memoryStorages.add(storage);
+  return storage;
 }

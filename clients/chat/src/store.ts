@@ -2,7 +2,7 @@
 //
 // A conversation's entries are read when they are first needed (`open`). Until then, its row's `preview` stands in.
 // Its plaintexts can far outnumber them, so only those of the entries are read with them (see `readPlaintexts`).
-// While the database fails, the tables work from memory, and the cache makes room for the rows that only this device has.
+// While the database fails, the changes stay in memory, and are written together once it works again.
 import { startTimer, type Timer, within } from "./async.js";
 import { Entries } from "./entries.js";
 import { closedError, errorRow, storageError } from "./failures.js";
@@ -23,7 +23,6 @@ import {
   DEVICE_ID,
   FAULTS,
   FILES,
-  isCache,
   isPlaintexts,
   LEAD,
   LOGOUTS,
@@ -56,11 +55,8 @@ const isStored = (table: string) => table[0] !== "~";
 const retryDelayMs = (failures: number) => Math.min(RETRY_MAX_MS, RETRY_FIRST_MS * 2 ** failures);
 /** These outlast a logout. */
 const isKept = (table: string) => table === DEVICE_ID || table === LOGOUTS || table === LEAD;
-const isFile = ([table, , row]: Change) => table === FILES && row !== undefined;
 
 export class Store {
-  /** If false, no row counts as a cache: none is evicted, and none is written without the others. */
-  readonly hasCache: boolean;
   readonly #database: ChatDatabase;
   readonly #tables = new Map<string, Map<string, unknown>>();
   readonly #entries = new Map<string, Entries>();
@@ -76,10 +72,6 @@ export class Store {
   /** By address: the changes since the last write, and those that a failure has left over. */
   #dirty = new Map<string, Change>();
   readonly #unwritten = new Map<string, Change>();
-  readonly #unwrittenCache = new Map<string, Change>();
-  #unwrittenFiles = new Map<string, Change>();
-  /** The IDs of this tab's new messages that the database has never had. */
-  readonly #unstored = new Set<string>();
   /** The changes during a `load`. */
   #newer: Map<string, Change> | undefined;
   #lastWrite: Promise<boolean> = Promise.resolve(true);
@@ -88,15 +80,8 @@ export class Store {
   #isStalled = false;
   #isClosed = false;
   #isErased = false;
-  #isEvicted = false;
   #failures = 0;
-  /** Whether the last write has stored all rows but those of the cache. */
-  #isCommitted = true;
-  /** While it runs, the cache is not written. */
   #retryTimer: Timer | undefined;
-  #fileFailures = 0;
-  /** While it runs, the files that were refused are not written. */
-  #fileTimer: Timer | undefined;
   /** Called with this tab's changes after the first attempt to write them, and again if a later one succeeds. */
   onWritten: (changes: Change[]) => void = () => {};
   /** Called when a conversation's entries have been read. */
@@ -106,9 +91,8 @@ export class Store {
   /** A `Fence`, while this tab leads others. */
   fence: { isLost: boolean; write(changes: Change[]): Promise<void> } | undefined;
 
-  constructor(database: ChatDatabase, hasCache: boolean) {
+  constructor(database: ChatDatabase) {
     this.#database = database;
-    this.hasCache = hasCache;
   }
 
   /** Whether `erase` has been called. */
@@ -169,21 +153,24 @@ export class Store {
     if (!this.#isClosed && this.#change(table, id, row)) this.#schedule();
   }
 
-  /** Adds a message to the outbox only once the database has it and its file, however long that takes. */
-  insert(row: OutboxRow, file: Blob | undefined): Promise<void> {
-    const changes: Change[] = [[OUTBOX, row.id, row]];
-    if (file) changes.unshift([FILES, row.id, file]);
-    const write = () => this.#writeRows(changes);
+  /**
+   * Adds a message to the outbox only once the database has it and its file, however long that takes. `createRow` is
+   * called when the earlier messages are in the outbox.
+   */
+  insert(createRow: () => OutboxRow, file: Blob | undefined): Promise<void> {
     const previous = this.#lastWrite;
     const inserted = previous.then(async () => {
+      const row = createRow();
+      const changes: Change[] = [[OUTBOX, row.id, row]];
+      if (file) changes.unshift([FILES, row.id, file]);
       const timer = startTimer(() => this.#onStall(), STALL_MS);
       try {
-        await write().catch(() => this.#evict().then(write));
+        await this.#writeMessage(changes);
       } catch (cause) {
         throw storageError(cause);
       } finally {
         clearTimeout(timer);
-        if (this.#isStalled || this.#isEvicted) this.#schedule(); // clears the fault, or stores the cache again
+        if (this.#isStalled) this.#schedule(); // clears the fault
       }
       if (this.#isErased) throw closedError();
       this.receive(changes);
@@ -238,7 +225,7 @@ export class Store {
 
   /** Returns the changes that the database has refused. */
   unwrittenRows(): Change[] {
-    return [...this.#writable([...this.#unwritten, ...this.#unwrittenCache]).values()];
+    return [...this.#writable(this.#unwritten).values()];
   }
 
   /**
@@ -265,8 +252,6 @@ export class Store {
       const inUse = [...this.#entries.keys()].filter((key) => this.isOpen(key));
       const { rows: stored, spans, unread } = await within(LOAD_MS, readStart(this.#database, inUse));
       this.#newer = undefined;
-      this.#isEvicted = false;
-      this.#unwrittenCache.clear();
       for (const [address, change] of unwritten()) newer.set(address, change);
       const wasUnopened = [...this.#unopened.keys()];
       this.#unopened.clear();
@@ -299,12 +284,12 @@ export class Store {
     });
   }
 
-  /** Like `flush`, but the cache does not count, and rows that were refused are tried again at once. */
+  /** Like `flush`, but rows that were refused are tried again at once, and a closed store never counts as durable. */
   async commit(): Promise<boolean> {
     const { fence } = this;
-    if (!this.#isCommitted) this.#schedule();
+    if (this.#failures) this.#schedule();
     await this.flush();
-    return !fence?.isLost && this.#isCommitted && !this.#isStalled && !this.#isErased && !this.#isClosed;
+    return !fence?.isLost && !this.#failures && !this.#isStalled && !this.#isErased && !this.#isClosed;
   }
 
   /** Deletes everything but the `isKept` tables from the database. Later changes stay in memory, and are never durable. */
@@ -323,7 +308,6 @@ export class Store {
   /** Writes the remaining changes. With `mustErase`, it then erases the database and the tables. */
   async close(mustErase: boolean): Promise<void> {
     if (this.#retryTimer !== undefined) this.#retry();
-    if (this.#fileTimer !== undefined) this.#retryFiles();
     const flushed = this.flush();
     this.#isClosed = true;
     await flushed;
@@ -373,7 +357,6 @@ export class Store {
 
   #change(table: string, id: string, row: unknown): boolean {
     const isUnread = this.#isUnread(table, id);
-    if (table === OUTBOX && row && !this.get(table, id)) this.#unstored.add(id);
     if (!this.#put(table, id, row) && !isUnread) return false;
     this.#dirty.set(addressOf(table, id), [table, id, row]);
     return true;
@@ -424,12 +407,6 @@ export class Store {
     this.#schedule();
   }
 
-  #retryFiles(): void {
-    clearTimeout(this.#fileTimer);
-    this.#fileTimer = undefined;
-    this.#schedule();
-  }
-
   /** Omits the changes that another tab has replaced or now owns. */
   #writable(changes: Iterable<[string, Change]>): Map<string, Change> {
     return new Map([...changes].filter(([, [table, id, row]]) => this.mayWrite(table) && this.get(table, id) === row));
@@ -459,23 +436,16 @@ export class Store {
     clearTimeout(timer);
     this.#isStalled = false;
     if (this.fence?.isLost) return this.#writeAsFollower();
-    this.#isCommitted = !this.#unwritten.size;
     if (!this.#failures) this.set(FAULTS, "storage", undefined);
     this.onWritten([...new Set([...written, ...fresh.values()])].filter(([table]) => this.mayWrite(table)));
     return !this.#failures && !this.#isErased;
   }
 
-  /** Of a deposed leader's outbox, only the new messages count. A ciphertext is void, because its state is not stored. */
+  /** A deposed leader's changes to the outbox are void, as is a ciphertext whose state is not stored. */
   async #writeAsFollower(): Promise<boolean> {
     this.fence = undefined;
     for (const changes of [this.#dirty, this.#unwritten]) {
       for (const [address, [table]] of changes) if (table === OUTBOX || table === FILES) changes.delete(address);
-    }
-    for (const id of this.#unstored) {
-      const row = this.get(OUTBOX, id);
-      if (!row) continue;
-      this.#put(OUTBOX, id, { ...row, sealed: undefined });
-      this.rewrite([FILES, OUTBOX].map((table) => [table, id, undefined]));
     }
     await this.#write();
     return false;
@@ -488,70 +458,38 @@ export class Store {
     this.#waiting.clear();
   }
 
-  /** Writes new changes and what it can of the earlier ones, and returns those that it has written. */
+  /** Writes new changes together with those that were refused, and returns them if that succeeds. */
   async #store(fresh: Map<string, Change>): Promise<Change[]> {
-    for (const [address, change] of fresh) {
-      const [table, , row] = change;
-      if (this.#isEvicted && isCache(table) && row === undefined) this.#unwrittenCache.delete(address);
-      else if (this.hasCache && isCache(table)) this.#unwrittenCache.set(address, change);
-      else if (isStored(table) && !isFile(change)) this.#unwritten.set(address, change);
+    for (const [address, change] of fresh) if (isStored(change[0])) this.#unwritten.set(address, change);
+    const changes = [...this.#writable(this.#unwritten).values()];
+    try {
+      await this.#writeRows(changes);
+    } catch (cause) {
+      this.#onRefusal(cause);
+      return [];
     }
-    await this.#storeFiles([...fresh].filter(([, change]) => isFile(change)));
-    if (this.#retryTimer === undefined) {
-      try {
-        const written = await this.#writeAll(this.#unwritten, this.#unwrittenCache);
-        this.#failures = 0;
-        this.#isEvicted = false;
-        return written;
-      } catch (cause) {
-        if (this.fence?.isLost) return [];
-        const delayMs = retryDelayMs(this.#failures++);
-        if (!this.#isClosed) this.#retryTimer = startTimer(() => this.#retry(), delayMs);
-        this.set(FAULTS, "storage", errorRow(storageError(cause)));
-        if (this.#failures > 1) await this.#evict().catch(() => {});
-      }
-    }
-    // The cache is written as a whole or not at all, so that it always matches its cursor.
-    return this.#writeAll(this.#unwritten).catch(() => []);
-  }
-
-  /** A file that exceeds the quota is still sent from memory, and must not hold up the other rows. */
-  async #storeFiles(fresh: [string, Change][]): Promise<void> {
-    this.#unwrittenFiles = this.#writable(this.#unwrittenFiles);
-    if (!this.#unwrittenFiles.size) this.#fileFailures = 0;
-    const due = this.#fileTimer === undefined ? [...this.#unwrittenFiles] : [];
-    for (const [address, change] of [...fresh, ...due]) {
-      const write = () => this.#writeRows([change]);
-      // The cache makes room only once, because the file may never fit.
-      const isRetry = this.#unwrittenFiles.delete(address);
-      await write()
-        .catch((cause) => (isRetry ? Promise.reject(cause) : this.#evict().then(write)))
-        .catch(() => this.#unwrittenFiles.set(address, change));
-    }
-    if (!this.#unwrittenFiles.size || this.#isClosed) return;
-    this.#fileTimer ??= startTimer(() => this.#retryFiles(), retryDelayMs(this.#fileFailures++));
-  }
-
-  /** Writes sets of changes atomically, and empties them. */
-  async #writeAll(...sets: Map<string, Change>[]): Promise<Change[]> {
-    // A change that this tab has replaced meanwhile still belongs to the batch.
-    const isOwn = ([address, [table, id, row]]: [string, Change]) =>
-      this.mayWrite(table) && (this.get(table, id) === row || this.#dirty.has(address));
-    const changes = sets.flatMap((set) => [...set].filter(isOwn)).map(([, change]) => change);
-    await this.#writeRows(changes);
-    for (const set of sets) set.clear();
-    for (const [table, id] of changes) if (table === OUTBOX) this.#unstored.delete(id);
+    this.#unwritten.clear();
+    this.#failures = 0;
+    clearTimeout(this.#retryTimer);
+    this.#retryTimer = undefined;
     return changes;
   }
 
-  /** Moves the cache from the database to memory. */
-  async #evict(): Promise<void> {
-    if (!this.hasCache || this.#isEvicted || this.#isClosed || !this.mayWrite(CONVERSATIONS)) return;
-    await this.open();
-    const cached = [...this.#unwrittenCache.values(), ...this.#dirty.values(), ...this.dump(isCache)];
-    await this.#writeRows(cached.filter(([table]) => isCache(table)).map(([table, id]) => [table, id, undefined]));
-    this.#isEvicted = true;
-    for (const change of this.dump(isCache)) this.#unwrittenCache.set(addressOf(change[0], change[1]), change);
+  #onRefusal(cause: unknown): void {
+    if (this.fence?.isLost || this.#retryTimer !== undefined) return;
+    const delayMs = retryDelayMs(this.#failures++);
+    if (!this.#isClosed) this.#retryTimer = startTimer(() => this.#retry(), delayMs);
+    this.set(FAULTS, "storage", errorRow(storageError(cause)));
+  }
+
+  /** Every tab may add a message, also one that finds out by this write that it has lost the lead. */
+  async #writeMessage(changes: Change[]): Promise<void> {
+    try {
+      await this.#writeRows(changes);
+    } catch (cause) {
+      if (!this.fence?.isLost || this.#isErased) throw cause;
+      await this.#database.write(encodeAll(changes));
+    }
   }
 
   async #writeRows(changes: Change[]): Promise<void> {

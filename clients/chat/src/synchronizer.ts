@@ -329,6 +329,6 @@ export class Synchronizer {
     this.#isInSnapshot = response.snapshot && response.hasMore;
     this.#incompleteResponses = response.incomplete ? this.#incompleteResponses + 1 : 0;
     if (response.incomplete) this.#scheduleIn(backoff(this.#incompleteResponses));
-    return response.hasMore || (response.reload && !response.snapshot);
+    return response.hasMore;
   }
 }

@@ -342,7 +342,7 @@ export class Tabs {
 
   /**
    * Takes a leader's share of another tab's rows. That tab may have been suspended, and may have written them over newer
-   * ones if it has an older SDK or its database ignores the guard.
+   * ones if its database ignores the guard.
    */
   #accept(changes: Change[], fromLeader: boolean): void {
     const store = this.#store;

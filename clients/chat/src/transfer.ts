@@ -50,7 +50,7 @@ export async function transfer(request: Transfer): Promise<Reply> {
   }
 }
 
-export async function* chunksOf(file: Blob): AsyncGenerator<Uint8Array> {
+async function* chunksOf(file: Blob): AsyncGenerator<Uint8Array> {
   for (let start = 0; start < file.size; start += CHUNK_BYTES) {
     yield await bytesOf(file.slice(start, start + CHUNK_BYTES));
   }

@@ -24,7 +24,7 @@ export interface ConnectOptions {
   deviceId?: string;
   /** The name under which a new device is registered, at most 64 bytes. */
   deviceLabel?: string;
-  /** Where messages, the outbox and the cursors are kept. Default: IndexedDB if it exists, otherwise memory. */
+  /** Where messages, the outbox and the cursors are kept. Default: IndexedDB, or else memory (see `send`). */
   storage?: ChatStorage;
   /** The WebSocket class. Default: the global one or, in Node 20, that of the `ws` package if it is installed. */
   WebSocket?: WebSocketClass;
@@ -33,8 +33,8 @@ export interface ConnectOptions {
   /** End-to-end encryption, from `endToEnd` in `kvraft-chat/encryption`. Pass it in every tab, and at every start. */
   encryption?: Encryption;
   /**
-   * Whether a login beyond the user's 6 devices removes an idle one, with its queue. If false, the login stops with
-   * `TOO_MANY_DEVICES`. Default: true.
+   * Whether a login beyond the user's 6 devices removes an idle one, with its queue. If false, or if none is idle, the
+   * login stops with `TOO_MANY_DEVICES`. Default: true.
    */
   replaceIdleDevice?: boolean;
   /**
@@ -43,13 +43,13 @@ export interface ConnectOptions {
    */
   pushWhenUnreachable?: boolean;
   /**
-   * Whether messages are acknowledged and passed to `onMessage` while the storage fails, and stored conversations are
-   * evicted to make space. If false, messages stay in the device's queue until they are stored. Default: true.
+   * @deprecated It is ignored: a message stays in the device's queue until it is stored.
+   * @hidden
    */
   acknowledgeUnstored?: boolean;
   /**
-   * Whether a message is sent from memory if the storage cannot keep it or its file. If false, `send` rejects with
-   * `STORAGE_FAILED`, and nothing is sent. Default: true, but false with `kvraft-chat/expo`.
+   * @deprecated It is ignored: `send` rejects if the storage cannot keep the message.
+   * @hidden
    */
   sendUnstored?: boolean;
   /** Whether the name of a `File` is sent with it. Default: true. */
@@ -128,8 +128,8 @@ export interface Chat {
   /** Returns a user's presence. It is watched while it has a subscriber, for up to 500 users at a time. */
   presence(userId: string): Observable<Presence>;
   /**
-   * Calls `listener` once for each message from another user that the device's queue delivers, after the attempt to
-   * store it. Of several tabs, only the connected one is called. Returns a function that unsubscribes.
+   * Calls `listener` once for each message from another user that the device's queue delivers, after it is
+   * stored. Of several tabs, only the connected one is called. Returns a function that unsubscribes.
    */
   onMessage(listener: (message: Message, conversation: Conversation) => void): () => void;
   /** Like `onMessage`, for silent messages, including those from the user's other devices. They enter no timeline. */
@@ -156,8 +156,8 @@ export interface Chat {
   /** Returns the user's devices. It needs no connection, so it also works after `TOO_MANY_DEVICES`. */
   listDevices(): Promise<Device[]>;
   /**
-   * Removes one of the user's devices, and connects if this one was refused with `TOO_MANY_DEVICES`. A token with a `dev`
-   * claim cannot remove another device (`FORBIDDEN`).
+   * Removes and logs out one of the user's devices, and connects if this one was refused with `TOO_MANY_DEVICES`. A
+   * token with a `dev` claim cannot remove another device (`FORBIDDEN`).
    */
   removeDevice(deviceId: string): Promise<void>;
   /**
@@ -177,17 +177,17 @@ export interface Chat {
    * Reports that the network is back, which ends the backoff but never resumes after `stopped`. With `newNetwork`, the
    * connection, the uploads and this tab's downloads also start again. Browsers report a return of the network
    * automatically, and `kvraft-chat/expo` also a new one.
-   *
-   * Every chat of the SDK has it, as `(options?: { newNetwork?: boolean }) => void`. Your own `Chat` may omit it.
    */
-  // biome-ignore lint/suspicious/noExplicitAny: no other type lets implementations omit a method that callers need not test for
-  retryNow?: any;
-  /** Finishes writing to the storage and disconnects. Another tab takes over the connection. */
+  retryNow(options?: { newNetwork?: boolean }): void;
+  /**
+   * Finishes writing to the storage and disconnects. Another tab takes over the connection. If the storage is memory, it
+   * first sends what is pending. If that fails, or makes no progress for 10 s, it closes the chat and rejects.
+   */
   close(): Promise<void>;
   /**
    * Closes the chat in every tab and deletes its stored data, including unsent messages, but not a generated device ID.
    * It also deletes the push token and revokes the device's session and tokens; while offline, it stores the token and
-   * keeps trying. What it has not done is `status.error`: `LOGOUT_PENDING`, `LOGOUT_INCOMPLETE` or `TOKEN_NOT_REVOKED`.
+   * keeps trying. What it has not done is `status.error`: `LOGOUT_PENDING` or `LOGOUT_INCOMPLETE`.
    */
   logout(): Promise<void>;
 }
@@ -200,8 +200,9 @@ export interface Status {
    * - `online`: connected and up to date.
    * - `offline`: not connected. The SDK retries with backoff, also while `error.reason` is `USER_SUSPENDED`.
    * - `stopped`: the SDK does not retry until `reconnect` is called. `error.reason` is, for example, `SESSION_REVOKED`
-   *   (logged out), `DEVICE_NOT_FOUND` (the device was removed, or the user erased), `SESSION_SUPERSEDED` (the device
-   *   has connected elsewhere) or `TOO_MANY_DEVICES`. The stored messages remain until `logout` is called.
+   *   (logged out or removed), `DEVICE_NOT_FOUND` (the device was removed, or the user erased), `SESSION_SUPERSEDED`
+   *   (the device has connected elsewhere) or `TOO_MANY_DEVICES`. The stored messages remain until `logout` is called,
+   *   which also lets a removed device register again at the next login.
    * - `closed`: `close` or `logout` was called. With the error `ENCRYPTION_FAILED`, another tab requires the option
    *   `encryption`, which this chat lacks. That is no logout.
    */
@@ -236,8 +237,12 @@ export interface Conversation {
   readonly members: Observable<readonly Member[]>;
   /**
    * Adds a message to the timeline as `pending`, and sends it in order, also after a reload. Resolves with its ID once
-   * it is in the stored outbox. A failure to send appears as the message's `status`. While the storage fails,
-   * the message is sent from memory, and would not survive a reload; see `sendUnstored`.
+   * it is in the stored outbox. A failure to send appears as the message's `status`. If the storage cannot keep the
+   * message or its file, it rejects with `STORAGE_FAILED`, and nothing is sent.
+   *
+   * Without IndexedDB or a `storage`, as in a Node script, it resolves once the server has the message, and rejects if
+   * that fails. After a stop or 10 s without progress, it rejects with `metadata.applied` set to `"unknown"`, and the
+   * message stays `pending`.
    */
   send<F>(content: string | Content<Sendable<F>>): Promise<string>;
   /** Sends a `failed` message again, after the pending ones. */
@@ -509,7 +514,7 @@ export interface Message {
   readonly disappearTime?: number;
   /**
    * How far an own message has come. Others' are `sent`. In a group, one member suffices for `delivered` and `read`.
-   * Both also apply to all earlier messages. Below feature level 7, a new device shows `sent` for `delivered`.
+   * Both also apply to all earlier messages.
    */
   readonly status: "pending" | "sent" | "delivered" | "read" | "failed";
   /** The other users who have read an own message. */
@@ -544,10 +549,12 @@ export interface Attachment {
   readonly mimeType: string;
   /** The size in bytes. */
   readonly size: number;
-  /** The file's name, according to the sender. A cluster below feature level 4 does not pass it on. */
+  /** The file's name, according to the sender. */
   readonly name?: string;
   /** The secret key of an encrypted file. `fileUrl` and `download` decrypt it. */
   readonly key?: string;
+  /** The `disappearTime` of its message. */
+  readonly disappearTime?: number;
 }
 
 /** A change to a group's members. The message's sender made it. */

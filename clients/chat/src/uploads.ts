@@ -36,7 +36,7 @@ export class Uploads {
     this.#store = store;
     this.#files = files;
     store.clear(PROGRESS);
-    // A file is written before its message, and the app may have been killed in between.
+    // A database of 0.9.0 or earlier can have a file without its message, which was written afterward.
     const isOrphan = (id: string) => !store.get(OUTBOX, id);
     const orphans = [...store.rows(FILES).keys()].filter(isOrphan);
     const sweep = () => {

@@ -131,8 +131,8 @@ test("the token names the user and the device", async (t) => {
 
 test("the gateway names the user of a subject, once for each issuer", async (t) => {
   const gateway = new Gateway(t);
-  let principal = "user:partner:1042";
-  const asked = t.mock.method(globalThis, "fetch", async () => Response.json({ principal }));
+  let userId = "partner:1042";
+  const asked = t.mock.method(globalThis, "fetch", async () => Response.json({ userId }));
   async function userOf(iss) {
     const chat = await gateway.open({ userId: undefined, getToken: () => jwt({ iss, sub: "1042" }) });
     assert.equal(gateway.hellos.at(-1).userId, chat.userId);
@@ -140,7 +140,7 @@ test("the gateway names the user of a subject, once for each issuer", async (t) 
     return chat.userId;
   }
   assert.equal(await userOf("partner"), "partner:1042");
-  principal = "user:1042";
+  userId = "1042";
   assert.equal(await userOf("own"), "1042");
   asked.mock.mockImplementation(() => Promise.reject(new TypeError("offline")));
   assert.equal(await userOf("partner"), "partner:1042");
@@ -169,7 +169,7 @@ test("a first login replaces a cached token that the gateway refuses", async (t)
   const [cached, fresh] = [1, 2].map((jti) => jwt({ iss: "partner", sub: "1042", jti }));
   t.mock.method(globalThis, "fetch", async (_, { headers }) =>
     headers.Authorization.endsWith(fresh)
-      ? Response.json({ principal: "user:partner:1042" })
+      ? Response.json({ userId: "partner:1042" })
       : Response.json({}, { status: 401 }),
   );
   const chat = await gateway.open({

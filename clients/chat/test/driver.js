@@ -56,7 +56,7 @@ const commands = {
     mock.timers.enable({ apis: ["setTimeout", "Date"], now });
     if (!keepStorage) [storage, seed] = [memoryStorage(), 1_234_567];
     [events, unwatch, watched, token, writesFail] = [[], [], [], first, false];
-    const device = { userId: "ann", deviceId: "phone", getToken: () => token, acknowledgeUnstored: false };
+    const device = { userId: "ann", deviceId: "phone", getToken: () => token };
     chat = await connect({ url: "http://gateway.test", ...device, storage: { open }, WebSocket });
     chat.onMessage(({ id }) => events.push({ announce: id }));
     chat.onSilentMessage(({ id }) => events.push({ silent: id }));

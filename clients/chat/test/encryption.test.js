@@ -170,9 +170,9 @@ test("nothing is acknowledged, sent or uploaded while its state cannot be stored
     },
   });
   const { chat, bob } = await open();
+  await bob.send("out");
   gateway.storage.isBroken = true;
   await gateway.deliver(secret(1, "in", 1), event(2, "lowPrekeys", {}));
-  await bob.send("out");
   await gateway.advance(2_000);
   await gateway.reconnect(chat);
   gateway.seq = 0;
@@ -215,33 +215,6 @@ test("a send that a restored server accepts again stays readable, until it is de
   assert.deepEqual(states(bob), ["one:encrypted"]);
   await gateway.deliver(event(RESTORED + 1, "deleted", { revision: BigInt(RESTORED), messageId: "m1" }));
   assert.equal(await stores("one"), false);
-});
-
-test("the eviction of the cache keeps plaintexts", async (t) => {
-  const { gateway, open, stores } = setUp(t);
-  const { open: openDatabase } = gateway.storage;
-  let isFull = false;
-  gateway.storage.open = async (name) => {
-    const database = await openDatabase(name);
-    const isTooMuch = ([key, value]) => isFull && value && key.includes("messages/");
-    return {
-      ...database,
-      write: (entries) => ([...entries].some(isTooMuch) ? Promise.reject() : database.write(entries)),
-    };
-  };
-  const { chat } = await open();
-  await gateway.deliver(secret(1, "one", 1));
-  isFull = true;
-  await gateway.deliver(secret(2, "two", 2));
-  await gateway.advance(2_000);
-  await chat.close();
-  assert.deepEqual(
-    [(await gateway.storage.dump()).includes("messages/"), await stores("one"), gateway.acknowledged],
-    [false, true, 2],
-  );
-  isFull = false;
-  gateway.history = [stub(1), stub(2)];
-  assert.deepEqual(texts((await open()).bob), ["one", "two"]);
 });
 
 test("an edit of a queued message is decrypted at its event, after its key", async (t) => {
@@ -462,19 +435,19 @@ test("tabs share one state", async (t) => {
 });
 
 for (const isShared of [false, true]) {
-  test(`required encryption refuses a later chat without it (shared storage: ${isShared})`, async (t) => {
+  test(`encryption refuses a later chat without it (shared storage: ${isShared})`, async (t) => {
     const { gateway, hooks, open } = setUp(t);
     if (isShared) installBrowser(t);
     gateway.storage.shared = isShared;
     const openPlain = () => gateway.open({ deviceId: "phone" });
-    const first = await gateway.open({ deviceId: "phone", encryption: endToEnd(hooks, { required: true }) });
+    const { chat: first } = await open();
     if (isShared) await assert.rejects(openPlain(), { reason: "ENCRYPTION_FAILED" });
     await first.close();
     const { length } = gateway.sockets;
     await assert.rejects(openPlain(), { reason: "ENCRYPTION_FAILED" });
     await settle();
     assert.equal(gateway.sockets.length, length);
-    await (await open()).chat.close();
+    await (await gateway.open({ deviceId: "phone", encryption: endToEnd(hooks, { required: false }) })).close();
     await openPlain();
   });
 }
@@ -484,7 +457,7 @@ test("a tab without encryption yields to one that requires it", async (t) => {
   installBrowser(t);
   gateway.storage.shared = true;
   const plain = await gateway.open({ deviceId: "phone" });
-  const { bob } = await gateway.openBob({ deviceId: "phone", encryption: endToEnd(hooks, { required: true }) });
+  const { bob } = await gateway.openBob({ deviceId: "phone", encryption: endToEnd(hooks) });
   await settle();
   const { state, error } = plain.status.get();
   assert.deepEqual([state, error?.reason], ["closed", "ENCRYPTION_FAILED"]);
@@ -541,11 +514,11 @@ for (const [name, wait] of Object.entries({
 }
 
 test("a tab that encrypts sends no plaintext through a leader that does not", async (t) => {
-  const { gateway, open } = setUp(t);
+  const { gateway, hooks } = setUp(t);
   installBrowser(t);
   gateway.storage.shared = true;
   await gateway.openBob({ deviceId: "phone" });
-  const { bob } = await open();
+  const { bob } = await gateway.openBob({ deviceId: "phone", encryption: endToEnd(hooks, { required: false }) });
   await gateway.deliver(entry(1, "plain", { senderId: "ann" }));
   await assert.rejects(bob.sendSilent(bytes("secret")), { reason: "ENCRYPTION_FAILED" });
   await assert.rejects(bob.edit("m1", "secret"), { reason: "ENCRYPTION_FAILED" });

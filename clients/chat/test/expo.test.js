@@ -50,7 +50,10 @@ class World {
 
   constructor(t, os = "android") {
     this.gateway = new Gateway(t);
-    this.gateway.handlers.GetDeviceDirectory = () => ({ devices: [], version: "v" });
+    this.gateway.handlers.GetDeviceDirectory = () => ({
+      devices: [{ userId: "bob", deviceId: "phone" }],
+      version: "v",
+    });
     this.phone = new Phone(os);
     t.mock.method(globalThis, "fetch", (url, request) => this.#serve(new URL(url), request));
     t.after(() => {
@@ -479,6 +482,32 @@ test("the file of a trimmed message does not outlast a point after which its del
   );
 });
 
+test("a file disappears also if the app has kept its attachment from an earlier run", async (t) => {
+  const world = await new World(t).online();
+  const file = await world.receive(1, PHOTO, { disappearTime: timestamp(START + DISAPPEAR_MS) });
+  await world.trim();
+  await world.online();
+  assert.ok(contentAt(await world.chat.fileUrl(JSON.parse(JSON.stringify(file)))).equals(PHOTO));
+  await world.gateway.advance(DISAPPEAR_MS);
+  assert.deepEqual(world.phone.files("cache"), []);
+});
+
+test("a file from an earlier run is not cached if its message is deleted during the download", async (t) => {
+  const world = await new World(t).online();
+  const file = await world.receive(1, PHOTO);
+  await world.trim();
+  await world.online();
+  let respond;
+  world.intercept = () => (respond ? world.media.clear() : new Promise((resolve) => (respond = resolve)));
+  const refused = assert.rejects(world.chat.fileUrl(file), failing("MEDIA_NOT_FOUND"));
+  await world.until(() => respond);
+  await world.gateway.deliver(deletion(1));
+  await world.idle();
+  respond();
+  await refused;
+  assert.deepEqual(world.phone.files("cache"), []);
+});
+
 test("the file of a conversation's last message stays cached although its entries have not been read", async (t) => {
   const world = await new World(t).online();
   const file = await world.receive(1, PHOTO);
@@ -717,7 +746,7 @@ test("a stored file without its message is deleted at the next start", async (t)
   assert.doesNotMatch(await storage.dump(), /orphan/);
 });
 
-test("without sendUnstored, a send waits for a slow storage and is refused by a broken one", async (t) => {
+test("a send waits for a slow storage and is refused by a broken one", async (t) => {
   const gateway = new Gateway(t);
   const storage = observed(memoryStorage());
   let delayMs = 0;
@@ -726,7 +755,7 @@ test("without sendUnstored, a send waits for a slow storage and is refused by a 
     await write(entries);
   };
   const open = (name) => storage.open(name).then((database) => ({ ...database, write: slow(database.write) }));
-  const { chat, bob } = await gateway.openBob({ storage: { open }, sendUnstored: false });
+  const { chat, bob } = await gateway.openBob({ storage: { open } });
   storage.isBroken = true;
   await assert.rejects(bob.send("refused"), failing("STORAGE_FAILED"));
   storage.isBroken = false;

@@ -251,7 +251,7 @@ test("a suspended leader stores nothing of its chat after a logout in another ta
   assert.doesNotMatch(JSON.stringify(await database.load()), /messages/);
 });
 
-/** Writes a step of the ratchet as a leading tab of 0.5.0 does, which knows no fence. Returns its broadcast. */
+/** Writes a step of the ratchet past the fence, as in a database that ignores the guard. Returns its broadcast. */
 async function writeUnfenced(storage, step, ...more) {
   const changes = [["keys", "step", btoa(String.fromCharCode(step))], ...more];
   const entries = changes.map(([table, id, row]) => [JSON.stringify([table, id]), JSON.stringify(row)]);
@@ -259,17 +259,7 @@ async function writeUnfenced(storage, step, ...more) {
   return { type: "rows", changes, fromLeader: true };
 }
 
-test("a tab that one of 0.5.0 has replaced continues from that tab's state", async (t) => {
-  const storage = memoryStorage();
-  const { gateway, open, steps } = setUp(t, storage, ratchet);
-  const { bob } = await open();
-  await writeUnfenced(storage, 7, ["epoch", "", "99"]);
-  await bob.send("a");
-  await gateway.advance(2_000, 500);
-  assert.deepEqual([statuses(bob), steps()], [["sent"], [8]]);
-});
-
-test("the leader undoes the late write of a tab of 0.5.0", async (t) => {
+test("the leader undoes a late write that the fence has not stopped", async (t) => {
   const storage = memoryStorage();
   const { open, idle, steps } = setUp(t, storage, ratchet);
   const first = await open();

@@ -1,6 +1,5 @@
 // Files as React Native has them: XMLHttpRequest and FileReader, and blobs without `arrayBuffer` or streams.
 import assert from "node:assert/strict";
-import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { entry, Gateway, numbered, refusal, settle, statuses, texts } from "./gateway.js";
 
@@ -259,21 +258,10 @@ test("discarding a message cancels its upload on the server", async (t) => {
   );
 });
 
-for (const [status, reason] of [
-  [409, "FEATURE_LEVEL"],
-  [400, "INVALID_ARGUMENT"],
-]) {
-  test(`a file is uploaded whole if a resumable upload is refused with ${reason}`, async (t) => {
-    const intercept = (request) => (request.body ? request.respond(200) : request.respond(status, {}, { reason }));
-    const { gateway, media, bob } = await sending(t, picture(), intercept);
-    const { url, body } = media.requests[1];
-    assert.deepEqual(
-      [url.searchParams.get("sha256"), url.searchParams.get("fileName"), body.bytes],
-      [createHash("sha256").update(CONTENT).digest("hex"), "cat.png", CONTENT],
-    );
-    assert.deepEqual([statuses(bob), gateway.history[0].message.media.fileName], [["sent", "sent"], ""]);
-  });
-}
+test("an upload fails if a proxy removes its offset", async (t) => {
+  const { bob } = await sending(t, picture(), (request) => request.respond(201));
+  assert.equal(bob.timeline.get().messages.at(-1).error.reason, "UPLOAD_FAILED");
+});
 
 test("an empty file is sent, and names are made acceptable", async (t) => {
   const { gateway, bob } = await sending(t, new NativeBlob(Buffer.alloc(0), "", "a/b\u202e\n.txt"));

@@ -59,7 +59,8 @@ export function jwt(claims) {
 export class Gateway {
   #test;
   #chats = [];
-  storage = memoryStorage();
+  /** To the SDK, it is a persistent one. */
+  storage = { ...memoryStorage() };
   sockets = [];
   /** Every frame and call that has arrived. */
   frames = [];
@@ -82,22 +83,21 @@ export class Gateway {
   /** What the next Synchronize returns. */
   changes = [];
   mustReload = false;
-  /** The changes that a reload returns (default: `history`), or `false` for a node of 0.4.0. */
+  /** The changes that a reload returns (default: `history`). */
   snapshot;
   handlers = {
     Synchronize: ({ cursor, pageSize }) => {
       const reload = !cursor || this.mustReload;
       this.mustReload = false;
-      if (this.snapshot !== false && (reload || cursor[0] === "s")) {
+      if (reload || cursor[0] === "s") {
         const all = this.snapshot ?? (this.history.length ? [listed(this.summary())] : []);
         const start = reload ? 0 : Number(cursor.slice(1));
         const end = start + (pageSize || 50);
         const hasMore = end < all.length;
         return { reload, snapshot: true, changes: all.slice(start, end), hasMore, cursor: hasMore ? `s${end}` : "c" };
       }
-      return { cursor: `c${this.calls.length}`, reload, changes: reload ? [] : this.changes.splice(0) };
+      return { cursor: `c${this.calls.length}`, changes: this.changes.splice(0) };
     },
-    ListConversations: () => ({ conversations: this.history.length ? [this.summary()] : [] }),
     GetConversation: () => {
       if (!this.history.length) throw refusal("CONVERSATION_NOT_FOUND");
       return { conversation: this.summary() };

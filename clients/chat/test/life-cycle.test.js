@@ -387,7 +387,7 @@ async function logOutOffline(t, respond) {
 test("a logout while offline completes when the network returns", async (t) => {
   const { gateway, chat, calls, getToken } = await logOutOffline(t, () => Response.json({}));
   await gateway.advance(60_000, 1_000);
-  assert.deepEqual(calls, [["RevokeSessions", { userId: "ann", deviceId: "phone" }]]);
+  assert.deepEqual(calls, [["RevokeSessions", { userId: "ann", deviceId: "phone", stolen: true }]]);
   assert.deepEqual([reason(chat), getToken.calls], [undefined, 1]);
 });
 
@@ -419,7 +419,7 @@ async function killDuringLogout(t, network, respond) {
   return { gateway, calls, getToken, stored, options: { url: "http://gateway.test/", storage: copy } };
 }
 
-const REVOKED = [["RevokeSessions", { userId: "ann", deviceId: "phone" }]];
+const REVOKED = [["RevokeSessions", { userId: "ann", deviceId: "phone", stolen: true }]];
 
 for (const network of ["down", "silent"]) {
   test(`a logout while the network is ${network} completes after a restart, and leaves no token`, async (t) => {
@@ -535,14 +535,10 @@ for (const [clock, clockOffsetMs, left] of [
   });
 }
 
-for (const [dev, expected] of [
-  ["phone", undefined],
-  [undefined, "TOKEN_NOT_REVOKED"],
-]) {
-  test(`a logout with the dev claim ${dev} leaves ${expected}`, async (t) => {
-    const gateway = new Gateway(t);
-    const chat = await gateway.open({ getToken: provider(gateway, 3_600, { dev }) });
-    await chat.logout();
-    assert.equal(reason(chat), expected);
-  });
-}
+test("a logout also revokes a token without a dev claim", async (t) => {
+  const gateway = new Gateway(t);
+  const chat = await gateway.open({ getToken: provider(gateway, 3_600) });
+  await chat.logout();
+  assert.equal(gateway.requests("RevokeSessions")[0].stolen, true);
+  assert.equal(reason(chat), undefined);
+});

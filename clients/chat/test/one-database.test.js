@@ -72,7 +72,7 @@ function serve(t, userId = "ann") {
   const gateway = Object.assign(new Gateway(t), { posts: [] });
   t.mock.method(globalThis, "fetch", async (url) => {
     if (gateway.network !== "up") throw new TypeError("offline");
-    if (url.endsWith("/v1/me")) return Response.json({ principal: `user:${userId}` });
+    if (url.endsWith("/v1/me")) return Response.json({ userId });
     gateway.posts.push(url.split("/").at(-1));
     return Response.json({});
   });

@@ -4,14 +4,13 @@ import { DAY, entry, event, Gateway, refusal, settle, statuses, texts } from "./
 
 const receipt = (id, senderId = "bob") => entry(0, "", { contentType: 6, senderId, receipt: { messageIds: [id] } });
 
-test("a message is pending at once, then sent, delivered and read, under one key", async (t) => {
+test("a message is pending, then sent, delivered and read, under one key", async (t) => {
   const gateway = new Gateway(t);
   const { chat, bob } = await gateway.openBob();
   const release = gateway.hold("SendMessage");
-  const sent = bob.send("hello");
+  const id = await bob.send("hello");
   const [{ key, status }] = bob.timeline.get().messages;
   assert.equal(status, "pending");
-  const id = await sent;
   await release();
   await gateway.deliver(receipt(id, "ann"));
   assert.deepEqual(statuses(bob), ["sent"]);

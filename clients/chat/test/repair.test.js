@@ -421,11 +421,11 @@ test("a message that no recipient could read fails, and can be retried", async (
   assert.equal(shown(bob).find(({ id }) => id === failed[1].id).status, "sent");
 });
 
-test("hooks without repair still send to a peer that has no keys", async (t) => {
+test("also without repair, a message that nobody could read fails", async (t) => {
   const { open, send, change } = setUp(t, { repair: undefined });
   const { bob } = await open();
   change(device("ann/phone"));
-  assert.equal((await send(bob, "no keys")).status, "sent");
+  assert.equal((await send(bob, "no keys")).error.reason, "NO_RECIPIENT_KEYS");
 });
 
 test("a server cannot obtain an old message for a new key by changing its time", async (t) => {

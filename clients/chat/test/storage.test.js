@@ -7,19 +7,7 @@ import sqlite from "node-sqlite3-wasm";
 import { indexedDbStorage } from "../dist/index.js";
 import { sqliteStorage } from "../dist/sqlite.js";
 import { installBrowser } from "./browser.js";
-import {
-  entry,
-  event,
-  Gateway,
-  numbered,
-  observed,
-  range,
-  START,
-  settle,
-  statuses,
-  texts,
-  timestamp,
-} from "./gateway.js";
+import { entry, event, Gateway, numbered, observed, range, START, settle, texts, timestamp } from "./gateway.js";
 
 const DRIVERS = {
   "expo-sqlite": (database) => ({ getAllAsync: async (statement, values) => database.all(statement, values) }),
@@ -175,32 +163,51 @@ test("a timeline that the database has lost is loaded from the server, without a
   assert.deepEqual(texts(bob), ["1", "2", "3"]);
 });
 
-test("a full storage stops no delivery, and its cache makes room for the outbox", async (t) => {
+test("a message is acknowledged and announced only once it is stored", async (t) => {
   const gateway = new Gateway(t);
-  const storage = inSqlite(t);
-  const { chat, bob } = await gateway.openBob({ storage });
-  let announced = 0;
-  chat.onMessage(() => announced++);
-  gateway.history = numbered(1, 600);
-  await gateway.deliver(...gateway.history.slice(0, 300));
-  fill(storage);
-  for (const each of gateway.history.slice(300)) await gateway.deliver(each);
-  await gateway.advance(1_000);
-  assert.deepEqual([texts(bob).length, announced, gateway.acknowledged], [600, 600, 600]);
+  const storage = observed(gateway.storage);
+  const chat = await gateway.open({ storage });
+  const announced = [];
+  chat.onMessage(({ text }) => announced.push(text));
+  storage.isBroken = true;
+  await gateway.deliver(entry(1, "a"));
+  await gateway.deliver(entry(2, "b"));
+  await gateway.advance(60_000, 1_000);
+  assert.deepEqual([gateway.acknowledged, announced], [0, []]);
   assert.equal(chat.status.get().error.reason, "STORAGE_FAILED");
-  gateway.network = "down";
-  await gateway.disconnect();
-  const text = "x".repeat(20_000);
-  await bob.send(text);
-  await chat.close();
-  Object.assign(gateway, { network: "up", revision: 600 });
-  const next = await gateway.openBob({ storage });
-  assert.deepEqual([texts(next.bob).slice(-2), statuses(next.bob).at(-1)], [["600", text], "sent"]);
-  assert.equal(gateway.hellos.at(-1).deviceId, gateway.hellos[0].deviceId);
-  await next.chat.close();
+  storage.isBroken = false;
+  await gateway.advance(120_000, 1_000);
+  assert.deepEqual([gateway.acknowledged, announced, chat.status.get().error], [2, ["a", "b"], undefined]);
 });
 
-test("the cache returns to a storage that works again", async (t) => {
+test("a full storage loses no message that has no history", async (t) => {
+  const gateway = new Gateway(t);
+  let isFull = false;
+  // It still accepts deletions, and rows as small as a cursor.
+  const limited = (database) => ({
+    ...database,
+    async write(entries) {
+      if (isFull && [...entries.values()].some((value) => value?.length > 100)) throw new Error("disk full");
+      await database.write(entries);
+    },
+  });
+  const options = { storage: { open: (name) => gateway.storage.open(name).then(limited) } };
+  const { chat } = await gateway.openBob(options);
+  await gateway.deliver(...numbered(1, 2));
+  isFull = true;
+  await gateway.deliver(entry(3, "3"));
+  await gateway.advance(60_000, 1_000);
+  await gateway.reconnect(chat);
+  gateway.seq = 2;
+  await gateway.deliver(entry(3, "3"));
+  await gateway.advance(5_000, 1_000);
+  await chat.close();
+  const { bob } = await gateway.openBob(options);
+  const processed = gateway.hellos.map(({ processedThroughSeq }) => processedThroughSeq);
+  assert.deepEqual([texts(bob), gateway.acknowledged, processed], [["1", "2"], 2, [0n, 2n, 2n]]);
+});
+
+test("the messages that a full storage has refused are stored when it has room again", async (t) => {
   const gateway = new Gateway(t);
   const storage = inSqlite(t);
   const { chat } = await gateway.openBob({ storage });
@@ -215,7 +222,7 @@ test("the cache returns to a storage that works again", async (t) => {
   assert.equal(texts((await gateway.openBob({ storage })).bob).length, 150);
 });
 
-test("a storage that does not respond delays delivery once", async (t) => {
+test("a storage that does not respond is reported, and nothing is acknowledged", async (t) => {
   const gateway = new Gateway(t);
   let isHung = false;
   const hanging = (database) => ({
@@ -227,7 +234,7 @@ test("a storage that does not respond delays delivery once", async (t) => {
   await gateway.deliver(entry(1, "a"));
   await gateway.advance(10_000, 500);
   await gateway.deliver(entry(2, "b"));
-  assert.deepEqual([gateway.acknowledged, chat.status.get().error.reason], [2, "STORAGE_FAILED"]);
+  assert.deepEqual([gateway.acknowledged, chat.status.get().error.reason], [0, "STORAGE_FAILED"]);
 });
 
 for (const [loadMs, expected] of [
@@ -280,28 +287,34 @@ test("a write that ends during a handshake announces its message once, and a new
   assert.deepEqual(announced, ["once", "restored", "recreated"]);
 });
 
-for (const [remedy, size] of [
-  ["the cache makes room", 20_000],
-  ["there is room again", 500_000],
-]) {
-  test(`a file that a full storage has refused is stored when ${remedy}`, async (t) => {
+for (const [kind, content] of Object.entries({
+  text: "x".repeat(60_000),
+  file: { file: new Blob([new Uint8Array(60_000)], { type: "image/png" }) },
+})) {
+  test(`a full storage refuses a ${kind}, and keeps its messages`, async (t) => {
     const gateway = new Gateway(t);
     const storage = inSqlite(t);
     const { chat, bob } = await gateway.openBob({ storage });
-    await gateway.deliver(...numbered(1, 300));
-    gateway.network = "down";
-    await gateway.disconnect();
+    await gateway.deliver(...numbered(1, 150));
     fill(storage);
-    await bob.send({ file: new Blob([new Uint8Array(size)], { type: "image/png" }) });
-    if (size > 20_000) storage.database.exec("PRAGMA max_page_count = 10000");
-    await gateway.advance(1_000);
+    await assert.rejects(bob.send(content), { reason: "STORAGE_FAILED" });
     await chat.close();
+    assert.deepEqual(gateway.attempts, []);
     const next = await gateway.openBob({ storage });
-    const { file } = next.bob.timeline.get().messages.at(-1);
-    assert.equal((await next.chat.download(file)).size, size);
+    assert.deepEqual(texts(next.bob), range(1, 150).map(String));
     await next.chat.close();
   });
 }
+
+test("messages that nobody awaits are stored in order before the chat closes", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.network = "down";
+  const { chat, bob } = await gateway.openBob();
+  const written = range(1, 20).map(String);
+  for (const text of written) bob.send(text);
+  await chat.close();
+  assert.deepEqual(texts((await gateway.openBob()).bob), written);
+});
 
 test("a new tab shows what the leader could not store", async (t) => {
   const gateway = new Gateway(t);

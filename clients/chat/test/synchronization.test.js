@@ -114,13 +114,6 @@ test("a first login shows and opens its first conversations before the second pa
   assert.deepEqual(gateway.requests("GetGroup"), []);
 });
 
-test("a node of 0.4.0 is read with the list calls", async (t) => {
-  const gateway = new Gateway(t);
-  Object.assign(gateway, { snapshot: false, history: numbered(1, 3) });
-  const [{ lastMessage, unreadCount }] = (await gateway.open()).conversations.get();
-  assert.deepEqual([lastMessage.text, unreadCount], ["3", 3]);
-});
-
 test("the application can sort and reverse its arrays in place", async (t) => {
   const gateway = new Gateway(t);
   gateway.snapshot = peers(5);
@@ -540,8 +533,9 @@ for (const [cause, keep, deviceRevision, expected] of [
 
 test("an unavailable group neither blocks the chat nor stays incomplete", async (t) => {
   const gateway = new Gateway(t);
-  gateway.snapshot = false;
-  gateway.handlers.ListUserGroups = () => ({ groups: [{ groupId: "g", unavailable: true }] });
+  const target = { case: "groupId", value: "g" };
+  const conversation = { conversation: target, unavailable: true };
+  gateway.snapshot = [{ target, conversation, resetTimeline: true, group: { role: "GROUP_ROLE_MEMBER" } }];
   gateway.handlers.GetGroup = () => Promise.reject(refusal("NO_LEADER", { retryAfterMs: 100n }));
   const chat = await gateway.open();
   assert.equal(chat.status.get().state, "online");

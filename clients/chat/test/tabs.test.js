@@ -161,21 +161,14 @@ test("tabs do not take the lock from one that is still loading", async (t) => {
   assert.equal(gateway.connected.length, 1);
 });
 
-test("a follower whose storage fails hands its message to the leader once", async (t) => {
+test("a follower whose storage fails refuses a message, and the leader does not send it", async (t) => {
   const { gateway } = await openTabs(t, 1);
   const storage = Object.assign(observed(gateway.storage), { shared: true });
   const { bob } = await gateway.openBob({ storage });
   storage.isBroken = true;
-  const release = gateway.hold("SendMessage");
-  const id = await bob.send("a");
+  await assert.rejects(bob.send("a"), { reason: "STORAGE_FAILED" });
   await gateway.advance(3_000);
-  await bob.discard(id);
-  await release();
-  await gateway.advance(10_000, 500);
-  storage.isBroken = false;
-  await gateway.advance(20_000, 500);
-  assert.deepEqual([gateway.attempts, gateway.requests("DeleteMessage").length], [["a"], 1]);
-  assert.doesNotMatch(await storage.dump(), /outbox/);
+  assert.deepEqual(gateway.attempts, []);
 });
 
 test("a follower's reply keeps its quote if it crosses the confirmation, and a reload follows", async (t) => {

@@ -75,8 +75,7 @@ async def _first_difference(
     for user_id in users.user_ids:
         expected = await _server_state(users, server, user_id)
         for device in (each for each in devices if each.user_id == user_id):
-            allowed = ["online", "online STORAGE_FAILED"] if device.phone["quota"] else ["online"]
-            if not device.status or device.statuses[-1] not in allowed:
+            if not device.status or device.statuses[-1] != "online":
                 return f"{device} is not online: {device.statuses[-8:]}"
             try:
                 shown = await _device_state(users, device, failed)

@@ -76,7 +76,7 @@ class Story:
         rounds: list[tuple[list[Fault], list[Fault]]] = [
             ([self.lost_response], [self.clock_steps]),
             ([self.reload], []),
-            ([self.token_expiry], [self.full_storage]),
+            ([self.token_expiry, self.full_storage], []),
             ([self.removal], []),
             ([self.late_frames, self.full_queue], []),
             ([self.suspension, self.leader_kills], [self.slow_link]),
@@ -85,10 +85,10 @@ class Story:
         ]
         if overlap:
             local = [self.lost_response, self.reload, self.token_expiry, self.removal, self.late_frames]
-            lasting = [self.slow_link, self.full_storage, self.clock_steps]
+            lasting = [self.slow_link, self.clock_steps]
             remote = [self.full_queue, self.leader_kills, self.shard_move]
             rounds += [([random.choice(local), fault], [random.choice(lasting)]) for fault in remote]
-            long = [self.silent_loss, self.long_absence, self.long_suspension]
+            long = [self.silent_loss, self.long_absence, self.long_suspension, self.full_storage]
             rounds += [([fault], [random.choice(lasting)]) for fault in long]
         for faults, conditions in random.sample(rounds, len(rounds)):
             devices = iter(random.sample(users.devices, len(users.devices)))
@@ -216,16 +216,18 @@ class Story:
 
     @asynccontextmanager
     async def full_storage(self, device: Device) -> AsyncIterator[None]:
-        """The storage has room for the outbox, but not for the conversations. At the end the app restarts."""
-        await device.change_phone(quota=8_000)
+        """The storage takes nothing more, so the device refuses sends. At the end the app restarts."""
         start = len(device.statuses)
-        others = [each for each in self._users.awake if each is not device]
-        for sender in others[:2]:  # a young account would fit
-            await self._users.send(sender, self._users.group, 4_000)
+        await device.change_phone(quota=1)
+        sender = next(each for each in self._users.awake if each is not device)
+        await self._users.send(sender, self._users.group, 4_000)
         yield
-        assert any("STORAGE_FAILED" in each for each in device.statuses[start:])
+
+        async def has_failed() -> bool:
+            return any("STORAGE_FAILED" in each for each in device.statuses[start:])
+
+        await eventually(has_failed, f"the storage of {device} fails")
         await self._restart(device)
-        await device.has_status("online")
         await device.change_phone(quota=None)
 
     @asynccontextmanager

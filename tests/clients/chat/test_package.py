@@ -22,12 +22,7 @@ pytestmark = [
 README_APP = """
 const url = process.env.GATEWAY;
 const getToken = () => process.env.JWT;
-function render(messages) {
-  const message = messages.find(({ text }) => text === "Hello, Bob");
-  if (!message || message.status === "pending") return;
-  console.log(message.status);
-  process.exit();
-}
+const render = () => {};
 """
 TYPED = """
 import { ChatError, connect, type Message } from "kvraft-chat";
@@ -94,13 +89,29 @@ def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pyte
     (tmp_path / "app.js").write_text(example.code)
     with LocalCluster(1, auth=True) as cluster:
         monkeypatch.setenv("GATEWAY", cluster.gateway_url)
-        for user_id, outcome in (("ann", "failed USER_NOT_FOUND"), ("bob", "sent"), ("ann", "sent")):
+        for user_id, outcome in (("ann", "USER_NOT_FOUND"), ("bob", "sent"), ("ann", "sent")):
             monkeypatch.setenv("JWT", cluster.user_token(user_id))
             assert run(tmp_path, "node", "app.js").strip() == outcome
 
-        (example,) = (each for each in blocks_of(ROOT / "README.md") if each.language == "javascript")
-        (tmp_path / "readme.js").write_text(README_APP + example.code)
-        assert run(tmp_path, "node", "readme.js").strip() == "sent"
+
+def test_the_script_of_the_readme_loses_no_message(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It runs on the gateway's bundle, and ends right after its `send`."""
+    (example,) = (each for each in blocks_of(ROOT / "README.md") if each.language == "javascript")
+    shutil.copy(ROOT / "kvraft" / "gateway" / "static" / "chat.js", tmp_path / "chat.mjs")
+    script = README_APP + example.code.replace('"kvraft-chat"', '"./chat.mjs"')
+    node = "node", "--experimental-websocket", "--no-warnings", "readme.mjs"
+    with LocalCluster(1, auth=True) as cluster, cluster.client() as client:
+        monkeypatch.setenv("GATEWAY", cluster.gateway_url)
+        monkeypatch.setenv("JWT", cluster.user_token("ann"))
+        (tmp_path / "readme.mjs").write_text(script)
+        with pytest.raises(AssertionError, match="USER_NOT_FOUND"):
+            run(tmp_path, *node)
+
+        client.sessions.register_device("bob", "phone")
+        for count, ending in enumerate(("await chat.close();", "process.exit();"), 1):
+            (tmp_path / "readme.mjs").write_text(script + ending)
+            run(tmp_path, *node)
+            assert len(client.history.list("bob", peer_id="ann").entries) == count
 
 
 def test_the_encrypted_example_is_linted_tested_and_runs() -> None:

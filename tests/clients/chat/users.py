@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any
 
+import pytest
+
 from tests.clients.chat.device import Device, Rejected, Target
 
 DELETED = "(deleted)"
@@ -69,7 +71,10 @@ class Users:
             target = self._random.choice([self.group, *self.targets(device.user_id)])
             action = self._random.choices(("send", "edit", "delete", "read", "mute"), (10, 3, 2, 3, 2))[0]
             pick = self._random.random()  # drawn in every step, so that timing does not shift the later ones
-            if action == "send":
+            if action == "send" and device.phone["quota"]:
+                with pytest.raises(Rejected, match="STORAGE_FAILED"):
+                    await self.send(device, target)
+            elif action == "send":
                 await self.send(device, target)
             elif action == "read":
                 await device.do("markRead", target)

@@ -35,7 +35,7 @@ class App {
   #opened = new Set();
 
   async connect({ device, url, token, contacts, isTablet }) {
-    const encryption = mls ? endToEnd(mls.mlsHooks({ newDevices: false })) : undefined;
+    const encryption = mls ? endToEnd(mls.mlsHooks({ isTrusted: () => true, newDevices: false })) : undefined;
     const chat = await connect({ url, getToken: () => token, WebSocket, encryption });
     Object.assign(this, { chat, isTablet, report: (fields) => print({ device, ...fields }) });
     chat.onMessage((message, { id }) => this.#reportMessage(id, message));

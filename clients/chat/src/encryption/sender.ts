@@ -115,7 +115,7 @@ export class Sender {
           async (context) => {
             const payloads = mark(CONTENT, await encrypt(context));
             const isReadable = hasRecipient(address, payloads.devicePayloads ?? devices);
-            if (this.#hooks.repair && hasRecipient(address, devices) && !isReadable) throw noKeys();
+            if (hasRecipient(address, devices) && !isReadable) throw noKeys();
             return payloads;
           },
           (payloads) => update({ ...payloads, directoryVersion: version, id: randomId() }, audience),
@@ -135,16 +135,13 @@ export class Sender {
     }
   }
 
-  /**
-   * Returns the directory, unless the message has recipients and none of them could read it. Only the repair hooks opt
-   * in to that check, because apps of 0.5.0 may send before the peer has keys.
-   */
+  /** Returns the directory, unless the message has recipients and none of them could read it. */
   async #directory(address: Address): Promise<Directory> {
     const { to: key, senderId, memberId } = address;
     const isUsable = ({ devices }: Directory) =>
       hasRecipient(address, devices) || (memberId ?? key) === (memberId ? senderId : `u${senderId}`);
     const cached = await this.#keyring.directory(key);
-    if (!this.#hooks.repair || isUsable(cached)) return cached;
+    if (isUsable(cached)) return cached;
     if (key[0] === "g" && !memberId) {
       const { members } = await this.#session.socket.call("ListGroupMembers", { groupId: key.slice(1), pageSize: 2 });
       if (members.every(({ userId }) => userId === senderId)) return cached;

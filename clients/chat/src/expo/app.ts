@@ -1,17 +1,18 @@
 // The chats of one Expo app. Its screens and background tasks share a JavaScript runtime, and so must share each chat.
 import { check, isString } from "../arguments.js";
 import { Alarm } from "../async.js";
-import { type AssembledChat, assemble, baseUrl, resumeLogouts } from "../chat.js";
+import { assemble, baseUrl, resumeLogouts } from "../chat.js";
 import type { EncryptionModule } from "../cipher.js";
 import { databasesOf } from "../databases.js";
 import type { ChatError } from "../errors.js";
 import { storageError } from "../failures.js";
 import { identify } from "../identity.js";
-import { OUTBOX, PREPARING, STATUS, UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS } from "../records.js";
+import { STATUS } from "../records.js";
 import { sqliteStorage } from "../sqlite.js";
 import type { Store } from "../store.js";
 import { Tokens } from "../tokens.js";
 import type { Chat, ChatStorage, ConnectOptions } from "../types.js";
+import { countUnsent } from "../unsent.js";
 import { ChatFiles } from "./chat-files.js";
 import type { Modules, NetworkState } from "./modules.js";
 
@@ -37,7 +38,7 @@ export interface OutboxReport {
 }
 
 interface Shared {
-  chat: AssembledChat;
+  chat: Chat;
   store: Store;
   getToken: ConnectOptions["getToken"];
   hasEncryption: boolean;
@@ -84,11 +85,11 @@ export class App {
     try {
       // A connection that was suspended with the app may be dead.
       const isSuspect = shared.users > 1 && this.#modules.AppState.currentState === "background";
-      if (reportOf(store).pending) chat.retryNow({ newNetwork: isSuspect });
+      if (countUnsent(store).pending) chat.retryNow({ newNetwork: isSuspect });
       const isOver = () => shared.ended || store.get(STATUS)?.state === "stopped" || Date.now() >= deadline;
-      while (reportOf(store).pending && !isOver()) await changed.wait(deadline - Date.now());
+      while (countUnsent(store).pending && !isOver()) await changed.wait(deadline - Date.now());
       await store.flush();
-      return { ...reportOf(store), error: chat.status.get().error } satisfies OutboxReport;
+      return { ...countUnsent(store), error: chat.status.get().error } satisfies OutboxReport;
     } finally {
       for (const each of unlisten) each();
       await release(shared);
@@ -129,7 +130,6 @@ export class App {
     const own = {
       storage,
       appState: modules.AppState,
-      sendUnstored: options.sendUnstored ?? false,
       getToken: (...request: []) => shared.getToken?.(...request),
     };
     shared.chat = await assemble({ ...options, ...own }, (name, store, files) => {
@@ -162,14 +162,7 @@ async function release(shared: Shared): Promise<void> {
   await closed;
 }
 
-function reportOf(store: Store): OutboxReport {
-  const failed = [...store.rows(OUTBOX).values()].filter(({ error }) => error).length;
-  const messages = new Set([...store.rows(PREPARING).keys(), ...store.rows(OUTBOX).keys()]).size - failed;
-  const others = [UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
-  return { pending: others.reduce((sum, table) => sum + store.rows<unknown>(table).size, messages), failed };
-}
-
-function watchNetwork(modules: Modules, chat: AssembledChat): void {
+function watchNetwork(modules: Modules, chat: Chat): void {
   let last: NetworkState | undefined;
   const subscription = modules.addNetworkStateListener((state) => {
     const previous = last;

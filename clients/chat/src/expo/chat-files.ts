@@ -43,6 +43,8 @@ interface Job {
   uri: string;
   controller: AbortController;
   waiters: number;
+  /** Set if its message may have been removed since the request began. */
+  isInDoubt?: boolean;
   done: Promise<DiskFile>;
 }
 
@@ -83,7 +85,7 @@ export class ChatFiles implements LocalFiles {
     this.#strays = new Strays(store, {
       isHeld: (uri) => this.#isHeld(uri),
       onGone: (uri) => this.#forget(uri),
-      onDoubt: (uri) => this.#cache.removeStrays(uri),
+      onDoubt: (uri) => this.#doubt(uri),
     });
     store.listen((table, id, row, previous) => {
       if (table === OUTBOX || conversationOf(table)) this.#onChange(table, id, row as never, previous as never);
@@ -95,7 +97,7 @@ export class ChatFiles implements LocalFiles {
     const store = this.#store;
     for (const id of this.#outbox.names()) if (!store.get(OUTBOX, id)?.body.media) remove(this.#outbox.file(id));
     this.#temporary.remove();
-    // The messages were evicted, so the deletion of one would go unnoticed.
+    // The messages will be reloaded, so the deletion of one would go unnoticed.
     if (!store.get(SYNC_CURSOR)) this.#cache.clear();
     this.#cache.removeStrays();
     this.#adoptStored();
@@ -152,7 +154,7 @@ export class ChatFiles implements LocalFiles {
     const cached = this.#cache.get(nameOf(attachment)) ?? this.#cache.get(strayNameOf(attachment));
     if (cached) return cached;
     const isStray = !this.#isHeld(attachment.uri);
-    if (isStray) this.#strays.add(attachment.uri);
+    if (isStray) this.#strays.add(attachment);
     const name = isStray ? strayNameOf(attachment) : nameOf(attachment);
     const running = this.#jobs.get(name);
     const job = running && !running.controller.signal.aborted ? running : this.#startJob(name, attachment);
@@ -220,6 +222,12 @@ export class ChatFiles implements LocalFiles {
   #forget(uri: string): void {
     for (const job of this.#jobs.values()) if (job.uri === uri) job.controller.abort();
     this.#cache.remove(uri);
+  }
+
+  /** The next request shows whether the file still exists. */
+  #doubt(uri: string): void {
+    for (const job of this.#jobs.values()) if (job.uri === uri) job.isInDoubt = true;
+    this.#cache.removeStrays(uri);
   }
 
   /** Disposes of a file that has left the outbox. One that was sent need not be downloaded again. */
@@ -338,6 +346,11 @@ export class ChatFiles implements LocalFiles {
       const source = original ?? fetched;
       if (key) await this.#convert(source, decrypted, await runHook(async () => base64Decode(key)), false, signal);
       if (signal.aborted) throw canceled();
+      const job = this.#jobs.get(name);
+      if (job?.isInDoubt) {
+        job.isInDoubt = false;
+        return this.#fetch(name, attachment, signal);
+      }
       this.#cache.add(name, key ? decrypted : fetched);
       return this.#cache.get(name)!;
     } finally {

@@ -13,12 +13,14 @@ import {
   type MessageRow,
 } from "../records.js";
 import type { Store } from "../store.js";
+import type { Attachment } from "../types.js";
 
 const ORIGINS_MAX = 10_000;
 
 /** A message whose row has left the tables. */
-interface Origin extends Pick<MessageRow, "revision" | "disappearTime"> {
+interface Origin {
   key: string;
+  revision: number;
 }
 
 export interface StraysHost {
@@ -33,7 +35,8 @@ export interface StraysHost {
 export class Strays {
   readonly #store: Store;
   readonly #host: StraysHost;
-  readonly #uris = new Set<string>();
+  /** By URI, when each disappears. */
+  readonly #strays = new Map<string, number>();
   /** By URI, oldest first. */
   readonly #origins = new Map<string, Origin>();
   #timer: Timer | undefined;
@@ -45,30 +48,29 @@ export class Strays {
     store.listen((table, id, row, previous) => {
       const key = conversationOf(table);
       if (key) this.#remember(key, row as never, previous as never);
-      if (!this.#uris.size) return;
+      if (!this.#strays.size) return;
       if (table === CONVERSATIONS) this.#onConversation(id, row as never, previous as never);
       if (table === GONE) this.#doubt((origin) => !origin);
       if (table === CONVERSATIONS || table === GONE || table === CLOCK_OFFSET) this.#schedule();
     });
   }
 
-  add(uri: string): void {
-    this.#uris.add(uri);
+  add({ uri, disappearTime = Infinity }: Attachment): void {
+    this.#strays.set(uri, Math.min(disappearTime, this.#strays.get(uri) ?? Infinity));
     this.#startTimer();
   }
 
   close(): void {
-    this.#uris.clear();
+    this.#strays.clear();
     clearTimeout(this.#timer);
   }
 
   #remember(key: string, row?: MessageRow, previous?: MessageRow): void {
     if (row?.body || !previous?.body?.media) return;
-    const { revision, disappearTime } = previous;
     const { uri } = previous.body.media;
     const origins = this.#origins;
     origins.delete(uri);
-    origins.set(uri, { key, revision, disappearTime });
+    origins.set(uri, { key, revision: previous.revision });
     if (origins.size > ORIGINS_MAX) origins.delete(origins.keys().next().value!);
   }
 
@@ -80,7 +82,7 @@ export class Strays {
   }
 
   #doubt(isAffected: (origin: Origin | undefined) => boolean): void {
-    for (const uri of this.#uris) if (isAffected(this.#origins.get(uri))) this.#host.onDoubt(uri);
+    for (const uri of this.#strays.keys()) if (isAffected(this.#origins.get(uri))) this.#host.onDoubt(uri);
   }
 
   /** Waits for the end of the step, which may bring a row back. */
@@ -94,27 +96,26 @@ export class Strays {
   }
 
   #sweep(): void {
-    for (const uri of this.#uris) {
+    for (const [uri, disappearTime] of this.#strays) {
       const origin = this.#origins.get(uri);
-      if (!origin || !this.#isGone(origin)) continue;
-      this.#uris.delete(uri);
+      const isGone = disappearTime <= serverNow(this.#store) || (origin && this.#isRemoved(origin));
+      if (!isGone) continue;
+      this.#strays.delete(uri);
       if (!this.#host.isHeld(uri)) this.#host.onGone(uri);
     }
     this.#startTimer();
   }
 
   /** It applies to a message without a row. The device has a row for each one from `from` on. */
-  #isGone({ key, revision, disappearTime = Infinity }: Origin): boolean {
+  #isRemoved({ key, revision }: Origin): boolean {
     const store = this.#store;
     const { from = Infinity, removedThrough = 0 } = store.get(CONVERSATIONS, key) ?? {};
-    const isRemoved = revision >= from || revision <= removedThrough || store.get(GONE, entryId(key, revision));
-    return isRemoved || disappearTime <= serverNow(store);
+    return revision >= from || revision <= removedThrough || Boolean(store.get(GONE, entryId(key, revision)));
   }
 
   #startTimer(): void {
     clearTimeout(this.#timer);
-    let next = Infinity;
-    for (const uri of this.#uris) next = Math.min(next, this.#origins.get(uri)?.disappearTime ?? Infinity);
+    const next = Math.min(...this.#strays.values());
     if (next < Infinity) this.#timer = startTimer(() => this.#sweep(), next - serverNow(this.#store));
   }
 }

@@ -91,9 +91,22 @@ export class Composer {
       this.#saveEdit({ ...this.#editing, text });
     } else {
       this.#drafts.set(this.#key, "");
-      this.#send({ text }).catch(toast);
+      this.#sendText(text);
     }
     this.edit(undefined);
+  }
+
+  // A text that the device cannot store returns to the draft, ahead of whatever the user has typed since.
+  #sendText(text) {
+    const replyTo = this.#replyTo;
+    this.#send({ text }).catch((error) => {
+      toast(error);
+      if (error.reason === "CLOSED") return; // a logout has deleted the drafts
+      this.#drafts.set(this.#key, `${text}\n${this.#drafts.get(this.#key)}`.trim());
+      if (this.#editing) return;
+      this.#setReply(this.#replyTo ?? replyTo);
+      if (!this.#signal.aborted) this.#show(undefined);
+    });
   }
 
   // A failed edit returns to the text field, unless the user has moved on.

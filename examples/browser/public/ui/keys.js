@@ -19,7 +19,7 @@ export class Keys extends EventTarget {
   encryption({ endToEnd, mlsHooks }) {
     const isTrusted = (device) => this.#check(device);
     const hooks = { ...mlsHooks({ isTrusted }), identityChanged: async (device) => void isTrusted(device) };
-    return endToEnd(hooks, { required: true });
+    return endToEnd(hooks);
   }
 
   // Shows the changed keys of a conversation's participants until `signal` is aborted.

@@ -22,6 +22,8 @@ const ERRORS = {
   NOT_MEMBER: "You are not a member of this group.",
   MESSAGE_NOT_FOUND: "The message is no longer available.",
   QUEUE_FULL: "The recipient has too many undelivered messages.",
+  HISTORY_FULL: "The message history is full. Clear a conversation, or ask the recipient to.",
+  STORAGE_FAILED: "This device cannot store messages. Free some space, and try again.",
   MEDIA_TOO_LARGE: "The file is too large.",
   MEDIA_QUOTA_EXCEEDED: "Your media storage is full.",
   NO_RECIPIENT_KEYS: "The recipient has not set up encryption yet.",

@@ -81,7 +81,7 @@ export class App {
       userId: this.userId,
       deviceId: this.deviceId,
       getToken: isOnline ? undefined : () => Promise.reject(new Error("offline")),
-      encryption: this.sdk.endToEnd(this.hooks.mlsHooks(), this.encryptionOptions),
+      encryption: this.sdk.endToEnd(this.hooks.mlsHooks({ isTrusted: () => true }), this.encryptionOptions),
       WebSocket: class extends WebSocket {
         constructor(url, protocols) {
           super(redirect(url), protocols);

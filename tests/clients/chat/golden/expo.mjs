@@ -26,7 +26,9 @@ class ExpoApp extends App {
 
 const eve = new ExpoApp("eve-phone", current);
 /** With `repair.newDevices`, the SDK would ask for queued receipts instead of markers. */
-export const fay = new App("fay-phone", current, { mlsHooks: () => current.mlsHooks({ newDevices: false }) });
+export const fay = new App("fay-phone", current, {
+  mlsHooks: (options) => current.mlsHooks({ ...options, newDevices: false }),
+});
 
 async function importMessage(text) {
   const content = { contentType: "CONTENT_TYPE_TEXT", payload: btoa(text), originalTime: ORIGINAL_TIME };

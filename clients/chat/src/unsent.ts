@@ -1,0 +1,91 @@
+// Counts what has yet to reach the server, and waits for it where only memory has the outbox.
+import { Alarm } from "./async.js";
+import { ChatError } from "./errors.js";
+import { closedError, errorOfRow, inDoubt } from "./failures.js";
+import {
+  type ErrorRow,
+  isUploading,
+  OUTBOX,
+  PREPARING,
+  PUSH,
+  UNSENT_REACTIONS,
+  UNSENT_READS,
+  UNSENT_REQUESTS,
+} from "./records.js";
+import type { Store } from "./store.js";
+import type { Observable, Status } from "./types.js";
+
+/** A wait ends when nothing has left the outbox for this long, unless a file is being uploaded. */
+const PATIENCE_MS = 10_000;
+const OTHER_TABLES: string[] = [UNSENT_REACTIONS, UNSENT_READS, UNSENT_REQUESTS];
+
+/** Returns the number of messages, reactions and read markers that are waiting, and of the messages that have failed. */
+export function countUnsent(store: Store): { pending: number; failed: number } {
+  const failed = [...store.rows(OUTBOX).values()].filter(({ error }) => error).length;
+  const messages = new Set([...store.rows(PREPARING).keys(), ...store.rows(OUTBOX).keys()]).size - failed;
+  return { pending: OTHER_TABLES.reduce((sum, table) => sum + store.rows<unknown>(table).size, messages), failed };
+}
+
+export class Unsent {
+  readonly #store: Store;
+  readonly #status: Observable<Status>;
+
+  constructor(store: Store, status: Observable<Status>) {
+    this.#store = store;
+    this.#status = status;
+  }
+
+  /** Whether anything is pending, including a push token. */
+  get exists(): boolean {
+    const push = this.#store.get(PUSH);
+    return countUnsent(this.#store).pending > 0 || (push !== undefined && push.sentTo === undefined);
+  }
+
+  /** Resolves when a message has left the outbox. After a timeout or a stop, it rejects and the message stays pending. */
+  async deliverOne(id: string): Promise<void> {
+    const row = () => this.#store.get(OUTBOX, id);
+    await this.#waitWhile(() => row() !== undefined && !row()?.error).catch((error) => Promise.reject(inDoubt(error)));
+    const error = row()?.error;
+    if (error) throw errorOfRow(error);
+  }
+
+  /** Resolves when nothing is pending. It rejects if a message fails meanwhile, or if something remains. */
+  async deliverAll(): Promise<void> {
+    let failure: ErrorRow | undefined;
+    const unlisten = this.#store.listen((table, id) => {
+      if (table === OUTBOX) failure ??= this.#store.get(OUTBOX, id)?.error;
+    });
+    await this.#waitWhile(() => this.exists).finally(unlisten);
+    if (failure) throw errorOfRow(failure);
+  }
+
+  async #waitWhile(isPending: () => boolean): Promise<void> {
+    const changed = new Alarm();
+    let deadline = Date.now() + PATIENCE_MS;
+    const unsubscribe = this.#status.subscribe(() => changed.ring());
+    const unlisten = this.#store.listen((table, _, row) => {
+      const isOutbox = table === OUTBOX || OTHER_TABLES.includes(table);
+      if (isOutbox && !row) deadline = Date.now() + PATIENCE_MS;
+      if (isOutbox || table === PREPARING || table === PUSH) changed.ring();
+    });
+    try {
+      while (isPending()) {
+        const { state, error } = this.#status.get();
+        if (state === "closed") throw closedError();
+        if (state === "stopped") throw error;
+        if (Date.now() >= deadline) throw new ChatError("OFFLINE", "The outbox is not sent yet.", { cause: error });
+        const isTransferring = state === "online" && this.#hasUpload();
+        await changed.wait(deadline - Date.now());
+        // An upload has its own limit of attempts.
+        if (isTransferring) deadline = Date.now() + PATIENCE_MS;
+      }
+    } finally {
+      unsubscribe();
+      unlisten();
+    }
+  }
+
+  #hasUpload(): boolean {
+    return [...this.#store.rows(OUTBOX).values()].some((row) => isUploading(row) && !row.error);
+  }
+}
