@@ -275,9 +275,7 @@ class Story:
         name = {"group_id": GROUP} if self._role_chance.random() < 0.6 else {"peer_id": peer_id}
 
         async def keys() -> set[str]:
-            request = message_pb2.PullMessagesRequest(
-                user_id=user_id, device_id=DEVICES[0], max_messages=256, silent_messages=True
-            )
+            request = message_pb2.PullMessagesRequest(user_id=user_id, device_id=DEVICES[0], max_messages=256)
             queued = {each.message.message_id for each in (await self._client.read(request)).deliveries}
             return {
                 each for each, sent in self._sent.items() if sent.role.silent and sent.end_s == inf
@@ -363,22 +361,20 @@ class Story:
         if action == "redrive":
             await self._write(message_pb2.RedriveDeadLettersRequest(**device))
             return
-        pulled = await self._client.read(
-            message_pb2.PullMessagesRequest(max_messages=count, silent_messages=True, **device)
-        )
+        pulled = await self._client.read(message_pb2.PullMessagesRequest(max_messages=count, **device))
         seqs = [each.seq for each in pulled.deliveries]
         if seqs and action == "seqs":
             await self._write(message_pb2.AcknowledgeMessagesRequest(**device, seqs=seqs))
         elif seqs:
-            await self._reject(device, seqs, always_count=count > 2)
+            await self._reject(device, seqs)
 
-    async def _reject(self, device: dict[str, str], seqs: list[int], *, always_count: bool) -> None:
-        """One failure makes a dead letter here. With `always_count`, the oldest message need not go first."""
-        nacks = [{"seq": seq, "always_count": always_count} for seq in sorted(seqs, reverse=always_count)]
+    async def _reject(self, device: dict[str, str], seqs: list[int]) -> None:
+        """One failure makes a dead letter here. The oldest message need not go first."""
+        nacks = [{"seq": seq} for seq in sorted(seqs, reverse=True)]
         response = await self._write(message_pb2.AcknowledgeMessagesRequest(**device, nacks=nacks))
         self.happened["dead letter"] += response.dead
-        if always_count and response.dead < len(seqs):  # some may have expired or been deleted
-            pulled = await self._client.read(message_pb2.PullMessagesRequest(silent_messages=True, **device))
+        if response.dead < len(seqs):  # some may have expired or been deleted
+            pulled = await self._client.read(message_pb2.PullMessagesRequest(**device))
             if left := set(seqs) & {each.seq for each in pulled.deliveries}:
                 raise Violation(f"{device} still has the rejected messages {left}")
 
@@ -447,7 +443,7 @@ class Story:
                     f"{source} of {user_id}", content, gone, hidden.texts | self._hidden_reactions(user_id)
                 )
         lease = change_pb2.LeaseChangesRequest(
-            subscription="archive", max_events=1_000, lease_duration={"seconds": 1}, silent_messages=True
+            subscription="archive", max_events=1_000, lease_duration={"seconds": 1}
         )
         while (leased := await self._client.feed("LeaseChanges", lease)).batches:
             self._search("the change feed", leased.SerializeToString(), gone, set())
@@ -473,10 +469,8 @@ class Story:
         requests = [history_pb2.ListConversationsRequest(user_id=user_id)]
         for device_id in DEVICES:
             device = {"user_id": user_id, "device_id": device_id}
-            requests.append(message_pb2.PullMessagesRequest(max_messages=256, silent_messages=True, **device))
-            requests.append(
-                message_pb2.ListDeadLettersRequest(page_size=1_000, silent_messages=True, **device)
-            )
+            requests.append(message_pb2.PullMessagesRequest(max_messages=256, **device))
+            requests.append(message_pb2.ListDeadLettersRequest(page_size=1_000, **device))
         for name in ({"group_id": GROUP}, *({"peer_id": each} for each in USERS if each != user_id)):
             requests.append(history_pb2.ListHistoryRequest(user_id=user_id, page_size=1_000, **name))
             requests.append(history_pb2.GetConversationRequest(user_id=user_id, **name))
@@ -532,7 +526,7 @@ class Story:
 
 
 def run(seed: int, cells: int, count: int = 120, *, files_expire: bool = False) -> Counter[str]:
-    """Returns what happened. `files_expire`: as with `media_expires_with_message`. Raises Violation."""
+    """Returns what happened. `files_expire`: the default TTL is short, and ends files. Raises Violation."""
 
     async def play(patch: pytest.MonkeyPatch) -> Counter[str]:
         world = World(seed, None, cells=cells, level=features.LATEST)

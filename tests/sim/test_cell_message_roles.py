@@ -68,9 +68,7 @@ async def test_roles_outlast_the_restore_of_a_cell(chat: Story) -> None:
     shown = [(each.message.reply_to_revision, each.message.system) for each in entries]
     assert shown == [(lost, False), (notice, False), (0, True)]
     assert lost not in [each.revision for each in entries]
-    pulled = await chat.client.read(
-        message_pb2.PullMessagesRequest(user_id=CY, device_id="phone", silent_messages=True)
-    )
+    pulled = await chat.client.read(message_pb2.PullMessagesRequest(user_id=CY, device_id="phone"))
     changes = [
         each.message
         for each in pulled.deliveries

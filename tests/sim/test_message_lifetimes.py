@@ -28,7 +28,7 @@ MUTANTS = {
     "a deletion skips former members": (departures, "_covers", lambda *_: False),
     "edit events ignore the TTL": (deduplication.Record, "lifetime", deduplication.Lifetime()),
     "dead letters do not expire": (dead_letters, "expire", lambda *_: 0),
-    "only the oldest message counts failures": (dead_letters, "counts_later", lambda *_: False),
+    "only the oldest message counts failures": (features, "ALL_FAILURES", 10),
     "edits ignore blocks": (blocks, "rejects", lambda *_: False),
     "former members see later edits": (versions, "as_seen", lambda _state, _view, entry, **_: entry),
     "a deletion leaves the file": (media_grants, "withdraw", lambda *_: None),

@@ -20,10 +20,18 @@ from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, log_sweep
+from kvraft.machine.users.history import entries, history_rows, log_sweep
 from kvraft.machine.users.messages import deduplication, scheduled
-from kvraft.machine.users.queues import absence, dead_letters, due_index, missed, outcomes, queues
-from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
+from kvraft.machine.users.queues import (
+    absence,
+    collapse_keys,
+    dead_letters,
+    due_index,
+    missed,
+    outcomes,
+    queues,
+)
+from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS, OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import CONTENT_TYPE_RECEIPT, Message
@@ -42,8 +50,8 @@ _SCAN_WORK = 30
 class _Missed:
     """What has expired in one queue."""
 
-    gaps: dict[missed.Conversation, int] = field(default_factory=dict)
-    """The conversations that the device must read again, and the revision after which."""
+    gaps: dict[missed.Conversation, missed.Gap] = field(default_factory=dict)
+    """The `synchronize` events to append."""
     records: list[outcomes.Record] = field(default_factory=list)
 
 
@@ -94,8 +102,8 @@ def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     more, expire_ms = _expire_by_order(space, queue, budget - spent, expired)
     spent += more
     outcomes.append(space, (queue.user_id, queue.device_id), expired.records)
-    for conversation, after_revision in expired.gaps.items():
-        queue.append_synchronize(conversation, after_revision)
+    for conversation, gap in expired.gaps.items():
+        queue.append_synchronize(conversation, gap.after_revision, gap.lost_messages)
     # Otherwise the deadline stays in the past, so that the next command continues with this queue.
     if spent < budget:
         spent += queue.row.dead_letters if space.level >= features.MESSAGE_LIFETIME else 0
@@ -118,6 +126,9 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
         if space.clock_ms - entry.accept_ms > outcomes.FAR_AHEAD_MS:
             outcomes.add_entry(space, (queue.user_id, queue.device_id), entry, outcomes.QUEUED)
         entry.was_scheduled = space.level >= features.PUSH_OWNERSHIP
+        if entry.collapse_key:
+            sender_id = queues.message_of(space.state, entry).sender_id
+            entry.collapse_key = collapse_keys.of_sender(space, entry.collapse_key, sender_id)
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
     return len(rows)
@@ -179,8 +190,7 @@ def _expire_by_order(space: UserSpace, queue: OpenQueue, budget: int, expired: _
 
 
 def _expire(space: UserSpace, queue: OpenQueue, found: tuple[int, bytes], expired: _Missed) -> None:
-    """Removes an expired message, and collects its outcome and the history that the device must read
-    again."""
+    """Removes an expired message, and collects its outcome and what the device has missed."""
     entry, gaps = queue.take(*found), expired.gaps
     if space.level >= features.QUOTAS:
         message = queues.message_of(space.state, entry)
@@ -188,30 +198,56 @@ def _expire(space: UserSpace, queue: OpenQueue, found: tuple[int, bytes], expire
             digest, outcome = outcomes.digest(queue.user_id, message), outcomes.of_expiry(entry, message)
             record = outcomes.Record(digest, entry.revision, entry.accept_ms, space.clock_ms, outcome)
             expired.records.append(record)
-        if _leaves_gap(space.state, queue.user_id, entry, message):
-            conversation = missed.affected_conversation(message, queue.user_id)
+        if _leaves_gap(space, queue.user_id, entry, message):
+            conversation, gap = _gap_of(space, queue.user_id, entry, message)
             if len(gaps) > SYNCHRONIZE_EVENTS_MAX:
                 # One event for all conversations bounds the number of `synchronize` events.
                 conversation = missed.ANY
-            revision = missed.unaffected_revision(message, entry.revision)
-            gaps[conversation] = min(revision, gaps.get(conversation, revision))
+            gaps[conversation] = gap.merged(gaps.get(conversation))
     queue.release(entry)
     queue.row.expired += 1
 
 
-def _leaves_gap(state: StateReader, user_id: str, entry: EntryRow, message: Message) -> bool:
+def _leaves_gap(space: UserSpace, user_id: str, entry: EntryRow, message: Message) -> bool:
     """Returns whether a device needs a `synchronize` event for an expired entry. It does not for a message
-    with its own TTL, whose sender intends that it can be missed."""
+    with a TTL below the default, whose sender intends that it can be missed."""
     kind = message.event.WhichOneof("event")
-    if message.content_type == CONTENT_TYPE_RECEIPT or message.HasField("disappear_time"):
+    if message.content_type == CONTENT_TYPE_RECEIPT:
         return False
-    if entry.is_expendable or (kind is None and entry.own_expiry):
+    # A redriven message has its own expiry, even if that was the default.
+    has_waited = not entry.own_expiry or entry.expire_ms - entry.accept_ms >= DEFAULT_TTL_MS
+    if has_waited and kind in (None, "edited") and space.level >= features.MISSED_MESSAGES:
+        return True
+    if message.HasField("disappear_time") or entry.is_expendable or (kind is None and entry.own_expiry):
         return False
     if message.silent or kind not in (None, "edited"):
         return True
     peer_id, group_id = missed.conversation_of(message, user_id)
     place = history_rows.group_view(user_id, group_id) if group_id else history_rows.direct(user_id, peer_id)
-    return state.get(place.thread()) is not None
+    return space.state.get(place.thread()) is not None
+
+
+def _gap_of(
+    space: UserSpace, user_id: str, entry: EntryRow, message: Message
+) -> tuple[missed.Conversation, missed.Gap]:
+    """Returns the content of the `synchronize` event for an expired entry."""
+    is_counted = space.level >= features.MISSED_MESSAGES
+    if is_counted and missed.is_request(entry):
+        return missed.read_event(message)
+    is_lost = is_counted and _is_lost(space.state, user_id, entry, message)
+    gap = missed.Gap(missed.unaffected_revision(message, entry.revision), int(is_lost))
+    return missed.affected_conversation(message, user_id), gap
+
+
+def _is_lost(state: StateReader, user_id: str, entry: EntryRow, message: Message) -> bool:
+    """Returns whether an entry is a visible message that history may lack. A group's log can be in another
+    cell."""
+    if message.HasField("event") or message.silent:
+        return False
+    peer_id, group_id = missed.conversation_of(message, user_id)
+    if group_id:
+        return not entry.is_redundant
+    return entries.find(state, history_rows.direct(user_id, peer_id), entry.revision) is None
 
 
 def _next_deadlines(space: UserSpace, queue: OpenQueue) -> tuple[int, int]:

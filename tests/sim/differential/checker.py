@@ -136,9 +136,7 @@ class Checker:
 
     async def pull(self, user: str, device: str) -> Sequence[message_pb2.Delivery]:
         """Omits `synchronize` events: whether a queue was full depends on when a message arrived."""
-        request = message_pb2.PullMessagesRequest(
-            user_id=user, device_id=device, max_messages=256, silent_messages=True
-        )
+        request = message_pb2.PullMessagesRequest(user_id=user, device_id=device, max_messages=256)
         deliveries = (await self._read(request)).deliveries
         return [each for each in deliveries if not each.message.event.HasField("synchronize")]
 

@@ -34,6 +34,7 @@ def check_story(story: Story, withheld: Mapping[Device, set[str]]) -> None:
     check_order(story)
     check_acknowledged(story)
     check_owed(story, withheld)
+    check_missed(story, withheld)
     check_blocks(story)
 
 
@@ -79,7 +80,7 @@ def check_given(story: Story) -> None:
         known = by_seq.setdefault((given.device, given.seq), given.message_id)
         if known != given.message_id:
             raise Violation(f"number {given.seq} of {given.device} is {known} and {given.message_id}")
-        if given.message_id.startswith("receipt"):
+        if given.message_id.startswith(("receipt", "event")):
             continue
         sending = story.sendings.get(given.message_id)
         if sending is None:
@@ -167,6 +168,28 @@ def check_owed(story: Story, withheld: Mapping[Device, set[str]]) -> None:
             number = (user_id, result.device_id), sending.message_id, result.seq
             if result.seq and number[:2] in given and number not in numbers:
                 raise Violation(f"nobody was given {sending.message_id} as number {result.seq}: {answer}")
+
+
+def check_missed(story: Story, withheld: Mapping[Device, set[str]]) -> None:
+    """From feature level 9, a device is told of each message that has skipped its full queue."""
+    missed = {
+        ((result.user_id or sending.request.message.user_id, result.device_id), sending.message_id)
+        for sending in story.sendings.values()
+        for answer in sending.answers
+        for result in answer.device_results
+        if result.queue_full and sending.level >= 9 and not _may_be_hidden(sending, result.user_id)
+    }
+    for device, count in Counter(device for device, _ in missed).items():
+        if device in story.purged or any(each.startswith("event") for each in withheld[device]):
+            continue
+        told = sum({each.seq: each.lost_messages for each in story.given if each.device == device}.values())
+        if told < count:
+            raise Violation(f"{device} has missed {count} messages, and was told of {told}")
+
+
+def _may_be_hidden(sending: Sending, member_id: str) -> bool:
+    """The answer to a group message also lists the full queues of a member who blocks its sender."""
+    return bool(sending.request.message.group_id) and member_id != STEADY[0][0]
 
 
 def _may_be_canceled(story: Story, sending: Sending, answer: message_pb2.SendMessageResponse) -> bool:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from kvraft.api.errors import RequestError
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine.results import Failed, GrantLeaseResult, Result, UserDataResult
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import missed, queues
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.events import AckConfirmed, Attached, Closed, Delivered, QueueEmpty
 from kvraft.v1 import message_pb2, session_pb2
@@ -175,6 +175,7 @@ class Receiver:
                 payload=message.payload,
                 revision=delivery.revision,
                 is_again=is_again,
+                lost_messages=message.event.synchronize.lost_messages,
             )
         )
 
@@ -208,7 +209,9 @@ class _Looking:
         if self._is_over or replica is None or error is not None:
             return
         row = queues.find(replica.state, *receiver.device)
-        if row.live + row.scheduled > queues.MESSAGES_MAX:
+        queued = queues.live_after(replica.state, *receiver.device, 0, 0)
+        exempt = sum(missed.is_request(each.entry) for each in queued)
+        if row.live + row.scheduled - exempt > queues.MESSAGES_MAX:
             raise Violation(f"{receiver.device} has {row.live} and {row.scheduled} messages")
         found = list(
             islice(
@@ -216,8 +219,8 @@ class _Looking:
                 receiver.chance.randrange(1, 6),
             )
         )
-        for queued in found:
-            delivery = queues.delivery(row, queued)
+        for each in found:
+            delivery = queues.delivery(row, each)
             receiver.give(self._stint, self._asked, delivery, is_again=False)
         if not found or receiver.chance.random() < 0.2:
             self._end()

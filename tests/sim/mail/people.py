@@ -113,10 +113,15 @@ class Sender:
             due_ms = clock_ms + chance.randrange(1_000)
             request.deliver_time.FromMilliseconds(due_ms - max(0, lead_ms))
         message.request_receipt = chance.random() < 0.1 and message.sender_id != "eve"
-        sending = Sending(request, self._story.now(), due_ms=due_ms)
+        sending = Sending(request, self._story.now(), due_ms=due_ms, level=self._newest_level())
         self._story.sendings[message.message_id] = sending
         for _ in range(2 if chance.random() < 0.15 else 1):
             self._ask(sending, self._answered)
+
+    def _newest_level(self) -> int:
+        replicas = [host.replica for host in self._world.hosts.values() if host.replica]
+        applied = [each.store.applied.configuration for each in replicas]
+        return max((each.level for each in applied if each is not None), default=0)
 
     def _newest_time(self) -> tuple[int, int]:
         """Returns the latest replicated time, and its lead over the calendar time that deadlines use."""

@@ -27,6 +27,8 @@ class Sending:
     """It was refused, at least once."""
     due_ms: int = 0
     """The replicated time for which it is scheduled."""
+    level: int = 0
+    """A feature level that the cluster had reached before it was sent."""
 
     @property
     def message_id(self) -> str:
@@ -54,6 +56,8 @@ class Given:
     revision: int
     is_again: bool
     """Whether this reading has refused it before: then it may come out of turn."""
+    lost_messages: int = 0
+    """Of a `synchronize` event."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -425,8 +425,9 @@ type LeaseChangesRequest struct {
 	LeaseDuration *durationpb.Duration `protobuf:"bytes,3,opt,name=lease_duration,json=leaseDuration,proto3" json:"lease_duration,omitempty"`
 	// Time to wait if no event is available, at most 60 s (default: no wait).
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Whether the caller understands `Message.silent`. Otherwise the SEND of a silent message has an empty
-	// event in its place.
+	// Ignored, because every receiver gets silent messages. Nodes of 0.9.0 need it.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/change.proto.
 	SilentMessages bool `protobuf:"varint,5,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -490,6 +491,7 @@ func (x *LeaseChangesRequest) GetWait() *durationpb.Duration {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/change.proto.
 func (x *LeaseChangesRequest) GetSilentMessages() bool {
 	if x != nil {
 		return x.SilentMessages
@@ -577,14 +579,14 @@ const file_kvraft_v1_change_proto_rawDesc = "" +
 	"\x0ebacklog_events\x18\x02 \x01(\x04R\rbacklogEvents\x12#\n" +
 	"\rbacklog_bytes\x18\x03 \x01(\x04R\fbacklogBytes\x12+\n" +
 	"\x03lag\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12%\n" +
-	"\x0edropped_events\x18\x05 \x01(\x04R\rdroppedEvents\"\xf2\x01\n" +
+	"\x0edropped_events\x18\x05 \x01(\x04R\rdroppedEvents\"\xf6\x01\n" +
 	"\x13LeaseChangesRequest\x12\"\n" +
 	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x12\x1d\n" +
 	"\n" +
 	"max_events\x18\x02 \x01(\rR\tmaxEvents\x12@\n" +
 	"\x0elease_duration\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\rleaseDuration\x12-\n" +
-	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12'\n" +
-	"\x0fsilent_messages\x18\x05 \x01(\bR\x0esilentMessages\"{\n" +
+	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12+\n" +
+	"\x0fsilent_messages\x18\x05 \x01(\bB\x02\x18\x01R\x0esilentMessages\"{\n" +
 	"\x14LeaseChangesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
 	"\abatches\x18\x02 \x03(\v2\x16.kvraft.v1.ChangeBatchR\abatches2\xb2\x04\n" +

@@ -890,11 +890,10 @@ type Message struct {
 	ReplyToRevision uint64 `protobuf:"varint,16,opt,name=reply_to_revision,json=replyToRevision,proto3" json:"reply_to_revision,omitempty"`
 	// Whether the message is only for the receiving apps, such as a key: it causes no alert, is not
 	// unread, and apps do not show it. It does not disappear, and clearing a conversation leaves it
-	// queued. It cannot be edited, and its `deleted` event is silent too. A receiver gets an empty
-	// event in its place unless it sets `silent_messages`. A device that loses it to a full queue or
-	// the default TTL gets a `synchronize` event. Incompatible with `keep_history`. If it is addressed
-	// to its own sender, it reaches their other devices. An offline device gets a push entry without
-	// an alert.
+	// queued. It cannot be edited, and its `deleted` event is silent too. Every receiver gets it, and
+	// must check this field before it shows a message. Incompatible with `keep_history`. If it is
+	// addressed to its own sender, it reaches their other devices. An offline device gets a push entry
+	// without an alert.
 	Silent bool `protobuf:"varint,17,opt,name=silent,proto3" json:"silent,omitempty"`
 	// For a silent message to a user: a group of which both users are members (NOT_MEMBER). The
 	// group's block rules then apply instead of those of direct messages. Incompatible with
@@ -2123,9 +2122,7 @@ type SendMessageRequest struct {
 	// erased.
 	DeliverTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=deliver_time,json=deliverTime,proto3" json:"deliver_time,omitempty"`
 	// Optional key of up to 64 bytes. The message replaces an unacknowledged message with the same key
-	// in the same queue, such as an earlier location update. End users can replace only their own
-	// messages. A service's message replaces any that a service sent with the same key, and the
-	// sender's own.
+	// and the same `sender_id` in the same queue, such as an earlier location update.
 	CollapseKey string `protobuf:"bytes,5,opt,name=collapse_key,json=collapseKey,proto3" json:"collapse_key,omitempty"`
 	// Whether to deliver only to connected devices without storing the message, as for a typing
 	// indicator. Incompatible with `deliver_time`, `collapse_key` and `message.request_receipt`. It
@@ -3193,8 +3190,9 @@ type Nack struct {
 	Delay *durationpb.Duration `protobuf:"bytes,2,opt,name=delay,proto3" json:"delay,omitempty"`
 	// Failure description stored with the dead letter, at most 256 bytes.
 	Reason string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Counts this failure even if older messages are queued, so that the message becomes a dead letter
-	// on its own 20th failure. By default, only failures of the oldest queued message count.
+	// Ignored, because every failure counts. At feature level 8, one behind an older message needs it.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	AlwaysCount   bool `protobuf:"varint,4,opt,name=always_count,json=alwaysCount,proto3" json:"always_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3251,6 +3249,7 @@ func (x *Nack) GetReason() string {
 	return ""
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *Nack) GetAlwaysCount() bool {
 	if x != nil {
 		return x.AlwaysCount
@@ -3665,8 +3664,9 @@ type PullMessagesRequest struct {
 	Wait *durationpb.Duration `protobuf:"bytes,4,opt,name=wait,proto3" json:"wait,omitempty"`
 	// Returns only messages with a higher sequence number than this.
 	AfterSeq uint64 `protobuf:"varint,5,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
-	// Whether the caller understands `Message.silent`. Otherwise it gets an empty event in place of each
-	// silent message. Ignored for server-sent events.
+	// Ignored, because every receiver gets silent messages. Nodes of 0.9.0 need it.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	SilentMessages bool `protobuf:"varint,6,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -3737,6 +3737,7 @@ func (x *PullMessagesRequest) GetAfterSeq() uint64 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *PullMessagesRequest) GetSilentMessages() bool {
 	if x != nil {
 		return x.SilentMessages
@@ -3823,7 +3824,7 @@ type AcknowledgeMessagesRequest struct {
 	// Up to 1,000 additional sequence numbers to acknowledge individually.
 	Seqs []uint64 `protobuf:"varint,5,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
 	// Up to 1,000 messages that could not be processed. A message becomes a dead letter on its 20th
-	// counted failure (see `Nack.always_count`). This RPC ignores `delay`.
+	// failure. This RPC ignores `delay`.
 	Nacks []*Nack `protobuf:"bytes,6,rep,name=nacks,proto3" json:"nacks,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -4014,7 +4015,7 @@ type Queue struct {
 	Purged uint64 `protobuf:"varint,11,opt,name=purged,proto3" json:"purged,omitempty"`
 	// Number of messages awaiting their delivery time. They count against the quota.
 	Scheduled uint64 `protobuf:"varint,12,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
-	// Number of dead letters currently stored.
+	// Number of dead letters currently stored. They count against the quota.
 	DeadLetters uint64 `protobuf:"varint,13,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// Number of failed delivery attempts for the oldest message.
 	Attempts uint32 `protobuf:"varint,14,opt,name=attempts,proto3" json:"attempts,omitempty"`
@@ -4599,8 +4600,8 @@ func (x *PurgeQueueResponse) GetUnscheduled() uint32 {
 	return 0
 }
 
-// A message that could not be delivered. It does not count against the queue's quota, and is deleted
-// when its message expires.
+// A message that could not be delivered. It counts against the queue's quota, and is deleted when
+// its message expires.
 type DeadLetter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Original sequence number in the queue.
@@ -4698,8 +4699,9 @@ type ListDeadLettersRequest struct {
 	Consistency Consistency `protobuf:"varint,5,opt,name=consistency,proto3,enum=kvraft.v1.Consistency" json:"consistency,omitempty"`
 	// Minimum revision to wait for with AT_LEAST consistency.
 	MinRevision uint64 `protobuf:"varint,6,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
-	// Whether the caller understands `Message.silent`. Otherwise it gets an empty event in place of each
-	// silent message.
+	// Ignored, because every receiver gets silent messages. Nodes of 0.9.0 need it.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	SilentMessages bool `protobuf:"varint,7,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -4777,6 +4779,7 @@ func (x *ListDeadLettersRequest) GetMinRevision() uint64 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *ListDeadLettersRequest) GetSilentMessages() bool {
 	if x != nil {
 		return x.SilentMessages
@@ -4789,7 +4792,7 @@ type ListDeadLettersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Dead letters on this page. Only the newest 1,000 per device are retained.
+	// Dead letters on this page.
 	DeadLetters []*DeadLetter `protobuf:"bytes,2,rep,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -4855,8 +4858,7 @@ type RedriveDeadLettersRequest struct {
 	UserId string `protobuf:"bytes,1,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	// ID of the device.
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
-	// Up to 1,000 sequence numbers to redrive. If empty, all dead letters are redriven, up to the
-	// queue's quota.
+	// Up to 1,000 sequence numbers to redrive. If empty, all dead letters are redriven.
 	Seqs []uint64 `protobuf:"varint,3,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
@@ -4929,7 +4931,8 @@ type RedriveDeadLettersResponse struct {
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Number of messages requeued. Each keeps its expiration time.
 	Redriven uint32 `protobuf:"varint,2,opt,name=redriven,proto3" json:"redriven,omitempty"`
-	// Number of dead letters not requeued because the queue is full.
+	// Number of dead letters not requeued because the queue is full. That affects only those from
+	// below feature level 9.
 	Left          uint32 `protobuf:"varint,3,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6908,7 +6911,8 @@ type ReserveMediaCommand struct {
 	LifetimeMs uint64 `protobuf:"varint,11,opt,name=lifetime_ms,json=lifetimeMs,proto3" json:"lifetime_ms,omitempty"`
 	// A resumable upload's `metadata`.
 	Metadata string `protobuf:"bytes,12,opt,name=metadata,proto3" json:"metadata,omitempty"`
-	// The node's `media_expires_with_message`.
+	// Whether the default TTL of a message without history ends its access to the file. Only nodes of
+	// 0.9.0 and earlier leave it unset.
 	ExpiresWithMessage bool `protobuf:"varint,13,opt,name=expires_with_message,json=expiresWithMessage,proto3" json:"expires_with_message,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -8414,10 +8418,11 @@ func (*MessageEvent_DirectoryChanged) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{2, 2}
 }
 
-// Asks a device to call Synchronize. It may also have missed silent messages, which history
-// lacks. A message that expires through its `ttl` causes no such event. The event is queued even
-// if the queue is full, and does not expire. A queue holds one per conversation, for up to 100
-// conversations, and one for all others.
+// Tells a device that it has missed something, and asks it to call Synchronize. That can include
+// silent messages, which history lacks. A receipt causes no such event, nor does a message whose
+// own expiration is less than 30 days after its send. The event is queued even if the queue is
+// full, and does not expire. A queue holds one per conversation, for up to 100 conversations, and
+// one for all others.
 type MessageEvent_Synchronize struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The other side of the conversation. If unset, any conversation may be affected.
@@ -8433,7 +8438,10 @@ type MessageEvent_Synchronize struct {
 	AfterRevision uint64 `protobuf:"varint,3,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
 	// Whether the device has missed no delivery, so the call can wait. Only a device that has set
 	// `SynchronizeRequest.watching_device_id` receives such an event.
-	Deferrable    bool `protobuf:"varint,4,opt,name=deferrable,proto3" json:"deferrable,omitempty"`
+	Deferrable bool `protobuf:"varint,4,opt,name=deferrable,proto3" json:"deferrable,omitempty"`
+	// Number of missed messages that the history may lack, apart from silent ones. It includes those
+	// of an unacknowledged event that this one has replaced. Always 0 below feature level 9.
+	LostMessages  uint64 `protobuf:"varint,5,opt,name=lost_messages,json=lostMessages,proto3" json:"lost_messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8505,6 +8513,13 @@ func (x *MessageEvent_Synchronize) GetDeferrable() bool {
 		return x.Deferrable
 	}
 	return false
+}
+
+func (x *MessageEvent_Synchronize) GetLostMessages() uint64 {
+	if x != nil {
+		return x.LostMessages
+	}
+	return 0
 }
 
 type isMessageEvent_Synchronize_Conversation interface {
@@ -9023,8 +9038,9 @@ type ReceiveCommand_Attach struct {
 	// Whether to deliver `reacted` events, which are ephemeral. If the device may have missed any while
 	// attached, it receives an ephemeral `synchronize` event.
 	ReactionEvents bool `protobuf:"varint,8,opt,name=reaction_events,json=reactionEvents,proto3" json:"reaction_events,omitempty"`
-	// Whether the receiver understands `Message.silent`. Otherwise it gets an empty event in place
-	// of each silent message. Ignored on /v1/socket and by gateways of 0.4.0.
+	// Ignored, because every receiver gets silent messages. Nodes of 0.9.0 need it.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	SilentMessages bool `protobuf:"varint,9,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -9116,6 +9132,7 @@ func (x *ReceiveCommand_Attach) GetReactionEvents() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *ReceiveCommand_Attach) GetSilentMessages() bool {
 	if x != nil {
 		return x.SilentMessages
@@ -9947,7 +9964,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
 	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
 	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
-	"\vdestination\"\xdd\r\n" +
+	"\vdestination\"\x82\x0e\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -9971,14 +9988,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\treactions\x18\x03 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\x1a\f\n" +
 	"\n" +
 	"LowPrekeys\x1a\x12\n" +
-	"\x10DirectoryChanged\x1a\x9c\x01\n" +
+	"\x10DirectoryChanged\x1a\xc1\x01\n" +
 	"\vSynchronize\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12%\n" +
 	"\x0eafter_revision\x18\x03 \x01(\x04R\rafterRevision\x12\x1e\n" +
 	"\n" +
 	"deferrable\x18\x04 \x01(\bR\n" +
-	"deferrableB\x0e\n" +
+	"deferrable\x12#\n" +
+	"\rlost_messages\x18\x05 \x01(\x04R\flostMessagesB\x0e\n" +
 	"\fconversation\x1a;\n" +
 	"\vGroupUpdate\x12\x16\n" +
 	"\x06fields\x18\x01 \x03(\tR\x06fields\x12\x14\n" +
@@ -10144,14 +10162,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\adeleted\x18\x02 \x01(\bR\adeleted\"O\n" +
 	"\x16ReceiveMessagesRequest\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xad\x06\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xb1\x06\n" +
 	"\x0eReceiveCommand\x12M\n" +
 	"\x06attach\x18\x01 \x01(\v2 .kvraft.v1.ReceiveCommand.AttachB\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02H\x00R\x06attach\x12U\n" +
 	"\vacknowledge\x18\x02 \x01(\v2%.kvraft.v1.ReceiveCommand.AcknowledgeB\n" +
 	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\vacknowledge\x12F\n" +
 	"\x06detach\x18\x03 \x01(\v2 .kvraft.v1.ReceiveCommand.DetachB\n" +
-	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\x06detach\x1a\xc5\x02\n" +
+	"\xaa\xbb\x18\x06\x10\x03\x18\x02 \x02H\x00R\x06detach\x1a\xc9\x02\n" +
 	"\x06Attach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -10160,8 +10178,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x0fwindow_messages\x18\x05 \x01(\rR\x0ewindowMessages\x12!\n" +
 	"\fwindow_bytes\x18\x06 \x01(\rR\vwindowBytes\x12,\n" +
 	"\x12fail_on_disconnect\x18\a \x01(\bR\x10failOnDisconnect\x12'\n" +
-	"\x0freaction_events\x18\b \x01(\bR\x0ereactionEvents\x12'\n" +
-	"\x0fsilent_messages\x18\t \x01(\bR\x0esilentMessages\x1a\x8e\x01\n" +
+	"\x0freaction_events\x18\b \x01(\bR\x0ereactionEvents\x12+\n" +
+	"\x0fsilent_messages\x18\t \x01(\bB\x02\x18\x01R\x0esilentMessages\x1a\x8e\x01\n" +
 	"\vAcknowledge\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1f\n" +
 	"\vthrough_seq\x18\x02 \x01(\x04R\n" +
@@ -10171,12 +10189,12 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06Detach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1a\n" +
 	"\bgraceful\x18\x02 \x01(\bR\bgracefulB\t\n" +
-	"\acommand\"\x84\x01\n" +
+	"\acommand\"\x88\x01\n" +
 	"\x04Nack\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12/\n" +
 	"\x05delay\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05delay\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\x12!\n" +
-	"\falways_count\x18\x04 \x01(\bR\valwaysCount\"J\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12%\n" +
+	"\falways_count\x18\x04 \x01(\bB\x02\x18\x01R\valwaysCount\"J\n" +
 	"\x17ReceiveMessagesResponse\x12/\n" +
 	"\x06events\x18\x01 \x03(\v2\x17.kvraft.v1.ReceiveEventR\x06events\"\xaa\a\n" +
 	"\fReceiveEvent\x12#\n" +
@@ -10223,14 +10241,14 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tephemeral\x18\t \x01(\bR\tephemeral\"C\n" +
 	"\x06Unread\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\x04R\x05count\x12#\n" +
-	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\"\xe3\x01\n" +
+	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\"\xe7\x01\n" +
 	"\x13PullMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
 	"\fmax_messages\x18\x03 \x01(\rR\vmaxMessages\x12-\n" +
 	"\x04wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x1b\n" +
-	"\tafter_seq\x18\x05 \x01(\x04R\bafterSeq\x12'\n" +
-	"\x0fsilent_messages\x18\x06 \x01(\bR\x0esilentMessages\"\x92\x01\n" +
+	"\tafter_seq\x18\x05 \x01(\x04R\bafterSeq\x12+\n" +
+	"\x0fsilent_messages\x18\x06 \x01(\bB\x02\x18\x01R\x0esilentMessages\"\x92\x01\n" +
 	"\x14PullMessagesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x123\n" +
 	"\n" +
@@ -10308,7 +10326,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12\x1a\n" +
 	"\battempts\x18\x04 \x01(\rR\battempts\x127\n" +
-	"\tdead_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadTime\"\x90\x02\n" +
+	"\tdead_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\bdeadTime\"\x94\x02\n" +
 	"\x16ListDeadLettersRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1b\n" +
@@ -10316,8 +10334,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x128\n" +
 	"\vconsistency\x18\x05 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
-	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\x12'\n" +
-	"\x0fsilent_messages\x18\a \x01(\bR\x0esilentMessages\"\xae\x01\n" +
+	"\fmin_revision\x18\x06 \x01(\x04R\vminRevision\x12+\n" +
+	"\x0fsilent_messages\x18\a \x01(\bB\x02\x18\x01R\x0esilentMessages\"\xae\x01\n" +
 	"\x17ListDeadLettersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvraft.v1.DeadLetterR\vdeadLetters\x12&\n" +

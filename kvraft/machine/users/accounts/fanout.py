@@ -114,7 +114,7 @@ def enqueue(
 ) -> Iterator[int]:
     """Puts the message of an `enqueue` effect into open queues, in steps."""
     for queue in full:
-        _drop(queue, effect)
+        _drop(space, queue, effect)
         yield 0
     is_redundant = _is_redundant(space, effect)
     if is_redundant:
@@ -145,12 +145,14 @@ def _is_redundant(space: UserSpace, effect: Effect) -> bool:
     return bool(has_history and not order.device_id and not order.collapse_key)
 
 
-def _drop(queue: OpenQueue, effect: Effect) -> None:
-    """Counts a message that a full queue misses. History makes up for all but receipts, scheduled copies, and
-    group messages that it does not keep."""
+def _drop(space: UserSpace, queue: OpenQueue, effect: Effect) -> None:
+    """Counts a message that a full queue misses. History makes up for events, and for the messages that it
+    keeps."""
     message = effect.message
     if message.group_id:
         is_recoverable = message.content_type == CONTENT_TYPE_EVENT or effect.body.log_number > 0
+    elif space.level >= features.MISSED_MESSAGES:
+        is_recoverable = message.content_type == CONTENT_TYPE_EVENT or effect.body.is_kept
     else:
         is_recoverable = message.content_type != CONTENT_TYPE_RECEIPT and not effect.body.due_ms
     queue.drop(message, effect.revision, effect.clock_ms, is_recoverable)
@@ -268,7 +270,7 @@ def _enqueue_at_once(space: UserSpace, devices: list[Device], effect: Effect) ->
     if devices:
         _open(space, devices, effect.message, accepting, full)
     for queue in full:
-        _drop(queue, effect)
+        _drop(space, queue, effect)
     order, is_redundant = effect.body, _is_redundant(space, effect)
     needing: list[OpenQueue] = []
     for queue in accepting:

@@ -1,7 +1,7 @@
 """Which queued messages a message with a collapse key replaces.
 
-A service's key is stored as given and is shared by all senders. An end user's key is stored in a form
-private to the sender, so that one user cannot delete another's messages. A sender's own message is replaced
+A key is stored in a form private to its sender, so that nobody can delete another's messages. Below feature
+level 9, a service's key is stored as given, and is shared by all senders. A sender's own message is replaced
 in either form.
 """
 
@@ -27,15 +27,21 @@ _SUFFIXES: dict[str, str] = {}
 
 
 def stored(space: UserSpace, request: message_pb2.SendMessageRequest) -> str:
-    """Returns the form in which the request's collapse key is stored; empty if it has none."""
+    """Returns the request's collapse key, in the private form if the caller is an end user."""
     key = request.collapse_key
     if key and space.level >= features.SENDER_COLLAPSE_KEYS and space.space.caller.name.startswith(END_USER):
         return key + _suffix(request.message.sender_id)
     return key
 
 
+def of_sender(space: UserSpace, key: str, sender_id: str) -> str:
+    """Returns the key with which a message enters a queue. It may have been accepted at an earlier level."""
+    is_shared = len(key) <= _SUFFIX_BYTES
+    return key + _suffix(sender_id) if is_shared and space.level >= features.PRIVATE_COLLAPSE_KEYS else key
+
+
 def internal(purpose: str, *ids: str) -> str:
-    """Returns a key for messages that the state machine generates. An end user's key cannot match it."""
+    """Returns a key for messages that the state machine generates. A private key cannot match it."""
     digest = _DIGESTS.get(ids) or binary.cached(_DIGESTS, ids, _hex_digest("\0".join(ids), 16))
     return f"{purpose}:{digest}"
 

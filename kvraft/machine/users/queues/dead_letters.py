@@ -1,11 +1,11 @@
 """Dead letters: a message whose delivery fails repeatedly is set aside, so that later ones are delivered.
 
-By default, only failures of the first message count. A device that crashes fails all its in-flight messages,
-and the one that caused the crash eventually becomes the first. The queue's row has that count. With
-`Nack.always_count`, a later message keeps a count in its own row until it becomes the first.
+A negative acknowledgement counts against its own message. A disconnect counts only against the first: a
+device that crashes fails all its in-flight messages, and the one that caused the crash eventually becomes the
+first. The queue's row has the first message's count, and a later message keeps one in its own row.
 
-Under the standard policy, a dead letter expires when the message would have, and a redrive does not extend
-that time.
+A dead letter counts toward the queue's limits and its sender's quota. Under the standard policy, it expires
+when the message would have, and a redrive does not extend that time.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys, policy
-from kvraft.machine.users.core.registry import command
+from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import collapse_keys, outcomes, queues
+from kvraft.machine.users.queues import collapse_keys, missed, outcomes, queue_quotas, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue, set_expiry
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import message_pb2, user_data_pb2
@@ -29,11 +29,15 @@ from kvraft.v1 import message_pb2, user_data_pb2
 ATTEMPTS_MAX = 20
 """Failed deliveries after which a message becomes a dead letter."""
 KEPT_MAX = 1_000
-"""Dead letters per device. Beyond this, the oldest is deleted."""
+"""Below feature level 9, the dead letters per device. Beyond this, the oldest is deleted."""
+_FEW_MAX = 1_000
+"""The dead letters that a command changes without a pause. More than these are searched for expired ones only
+once in `_SCAN_INTERVAL_MS`."""
+_SCAN_INTERVAL_MS = 10_000
 
 
 def is_first(queue: OpenQueue, seq: int) -> bool:
-    """Returns whether this is the first message, whose failures count. The queue must be settled."""
+    """Returns whether this is the first message. The queue must be settled."""
     return bool(queue.row.live) and seq == queue.row.ack_floor + 1
 
 
@@ -52,9 +56,8 @@ def count_failure(space: UserSpace, queue: OpenQueue, reason: str) -> bool:
 
 def counts_later(space: UserSpace, queue: OpenQueue, nack: message_pb2.Nack) -> bool:
     """Returns whether a failure counts against a message that is not the first."""
-    if not nack.always_count or space.level < features.COUNTED_FAILURES:
-        return False
-    return space.get(keys.entry_key(queue.key, nack.seq)) is not None
+    level_min = features.COUNTED_FAILURES if nack.always_count else features.ALL_FAILURES
+    return space.level >= level_min and space.get(keys.entry_key(queue.key, nack.seq)) is not None
 
 
 def count_later_failure(space: UserSpace, queue: OpenQueue, seq: int, reason: str) -> bool:
@@ -90,63 +93,97 @@ def _dead_letter(space: UserSpace, queue: OpenQueue, seq: int, reason: str, atte
     assert encoded is not None, f"message {seq} should be queued, but is missing"
     entry = queue.take(seq, encoded)
     entry.reason, entry.attempts, entry.failures, entry.dead_ms = reason, attempts, 0, space.clock_ms
-    row = queue.row
+    row, is_limited = queue.row, space.level >= features.KEPT_DEAD_LETTERS
     row.dead += 1
-    if row.dead_letters == KEPT_MAX:
+    if not is_limited and row.dead_letters == KEPT_MAX:
         ((row_key, oldest),) = islice(space.state.scan(*keys.dead_letter_range(queue.key)), 1)
         _drop(space, queue, row_key, oldest)
-    space.put(keys.dead_letter_key(queue.key, seq), entry.encode(), None)
-    row.dead_letters += 1
+    if is_limited and missed.is_request(entry) and not queue.has_room(entry.size_bytes):
+        # These events bypass the limits, so nothing else would bound their dead letters.
+        queue.release(entry)
+    else:
+        space.put(keys.dead_letter_key(queue.key, seq), entry.encode(), None)
+        queue.count_dead(entry, 1, entry.size_bytes)
+        if is_limited and not row.dead_bytes:
+            _count_all(space, queue)
     queue.settle()
 
 
-@command("redrive_dead_letters")
-def redrive(
-    space: UserSpace, request: message_pb2.RedriveDeadLettersRequest
-) -> message_pb2.RedriveDeadLettersResponse | Failed:
-    """Requeues dead letters in order while they fit, without collapse keys, which newer messages may have.
+def _count_all(space: UserSpace, queue: OpenQueue) -> None:
+    """Begins to count the dead letters toward the limits, including those from below feature level 9."""
+    space.looked_at += queue.row.dead_letters
+    for _, encoded in queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key)):
+        entry = EntryRow.decode(encoded)
+        queue.row.dead_bytes += entry.size_bytes
+        queue_quotas.add(space, queue.key, entry.sources, 1, entry.size_bytes)
 
-    An `edited` event has its key, by which a later edit or deletion finds it."""
+
+@command("redrive_dead_letters")
+def redrive(space: UserSpace, request: message_pb2.RedriveDeadLettersRequest) -> Steps:
+    """Requeues dead letters in order. Those that count toward the limits always fit."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
     stored = queue.row.dead_letters
-    expire(space, queue)
+    yield _work_ahead(queue)
+    _drop_expired(space, queue, stored)
     rows = _select(space, queue, request.seqs)
     redriven = 0
     for row_key, encoded in rows:
         entry = EntryRow.decode(encoded)
-        if not queue.has_room(entry.size_bytes):
+        if not (queue.row.dead_bytes or queue.has_room(entry.size_bytes)):
             break
         space.delete(row_key, encoded)
-        entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
-        if not _expires(space, entry):
-            entry.expire_ms = 0
-        if space.level < features.MESSAGE_LIFETIME:
-            entry.collapse_key = ""
-        else:
-            message = queues.message_of(space.state, entry)
-            entry.collapse_key = collapse_keys.of_edits(message) if message.event.HasField("edited") else ""
-        set_expiry(entry, space.clock_ms)
-        queue.append(entry, entry.encode())
+        queue.count_dead(entry, -1, -entry.size_bytes)
+        _requeue(space, queue, entry)
         redriven += 1
-    queue.row.dead_letters -= redriven
+        yield 0
     if queue.row.dead_letters != stored:
         queue.close()
     return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=len(rows) - redriven)
 
 
+def _requeue(space: UserSpace, queue: OpenQueue, entry: EntryRow) -> None:
+    """Appends a dead letter without its collapse key, which a newer message may have. An `edited` event has
+    its key, by which a later edit or deletion finds it."""
+    entry.reason, entry.attempts, entry.dead_ms = "", 0, 0
+    if not _expires(space, entry):
+        entry.expire_ms = 0
+    if space.level < features.MESSAGE_LIFETIME:
+        entry.collapse_key = ""
+    else:
+        message = queues.message_of(space.state, entry)
+        entry.collapse_key = collapse_keys.of_edits(message) if message.event.HasField("edited") else ""
+    set_expiry(entry, space.clock_ms)
+    queue.append(entry, entry.encode())
+
+
+def _work_ahead(queue: OpenQueue) -> int:
+    """Returns the work to announce before the dead letters are redriven or deleted (`registry.Steps`)."""
+    return queues.work_of(queue.row) if queue.row.dead_letters > _FEW_MAX else 0
+
+
 def expire(space: UserSpace, queue: OpenQueue) -> int:
-    """Deletes the dead letters that have expired. Returns when the next one does, or 0."""
+    """Deletes dead letters that have expired. Returns when to continue, or 0 if none are left."""
+    row = queue.row
+    if row.dead_letters > _FEW_MAX:
+        if row.dead_scan_ms > space.clock_ms:
+            return row.dead_scan_ms
+        row.dead_scan_ms = space.clock_ms + _SCAN_INTERVAL_MS
+    return _drop_expired(space, queue, _FEW_MAX)
+
+
+def _drop_expired(space: UserSpace, queue: OpenQueue, count_max: int) -> int:
+    """Deletes up to `count_max` expired dead letters. Returns the earliest expiry of the others, or 0."""
     if not queue.row.dead_letters or space.level < features.MESSAGE_LIFETIME:
         return 0
     space.looked_at += queue.row.dead_letters
-    later = []
+    later, kept_min = [], queue.row.dead_letters - count_max
     for row_key, encoded in queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key)):
         entry = EntryRow.decode(encoded)
         if not _expires(space, entry):
             later.append(space.clock_ms + DAY_MS)  # the policy may change
-        elif entry.expire_ms > space.clock_ms:
+        elif entry.expire_ms > space.clock_ms or queue.row.dead_letters == kept_min:
             later.append(entry.expire_ms)
         else:
             _drop(space, queue, row_key, encoded)
@@ -159,16 +196,16 @@ def _expires(space: UserSpace, entry: EntryRow) -> bool:
 
 
 @command("delete_dead_letters")
-def delete(
-    space: UserSpace, request: message_pb2.DeleteDeadLettersRequest
-) -> message_pb2.DeleteDeadLettersResponse | Failed:
+def delete(space: UserSpace, request: message_pb2.DeleteDeadLettersRequest) -> Steps:
     """Deletes dead letters."""
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
+    yield _work_ahead(queue)
     rows = _select(space, queue, request.seqs)
     for row_key, encoded in rows:
         _drop(space, queue, row_key, encoded)
+        yield 0
     if rows:
         row = queue.row
         if space.level >= features.MESSAGE_LIFETIME and not (row.live or row.scheduled or row.dead_letters):
@@ -180,8 +217,9 @@ def delete(
 def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) -> None:
     """Deletes a dead letter, records the outcome and releases its body."""
     space.delete(row_key, encoded)
-    queue.discard(EntryRow.decode(encoded), outcomes.DEAD_LETTER_DELETED)
-    queue.row.dead_letters -= 1
+    entry = EntryRow.decode(encoded)
+    queue.discard(entry, outcomes.DEAD_LETTER_DELETED)
+    queue.count_dead(entry, -1, -entry.size_bytes)
 
 
 def _select(space: UserSpace, queue: OpenQueue, seqs: Iterable[int]) -> list[tuple[bytes, bytes]]:

@@ -1,10 +1,12 @@
-"""The `synchronize` event, which prompts a device to read history for what its queue did not deliver.
+"""The `synchronize` event, which tells a device that its queue did not deliver something.
 
 A queue holds one such event per conversation, even when it is full, and the event does not expire. A later
 one replaces it, because the device may have acted on it already.
 """
 
 from __future__ import annotations
+
+from typing import NamedTuple
 
 from kvraft.api.limits import HISTORY_AGE_MS_MAX, SYNCHRONIZE_EVENTS_MAX
 from kvraft.machine.plain import outgoing
@@ -19,6 +21,19 @@ Conversation = tuple[str, str]
 ANY: Conversation = ("", "")
 _SOURCE = bytes(8)
 """Counts these events in a queue (`queue_quotas`)."""
+
+
+class Gap(NamedTuple):
+    """What a device has missed of one conversation, as in `MessageEvent.Synchronize`."""
+
+    after_revision: int
+    lost_messages: int
+
+    def merged(self, other: Gap | None) -> Gap:
+        """Returns a gap that covers both."""
+        if other is None:
+            return self
+        return Gap(min(self.after_revision, other.after_revision), self.lost_messages + other.lost_messages)
 
 
 def conversation_of(message: Message, user_id: str) -> Conversation:
@@ -39,13 +54,19 @@ def unaffected_revision(message: Message, revision: int) -> int:
     return (message.event.edited.revision or message.event.deleted.revision or revision) - 1
 
 
+def read_event(event: Message) -> tuple[Conversation, Gap]:
+    """Returns the content of a `synchronize` event."""
+    body = event.event.synchronize
+    return (body.peer_id, body.group_id), Gap(body.after_revision, body.lost_messages)
+
+
 def is_request(entry: EntryRow) -> bool:
     """Returns whether a queued entry is a `synchronize` event."""
     return entry.sources == _SOURCE
 
 
 def new_entry(
-    space: UserSpace, queue_key: bytes, user_id: str, conversation: Conversation, after_revision: int
+    space: UserSpace, queue_key: bytes, user_id: str, conversation: Conversation, gap: Gap
 ) -> EntryRow:
     """Returns the event to append. It covers the one that it will replace."""
     earlier = _find(space, queue_key, conversation)
@@ -57,7 +78,7 @@ def new_entry(
     event = Message(message_id=f"event-{space.revision}", content_type=CONTENT_TYPE_EVENT)
     body = event.event.synchronize
     body.SetInParent()
-    body.after_revision = min(after_revision, after_revision if earlier is None else earlier)
+    body.after_revision, body.lost_messages = gap.merged(earlier)
     if group_id:
         event.group_id = body.group_id = group_id
     else:
@@ -75,9 +96,9 @@ def _key(conversation: Conversation) -> str:
     return collapse_keys.internal("sync", *conversation)
 
 
-def _find(space: UserSpace, queue_key: bytes, conversation: Conversation) -> int | None:
-    """Returns `after_revision` of the queued event for a conversation, if there is one."""
+def _find(space: UserSpace, queue_key: bytes, conversation: Conversation) -> Gap | None:
+    """Returns the gap of the queued event for a conversation, if there is one."""
     found = collapse_keys.find(space, queue_key, _key(conversation))
     if found is None:
         return None
-    return queues.message_of(space.state, decode_entry(found[1])).event.synchronize.after_revision
+    return read_event(queues.message_of(space.state, decode_entry(found[1])))[1]

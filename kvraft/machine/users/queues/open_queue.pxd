@@ -6,7 +6,7 @@ from kvraft.machine.plain cimport Outgoing, Times
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
 from kvraft.machine.users.queues cimport bodies, collapse_keys, queue_quotas, queues
-from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, with_locator, with_sources
+from kvraft.machine.users.queues.queue_rows cimport EntryRow, QueueRow, decode_entry, decode_queue, failures_of, used_bytes, used_messages, with_locator, with_sources
 
 cdef int64_t _DEFAULT_TTL_MS
 

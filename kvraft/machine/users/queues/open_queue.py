@@ -31,11 +31,13 @@ from kvraft.machine.users.queues.queue_rows import (
     decode_entry,
     decode_queue,
     failures_of,
+    used_bytes,
+    used_messages,
     with_locator,
     with_sources,
 )
 from kvraft.v1.admin_pb2 import MessageOutcome
-from kvraft.v1.message_pb2 import Message
+from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT, Message
 
 DEFAULT_TTL_MS = _DEFAULT_TTL_MS = 30 * 24 * 60 * 60 * 1000
 """The TTL of a message whose sender sets none."""
@@ -90,10 +92,7 @@ class OpenQueue:
     def has_room(self, size_bytes: int) -> bool:
         """Returns whether a message of this size fits the quota."""
         row = self.row
-        return (
-            row.live + row.scheduled < queues.MESSAGES_MAX
-            and row.live_bytes + row.scheduled_bytes + size_bytes <= queues.BYTES_MAX
-        )
+        return used_messages(row) < queues.MESSAGES_MAX and used_bytes(row) + size_bytes <= queues.BYTES_MAX
 
     def admits(self, message: Outgoing, size_bytes: int) -> bool:
         """Returns whether a message fits the queue and the quotas of its sender and group. If so, it must be
@@ -102,10 +101,7 @@ class OpenQueue:
         if not self.has_room(size_bytes):
             return False
         # A short queue skips the quotas, because counting costs a row for each message.
-        if (
-            row.live + row.scheduled < QUEUE_UNCOUNTED_MESSAGES_MAX
-            and row.live_bytes + row.scheduled_bytes < QUEUE_UNCOUNTED_BYTES_MAX
-        ):
+        if used_messages(row) < QUEUE_UNCOUNTED_MESSAGES_MAX and used_bytes(row) < QUEUE_UNCOUNTED_BYTES_MAX:
             return True
         state = self._space.state
         if percent := quotas.of(state).queue_share_percent:
@@ -121,7 +117,7 @@ class OpenQueue:
         percent = quotas.of(state).queue_share_percent or 100
         if growth <= 0:
             return True
-        if row.live_bytes + row.scheduled_bytes + growth > queues.BYTES_MAX:
+        if used_bytes(row) + growth > queues.BYTES_MAX:
             return False
         return queue_quotas.have_room(state, self.key, row, entry.sources, percent, (0, growth))
 
@@ -132,6 +128,14 @@ class OpenQueue:
         else:
             self.row.live_bytes += growth
         queue_quotas.add(self._space, self.key, entry.sources, 0, growth)
+
+    def count_dead(self, entry: EntryRow, messages: int, size_bytes: int) -> None:
+        """Counts a change in the number or size of the dead letters, whose rows the caller writes."""
+        row = self.row
+        row.dead_letters += messages
+        if row.dead_bytes:
+            row.dead_bytes += size_bytes
+            queue_quotas.add(self._space, self.key, entry.sources, messages, size_bytes)
 
     # --- adding messages --------------------------------------------------------------------------
 
@@ -175,23 +179,30 @@ class OpenQueue:
 
     def drop(self, message: Outgoing, revision: int, accept_ms: int, is_recoverable: bool) -> None:
         """Counts a message for which there is no room, and closes the queue. The device gets a `synchronize`
-        event if it can read the message from history (`is_recoverable`), or must request a silent one
-        again."""
+        event, unless it is a receipt. `is_recoverable`: the device can read it from history."""
         if self._space.level < features.DROP_COUNTS:
             return
         self.row.dropped += 1
         self._space.touched.dropped += 1
         device = self.user_id, self.device_id
         outcomes.add(self._space, [device], message, (revision, accept_ms), outcomes.QUEUE_FULL)
-        if is_recoverable or message.silent:
+        is_lost = (
+            self._space.level >= features.MISSED_MESSAGES
+            and not (is_recoverable or message.silent)
+            and message.content_type != CONTENT_TYPE_RECEIPT
+        )
+        if is_recoverable or message.silent or is_lost:
             parsed = Message.FromString(message.encoded)
             conversation = missed.affected_conversation(parsed, self.user_id)
-            self.append_synchronize(conversation, missed.unaffected_revision(parsed, revision))
+            self.append_synchronize(conversation, missed.unaffected_revision(parsed, revision), int(is_lost))
         self.close()
 
-    def append_synchronize(self, conversation: missed.Conversation, after_revision: int) -> None:
+    def append_synchronize(
+        self, conversation: missed.Conversation, after_revision: int, lost: int = 0
+    ) -> None:
         """Appends a `synchronize` event, regardless of the quota."""
-        entry = missed.new_entry(self._space, self.key, self.user_id, conversation, after_revision)
+        gap = missed.Gap(after_revision, lost)
+        entry = missed.new_entry(self._space, self.key, self.user_id, conversation, gap)
         self.append(entry, entry.encode())
 
     def schedule(self, entry: EntryRow, encoded: bytes, due_ms: int) -> None:
@@ -409,6 +420,8 @@ def new_entry(
         queues.size_of(message), space.revision, space.clock_ms, expire_ms, message.request_receipt
     )
     entry.collapse_key = collapse_key
+    if collapse_key and message.content_type != CONTENT_TYPE_EVENT:
+        entry.collapse_key = collapse_keys.of_sender(space, collapse_key, message.sender_id)
     if not due_ms:
         set_expiry(entry, space.clock_ms)
     if space.level >= features.MESSAGE_LIFETIME:

@@ -25,6 +25,7 @@ from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.v1 import message_pb2
 
 _U64 = struct.Struct(">Q")
+_COUNTERS = ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "dead_bytes", "indexed")
 
 
 class QueueCheck:
@@ -55,8 +56,7 @@ class QueueCheck:
             case b"k":
                 self._index_row("collapse key", _U64.unpack(row)[0])
             case b"l":
-                self._counts["dead_letters"] += 1
-                self._body(EntryRow.decode(row))
+                self._dead_letter(EntryRow.decode(row))
             case locators.LATE | locators.SCHEDULED:
                 self._counts["index rows"] += 1
                 if self._report.state.get(locators.entry_key_of(self._key, self._key + rest)) is None:
@@ -84,7 +84,7 @@ class QueueCheck:
         row = self._queue
         if row is None:
             return
-        for what in ("live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "indexed"):
+        for what in _COUNTERS:
             self._report.compare(self._subject, what, getattr(row, what), self._counts[what])
         self._report.compare(self._subject, "index rows", self._counts["index rows"], self._counts["located"])
         for (source, what), difference in self._usage.items():
@@ -129,6 +129,13 @@ class QueueCheck:
         self._locator = entry.locator
         if entry.locator and entry.locator != entry.revision:
             self._located(locators.late_key(self._key, entry.revision, seq))
+
+    def _dead_letter(self, entry: EntryRow) -> None:
+        self._counts["dead_letters"] += 1
+        if self._queue is not None and self._queue.dead_bytes:
+            self._counts["dead_bytes"] += entry.size_bytes
+            self._count_usage(entry)
+        self._body(entry)
 
     def _located(self, index_key: bytes) -> None:
         """Checks that an entry's row in `locators` exists."""

@@ -5,7 +5,7 @@ from kvraft.api cimport binary
 from kvraft.api.binary cimport Layout
 from kvraft.machine.users.core cimport keys
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.queues.queue_rows cimport QueueRow
+from kvraft.machine.users.queues.queue_rows cimport QueueRow, used_bytes, used_messages
 
 cdef Py_ssize_t _SOURCE_BYTES
 cdef dict _GROUPS, _SENDERS

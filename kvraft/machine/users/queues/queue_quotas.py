@@ -21,7 +21,7 @@ from kvraft.api.binary import Layout
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import queues
-from kvraft.machine.users.queues.queue_rows import QueueRow
+from kvraft.machine.users.queues.queue_rows import QueueRow, used_bytes, used_messages
 from kvraft.storage.interfaces import StateReader
 
 _SOURCE_BYTES = 8
@@ -77,8 +77,8 @@ def have_room(  # noqa: PLR0917
 ) -> bool:
     """Returns whether each source stays within its quota with `growth`, in messages and bytes."""
     more_messages, more_bytes = growth
-    free_messages = queues.MESSAGES_MAX - queue.live - queue.scheduled
-    free_bytes = queues.BYTES_MAX - queue.live_bytes - queue.scheduled_bytes
+    free_messages = queues.MESSAGES_MAX - used_messages(queue)
+    free_bytes = queues.BYTES_MAX - used_bytes(queue)
     count = len(sources) // _SOURCE_BYTES
     for position in range(count):
         # The sender of a group message gets half a quota, and the group a whole one.

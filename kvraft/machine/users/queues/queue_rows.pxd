@@ -13,11 +13,13 @@ cdef class QueueRow:
     cdef public int64_t next_seq, due_ms, live, live_bytes, ack_floor, acked, default_from_seq
     cdef public int64_t expired, collapsed, dead, purged, scheduled, scheduled_bytes, dead_letters
     cdef public int64_t suspect_seq, attempts, skipped, skipped_after_seq, skipped_through_seq, push, dropped
-    cdef public int64_t indexed, absent_seq, return_ms, pull_ms
+    cdef public int64_t indexed, absent_seq, return_ms, pull_ms, dead_bytes, dead_scan_ms
 
     cpdef bytes encode(self)
 
 cpdef QueueRow decode_queue(bytes row)
+cpdef int64_t used_messages(QueueRow row) except -1
+cpdef int64_t used_bytes(QueueRow row) except -1
 
 @cython.final
 @cython.freelist(2)

@@ -54,6 +54,11 @@ class QueueRow:
     """When its last absence ended."""
     pull_ms: int = 0
     """When a device that synchronizes last acknowledged a message without a session."""
+    dead_bytes: int = 0
+    """The size of the dead letters. 0 while all are from below feature level 9: they then count toward no
+    limit or quota."""
+    dead_scan_ms: int = 0
+    """With many dead letters, the time before which they are not searched for expired ones."""
 
     def skip_through(self, seq: int) -> None:
         """Makes the next sequence number greater than `seq`."""
@@ -79,7 +84,7 @@ class QueueRow:
         return _QUEUE.encode(self)
 
 
-_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQIQQQ", True)
+_QUEUE = Layout(QueueRow, "<QQIIQQQQQQQIIIQIQQQQQIQQQIQ", True)
 """The fields that are usually 0 come last, because trailing zeros are omitted."""
 
 
@@ -87,6 +92,16 @@ def decode_queue(row: bytes) -> QueueRow:
     """`QueueRow.decode` as a function, which compiled code calls directly."""
     decoded: QueueRow = _QUEUE.decode(row)
     return decoded
+
+
+def used_messages(row: QueueRow) -> int:
+    """Returns the number of messages that count toward a queue's limit."""
+    return row.live + row.scheduled + (row.dead_letters if row.dead_bytes else 0)
+
+
+def used_bytes(row: QueueRow) -> int:
+    """Returns the size of the messages that count toward a queue's limit."""
+    return row.live_bytes + row.scheduled_bytes + row.dead_bytes
 
 
 @dataclass

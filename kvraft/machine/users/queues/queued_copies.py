@@ -56,8 +56,11 @@ class Copy:
 
     def replace(self, space: UserSpace, content: EntryRow) -> None:
         """Gives the copy the message and size of `content`, keeping its position and times."""
-        if self._tag != _DEAD:
-            self.queue.resize(self.entry, content.size_bytes - self.entry.size_bytes, self.is_scheduled)
+        growth = content.size_bytes - self.entry.size_bytes
+        if self._tag == _DEAD:
+            self.queue.count_dead(self.entry, 0, growth)
+        else:
+            self.queue.resize(self.entry, growth, self.is_scheduled)
         self.queue.release(self.entry)
         changed = replace(
             self.entry,
@@ -89,7 +92,7 @@ class Copy:
             self.queue.unschedule(self.row_key, self.row)
         else:
             space.delete(self.row_key, self.row)
-            self.queue.row.dead_letters -= 1
+            self.queue.count_dead(self.entry, -1, -self.entry.size_bytes)
         self.queue.discard(self.entry, outcome)
 
 

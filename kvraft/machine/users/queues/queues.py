@@ -27,9 +27,9 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
 MESSAGES_MAX = QUEUE_MESSAGES_MAX
-"""Per queue, including scheduled messages."""
+"""Per queue, including scheduled messages and dead letters."""
 BYTES_MAX = QUEUE_BYTES_MAX
-"""Per queue, as `size_of` counts them, including scheduled messages."""
+"""Per queue, as `size_of` counts them, including scheduled messages and dead letters."""
 _OVERHEAD_BYTES = 256
 _PROBES = 16
 """Point lookups before falling back to a scan, which costs about as much."""
@@ -37,6 +37,7 @@ _ENTRY_WORK = 5 * ROW_WORK
 """The cost of removing a message with its index rows, body and reference count."""
 _BATCH_ROWS = 256
 """Rows held in memory while a queue is removed."""
+_UNEXPORTED = ("push", "dead_bytes", "dead_scan_ms")
 
 
 class QueuedMessage(NamedTuple):
@@ -191,7 +192,9 @@ def export(state: StateReader, user_id: str, device_id: str) -> exports.Items:
     queue = keys.queue_key(user_id, device_id)
     if (row := state.get(queue)) is None:
         return
-    counters = {name: count for name, count in asdict(decode_queue(row)).items() if count and name != "push"}
+    counters = {
+        name: count for name, count in asdict(decode_queue(row)).items() if count and name not in _UNEXPORTED
+    }
     # As in protobuf's JSON mapping, 64-bit numbers are strings.
     counters = {name: count if name == "attempts" else str(count) for name, count in counters.items()}
     yield "queue", {"device_id": device_id, **counters}

@@ -24,7 +24,7 @@ from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.groups import departures
 from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
-from kvraft.machine.users.queues import outcomes, queue_quotas, queues
+from kvraft.machine.users.queues import outcomes, queue_quotas, queue_rows, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.rpc.users.user_service import user_of
 from kvraft.storage.interfaces import StateReader
@@ -298,8 +298,8 @@ class Lookup:
         queue, percent = queues.find_by_key(self._view, key), quotas.of(self._view).queue_share_percent
         sources = queue_quotas.sources_of(request.sender_id, request.group_id)
         return (
-            queue.live + queue.scheduled >= queues.MESSAGES_MAX
-            or queue.live_bytes + queue.scheduled_bytes + _SMALLEST_BYTES > queues.BYTES_MAX
+            queue_rows.used_messages(queue) >= queues.MESSAGES_MAX
+            or queue_rows.used_bytes(queue) + _SMALLEST_BYTES > queues.BYTES_MAX
             or not (
                 percent == 0
                 or queue_quotas.have_room(self._view, key, queue, sources, percent, (1, _SMALLEST_BYTES))

@@ -12,7 +12,7 @@ from kvraft.machine.machine import Machine, read_revision
 from kvraft.machine.restored_state import begin_anew
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user, users_after
-from kvraft.machine.users.queues import locators, queue_quotas, queues
+from kvraft.machine.users.queues import locators, missed, queue_quotas, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow
 from kvraft.machine.users.queues.queues import QueuedMessage
 from kvraft.restore import numbering
@@ -217,15 +217,18 @@ def _check_queue(
     assert header.scheduled == len(scheduled)
     assert header.scheduled_bytes == sum(entry.size_bytes for entry in scheduled.values())
     assert header.dead_letters == len(letters)
+    assert header.dead_bytes in (0, sum(entry.size_bytes for entry in letters))
     assert header.ack_floor == min(entries, default=header.next_seq) - 1
     assert max(entries, default=0) < header.next_seq
-    exempt = [entry.size_bytes for entry in entries.values() if entry.collapse_key.startswith("sync:")]
-    assert len(exempt) <= SYNCHRONIZE_EVENTS_MAX + 1
+    exempt = [entry.size_bytes for entry in entries.values() if missed.is_request(entry)]
+    assert (
+        sum(each.collapse_key.startswith("sync:") for each in entries.values()) <= SYNCHRONIZE_EVENTS_MAX + 1
+    )
     assert header.live + header.scheduled - len(exempt) <= queues.MESSAGES_MAX
     assert header.live_bytes + header.scheduled_bytes - sum(exempt) <= queues.BYTES_MAX
     sources = {
         each
-        for entry in (*entries.values(), *scheduled.values())
+        for entry in (*entries.values(), *scheduled.values(), *(letters if header.dead_bytes else ()))
         for each in queue_quotas.split(entry.sources)
     }
     assert set(parts[b"s"]) == {keys.source_usage_key(key, each) for each in sources}

@@ -135,7 +135,8 @@ def test_the_twentieth_failure_of_the_first_message_makes_it_a_dead_letter(store
     assert (letter.entry.reason, letter.entry.attempts, letter.entry.dead_ms) == ("broken", 20, START_MS)
 
 
-def test_only_failures_of_the_first_queued_message_count(store: MessageStore) -> None:
+def test_at_level_8_only_failures_of_the_first_queued_message_count(store: MessageStore) -> None:
+    store.level = 8
     send(store, 3)
     revision = store.machine.revision
     assert store.acknowledge(nacks=(2, 3)).dead == 0
@@ -143,11 +144,15 @@ def test_only_failures_of_the_first_queued_message_count(store: MessageStore) ->
     assert store.machine.revision == revision
 
 
-def test_a_later_message_can_count_its_own_failures(store: MessageStore) -> None:
+@pytest.mark.parametrize(("level", "always_count"), [(8, True), (9, False)])
+def test_a_later_message_counts_its_own_failures(
+    store: MessageStore, *, level: int, always_count: bool
+) -> None:
+    store.level = level
     send(store, 3)
-    assert store.acknowledge(nacks=(2, 3) * 19, always_count=True).dead == 0
+    assert store.acknowledge(nacks=(2, 3) * 19, always_count=always_count).dead == 0
     assert [queues.delivery(store.queue(), each).attempt for each in store.live()] == [1, 20, 20]
-    response = store.acknowledge(nacks=(3, 3), always_count=True)
+    response = store.acknowledge(nacks=(3, 3), always_count=always_count)
     assert (response.dead, response.ack_floor, store.seqs()) == (1, 0, [1, 2])
     (letter,) = queues.dead_letters(store.state, "bob", "phone", 0)
     assert (letter.seq, letter.entry.attempts, letter.entry.dead_ms) == (3, 20, START_MS)
@@ -196,10 +201,11 @@ def test_failed_delivery_counts_like_a_nack(store: MessageStore) -> None:
     assert not store.fail(1, device_id="tv")
 
 
-def test_oldest_dead_letter_is_evicted_at_the_limit(
+def test_at_level_8_the_oldest_dead_letter_is_evicted_at_the_limit(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(dead_letters, "KEPT_MAX", 2)
+    store.level = 8
     store.register("bob", "laptop")
     send(store, 3)
     store.acknowledge(nacks=(1,) * 20 + (2,) * 20 + (3,) * 20)
@@ -227,11 +233,13 @@ def test_dead_letters_are_redriven(store: MessageStore) -> None:
     assert not store.live()[1].entry.reason
 
 
-def test_selected_dead_letters_are_redriven_while_the_queue_has_space(
+def test_dead_letters_of_level_8_are_redriven_while_the_queue_has_space(
     store: MessageStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    store.level = 8
     send(store, 4)
     store.acknowledge(nacks=(1,) * 20 + (2,) * 20 + (3,) * 20)
+    store.level = 9
     monkeypatch.setattr(queues, "MESSAGES_MAX", 2)
     response = store.redrive(3, 2, 77)
     assert (response.redriven, response.left) == (1, 1)

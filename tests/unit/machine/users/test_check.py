@@ -49,6 +49,10 @@ def change(store: MessageStore, row_key: bytes, kind: type[Message], **fields: A
     store.state.rows[row_key] = row.SerializeToString(deterministic=True)
 
 
+def first_key(store: MessageStore, prefix: bytes) -> bytes:
+    return next(key for key in store.rows() if key.startswith(prefix))
+
+
 def delete(store: MessageStore, row_key: bytes) -> None:
     del store.state.rows[row_key]
 
@@ -234,7 +238,7 @@ PLANTED: list[tuple[str, Callable[[MessageStore], None], str, str]] = [
     ("due too late", queue(due_ms=1 << 50), "MISPLACED_INDEX", "the next deadline is"),
     (
         "collapse key",
-        lambda store: delete(store, keys.collapse_row_key(QUEUE, "position")),
+        lambda store: delete(store, first_key(store, keys.collapse_row_key(QUEUE, "position"))),
         "MISPLACED_INDEX",
         "missing from the collapse key index",
     ),

@@ -195,7 +195,7 @@ def test_without_history_a_file_outlasts_the_acknowledgement_and_the_default_ttl
 
 
 def expiring_store(level: int = features.LATEST) -> Store:
-    """Returns a store whose file comes from a node with `media_expires_with_message`."""
+    """Returns a store whose file expires with its message."""
     store = Store(level, expires_with_message=True)
     store.create_group("ada", "bob")
     return store

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import Any
 from unittest.mock import patch
@@ -22,6 +23,7 @@ from tests.unit.machine.users.message_store import DAY_MS, MessageStore, check_l
 QUOTA_MESSAGES = 3
 QUOTA_BYTES = 3 * 256 + 40
 LIFE_MS = 30 * DAY_MS
+EVENT_LIFE_MS = 36_600 * DAY_MS
 ATTEMPTS_MAX = 20
 DEVICES = [("ada", "phone"), ("ada", "laptop"), ("bob", "phone"), ("bob", "laptop"), ("bob", "tv")]
 MEMBERS = ("ada", "bob")
@@ -46,6 +48,16 @@ class Held:
     collapse_key: str
     wants_receipt_to: str
     """Empty: it wants none."""
+    conversation: str = ""
+    """Empty for a receipt, whose loss causes no event."""
+    accept_ms: int = 0
+    lost: int = 1
+    """The messages that it stands for: itself, or the count of a `synchronize` event."""
+    own_expiry: bool = False
+
+    @property
+    def is_event(self) -> bool:
+        return self.message_id == "event"
 
 
 @dataclass(slots=True)
@@ -66,7 +78,7 @@ class Queue:
     attempts: int = 0
 
     def has_room(self, size_bytes: int) -> bool:
-        held = [*self.live.values(), *(each for _, _, each in self.scheduled)]
+        held = [*self.live.values(), *self.dead.values(), *(each for _, _, each in self.scheduled)]
         return (
             len(held) < QUOTA_MESSAGES and sum(each.size_bytes for each in held) + size_bytes <= QUOTA_BYTES
         )
@@ -77,20 +89,31 @@ class Queue:
                 self.take(seq, "collapsed")
         seq = self.next_seq
         self.next_seq += 1
-        self.live[seq] = replace(message, expire_ms=message.expire_ms or clock_ms + LIFE_MS)
+        expire_ms = message.expire_ms or clock_ms + LIFE_MS
+        self.live[seq] = replace(message, expire_ms=expire_ms, own_expiry=expire_ms != clock_ms + LIFE_MS)
         return seq
+
+    def tell(self, conversation: str, lost: int, clock_ms: int) -> None:
+        """Appends a `synchronize` event, which includes the count of the one that it replaces."""
+        key = f"sync:{conversation}"
+        lost += sum(each.lost for each in self.live.values() if each.collapse_key == key)
+        self.append(
+            Held("event", 256, clock_ms + EVENT_LIFE_MS, key, "", conversation, clock_ms, lost), clock_ms
+        )
 
     def take(self, seq: int, what_for: str) -> Held:
         self.gone[what_for] += 1
         return self.live.pop(seq)
 
-    def fail(self, seq: int, always_count: bool = False) -> bool:
-        if seq not in self.live or not (always_count or seq == min(self.live)):
+    def fail(self, seq: int) -> bool:
+        if seq not in self.live:
             return False
         self.failures[seq] = self.failures.get(seq, 0) + 1
         if self.failures[seq] < ATTEMPTS_MAX:
             return False
-        self.dead[seq] = self.take(seq, "dead")
+        letter = self.take(seq, "dead")
+        if not letter.is_event or self.has_room(letter.size_bytes):
+            self.dead[seq] = letter
         return True
 
     def settle(self) -> None:
@@ -98,15 +121,30 @@ class Queue:
         self.attempts = self.failures.get(first, 0)
         self.suspect = first if self.attempts else 0
 
-    def at(self, clock_ms: int) -> None:
+    def at(self, clock_ms: int) -> bool:
+        """Returns whether an expiry has caused an event."""
         for due_ms, _, message in sorted(self.scheduled, key=lambda each: each[:2]):
             if due_ms <= clock_ms:
                 self.append(message, clock_ms)
         self.scheduled = [each for each in self.scheduled if each[0] > clock_ms]
-        for seq, message in list(self.live.items()):
-            if message.expire_ms <= clock_ms:
-                self.take(seq, "expired")
+        timed = sorted((each.expire_ms, seq) for seq, each in self.live.items() if each.own_expiry)
+        others = [(each.expire_ms, seq) for seq, each in self.live.items() if not each.own_expiry]
+        lost: Counter[str] = Counter()
+        for expire_ms, seq in [*timed, *others]:
+            if expire_ms <= clock_ms:
+                message = self.take(seq, "expired")
+                if message.conversation and expire_ms - message.accept_ms >= LIFE_MS:
+                    lost[message.conversation] += message.lost
+        for conversation, count in lost.items():
+            self.tell(conversation, count, clock_ms)
         self.dead = {seq: each for seq, each in self.dead.items() if each.expire_ms > clock_ms}
+        return bool(lost)
+
+
+def _name_and_count(message: message_pb2.Message) -> tuple[str, int]:
+    if message.HasField("event"):
+        return "event", message.event.synchronize.lost_messages
+    return message.message_id, 1
 
 
 class QueueMachine(RuleBasedStateMachine):
@@ -139,7 +177,7 @@ class QueueMachine(RuleBasedStateMachine):
             self.store.delete_dead_letters(user_id=device[0], device_id=device[1])
         check_laws(self.store.state)
         assert self.store.bodies() == 0
-        self.store.pass_time(4 * LIFE_MS)
+        self.store.pass_time(EVENT_LIFE_MS)  # an acknowledged event leaves its deadline
         self.store.do("delete_group", group_pb2.DeleteGroupRequest(group_id="g"))
         self.store.pass_time(departures.KEPT_MS)
         self.store.pass_time(CURSOR_AGE_MS_MAX)  # ends the journals
@@ -191,6 +229,8 @@ class QueueMachine(RuleBasedStateMachine):
             ((due_ms or clock_ms) + ttl_ms) if ttl_ms else 0,
             collapse_key,
             "ada" if receipt else "",
+            "g" if to == "group" else "ada",
+            clock_ms,
         )
         targets = [
             device
@@ -205,8 +245,10 @@ class QueueMachine(RuleBasedStateMachine):
         assert not answer.duplicate
         assert answer.queued_devices == len(accepting)
         self.accepted[to, message_id] = clock_ms, answer.header.revision
-        for device in accepting:
-            if due_ms:
+        for device in targets:
+            if device not in accepting:
+                self.model[device].tell(message.conversation, 1, clock_ms)
+            elif due_ms:
                 self.model[device].scheduled.append((due_ms, self.order, message))
             else:
                 self.model[device].append(message, clock_ms)
@@ -241,18 +283,16 @@ class QueueMachine(RuleBasedStateMachine):
             if target[0] == sender_id and model.has_room(message.size_bytes):
                 model.append(message, self.store.now_ms)
 
-    @rule(device=devices, times=st.integers(1, 21), offset=st.integers(0, 2), always_count=st.booleans())
-    def refuse(self, device: Device, times: int, offset: int, always_count: bool) -> None:
+    @rule(device=devices, times=st.integers(1, 21), offset=st.integers(0, 2))
+    def refuse(self, device: Device, times: int, offset: int) -> None:
         if device not in self.model:
             return
         model = self.model[device]
         seq = min(model.live, default=0) + offset
         if not 0 < seq < model.next_seq:
             return
-        answer = self.store.acknowledge(
-            nacks=(seq,) * times, always_count=always_count, user_id=device[0], device_id=device[1]
-        )
-        assert answer.dead == sum([model.fail(seq, always_count) for _ in range(times)])
+        answer = self.store.acknowledge(nacks=(seq,) * times, user_id=device[0], device_id=device[1])
+        assert answer.dead == sum([model.fail(seq) for _ in range(times)])
         model.settle()
 
     @rule(device=devices)
@@ -283,13 +323,9 @@ class QueueMachine(RuleBasedStateMachine):
         model = self.model[device]
         answer = self.store.redrive(*named, user_id=device[0], device_id=device[1])
         chosen = [seq for seq in model.dead if not named or seq in named]
-        redriven = 0
         for seq in chosen:
-            if not model.has_room(model.dead[seq].size_bytes):
-                break
             model.append(replace(model.dead.pop(seq), collapse_key=""), self.store.now_ms)
-            redriven += 1
-        assert (answer.redriven, answer.left) == (redriven, len(chosen) - redriven)
+        assert (answer.redriven, answer.left) == (len(chosen), 0)
         model.settle()
 
     @rule(device=devices, named=st.sets(st.integers(1, 20), max_size=3))
@@ -329,7 +365,12 @@ class QueueMachine(RuleBasedStateMachine):
     @rule(span_ms=spans_ms, budget=st.sampled_from([1, 3, 2_000]))
     def pass_time(self, span_ms: int, budget: int) -> None:
         self.store.now_ms += span_ms
-        with patch.object(due, "MESSAGES_AT_ONCE_MAX", budget):
+        has_events = False
+        for model in self.model.values():
+            has_events |= model.at(self.store.now_ms)
+            model.settle()
+        # Each command appends its own events, so a small budget would change the sequence numbers.
+        with patch.object(due, "MESSAGES_AT_ONCE_MAX", 2_000 if has_events else budget):
             self.store.pass_time()
             check_laws(self.store.state)
             for _ in range(200):
@@ -337,9 +378,6 @@ class QueueMachine(RuleBasedStateMachine):
                     break
                 self.store.pass_time()
         assert not due.exists(self.store.state, self.store.now_ms)
-        for model in self.model.values():
-            model.at(self.store.now_ms)
-            model.settle()
 
     # --- what must hold ---------------------------------------------------------------------------
 
@@ -350,10 +388,12 @@ class QueueMachine(RuleBasedStateMachine):
         check_laws(self.store.state)
         for device, model in self.model.items():
             row = self.store.queue(*device)
-            found = [(q.seq, q.message.message_id) for q in self.store.live(*device)]
+            found = [(q.seq, *_name_and_count(q.message)) for q in self.store.live(*device)]
             clock_ms = self.store.now_ms
             assert found == [
-                (seq, each.message_id) for seq, each in model.live.items() if each.expire_ms > clock_ms
+                (seq, each.message_id, each.lost)
+                for seq, each in model.live.items()
+                if each.expire_ms > clock_ms
             ]
             assert (row.next_seq, row.live) == (model.next_seq, len(model.live))
             assert {name: getattr(row, name) for name in model.gone} == model.gone

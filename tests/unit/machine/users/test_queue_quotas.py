@@ -131,7 +131,7 @@ def test_device_that_misses_a_deletion_gets_a_sync_request(store, monkeypatch, c
 
 def test_only_an_unintended_expiry_leaves_a_sync_request(store) -> None:
     store.send(keep_history=True, ttl={"seconds": 5})
-    store.send(sender_id="eve")
+    store.send(sender_id="eve", ttl={"seconds": 5})
     store.pass_time(31 * DAY_MS)
     assert store.live() == []
     store.send(keep_history=True)

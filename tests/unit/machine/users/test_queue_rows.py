@@ -15,7 +15,16 @@ from kvraft.rpc.users.messages.message_requests import COLLAPSE_KEY_BYTES_MAX
 from kvraft.v1 import message_pb2
 
 USER, DEVICE = "ü" * (limits.USER_ID_BYTES_MAX // 2), "d" * limits.DEVICE_ID_BYTES_MAX
-BOUNDED = {"live", "live_bytes", "scheduled", "scheduled_bytes", "dead_letters", "attempts", "indexed"}
+BOUNDED = {
+    "live",
+    "live_bytes",
+    "scheduled",
+    "scheduled_bytes",
+    "dead_letters",
+    "dead_bytes",
+    "attempts",
+    "indexed",
+}
 
 
 @pytest.mark.parametrize("name", [field.name for field in fields(QueueRow)])

@@ -211,8 +211,8 @@ def test_a_message_lives_thirty_days(store: MessageStore) -> None:
     store.pass_time(30 * DAY_MS - 1)
     assert store.ids() == ["m1"]
     store.pass_time(1)
-    assert store.ids() == []
-    assert (store.queue().expired, store.queue().due_ms) == (1, 0)
+    assert [each.message.event.synchronize.lost_messages for each in store.live()] == [1]
+    assert store.queue().expired == 1
 
 
 def test_due_messages_are_processed_in_steps(store: MessageStore, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -228,7 +228,8 @@ def test_due_messages_are_processed_in_steps(store: MessageStore, monkeypatch: p
         check_laws(store.state)
         steps += 1
     assert 18 / 4 <= steps <= 18
-    assert (store.queue().expired, store.queue().live, store.queue().scheduled) == (12, 6, 0)
+    assert (store.queue().expired, store.queue().live, store.queue().scheduled) == (12, 7, 0)
+    assert sum(each.message.event.synchronize.lost_messages for each in store.live()) == 6
 
 
 def test_a_scheduled_message_is_queued_when_it_is_due(store: MessageStore) -> None:
@@ -323,7 +324,7 @@ def test_a_full_queue_does_not_hold_up_the_others(
     assert store.bodies() == 2
     reason = store.refused("send_message", store.request("m3"))
     assert reason is Reason.QUEUE_FULL
-    store.acknowledge(1)
+    store.acknowledge(2)  # m1, and the event for m2
     assert not store.send("m3").duplicate
 
 

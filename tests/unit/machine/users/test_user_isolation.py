@@ -32,6 +32,11 @@ def store() -> MessageStore:
         (2, "ada", "user:ada", True),
         (2, "user:ada", "ada", True),
         (2, "ada", "eve", True),
+        (8, "ada", "eve", True),
+        (9, "ada", "eve", False),
+        (9, "ada", "ada", True),
+        (9, "ada", "user:ada", True),
+        (9, "user:ada", "ada", True),
         (1, "user:ada", "user:eve", True),
     ],
 )
@@ -48,6 +53,26 @@ def test_collapse_keys_are_scoped_by_caller(
     store.pass_time(1_000)
     assert store.ids() == (["second"] if replaces else ["first", "second"])
     check_laws(store.state)
+
+
+@pytest.mark.parametrize(("sender_id", "left"), [("ada", ["new"]), ("eve", ["old", "new"])])
+def test_a_key_from_before_the_upgrade_is_replaced_only_by_its_sender(
+    store: MessageStore, sender_id: str, left: list[str]
+) -> None:
+    store.level = 8
+    store.send("old", collapse_key="k")
+    store.level = 9
+    store.send("new", sender_id=sender_id, collapse_key="k")
+    assert store.ids() == left
+
+
+def test_a_message_scheduled_before_the_upgrade_spares_other_senders(store: MessageStore) -> None:
+    store.level = 8
+    store.send("first", collapse_key="k")
+    store.send("second", sender_id="eve", collapse_key="k", deliver_time={"seconds": START_MS // 1_000 + 1})
+    store.level = 9
+    store.pass_time(1_000)
+    assert store.ids() == ["first", "second"]
 
 
 def add(store: MessageStore, actor_id: str, *user_ids: str) -> Any:
