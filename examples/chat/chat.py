@@ -74,8 +74,11 @@ async def deliver(
 ) -> None:
     """Forwards room and direct messages to the browser."""
     async for received in client.messages.receive(user, device):
-        shown[received.seq] = received
         message = received.message
+        if message.silent:
+            received.ack_soon()
+            continue
+        shown[received.seq] = received
         await browser.send_json(
             {"seq": received.seq, "from": message.sender_id, "room": message.group_id, "text": received.text}
         )

@@ -75,9 +75,7 @@ class Worker:
         async with connect_async(self._settings) as client:
             with checked():
                 # A message that waited here during a long command could expire or be deleted meanwhile.
-                receiver = client.messages.receive(
-                    user_id, device_id, window_messages=1, silent_messages=True
-                )
+                receiver = client.messages.receive(user_id, device_id, window_messages=1)
             async with aclosing(_Inbox(receiver, follow=follow)) as inbox:
                 delivered = 0
                 while delivered != count and (message := await inbox.next()):
@@ -125,7 +123,7 @@ class Worker:
         if self._retry_delay_s is None:
             message.nack(reason=reason)
             raise _command_failed(text, seq=message.seq)
-        message.nack(self._retry_delay_s, reason, always_count=True)
+        message.nack(self._retry_delay_s, reason)
         self._failed.add(message.seq)
         warn(text)
 

@@ -27,6 +27,7 @@ from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
+from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Queue
@@ -123,7 +124,6 @@ def pull(
             max_messages=max_messages,
             wait_s=wait_s,
             after_seq=after_seq,
-            silent_messages=True,
         )
     for delivery in pulled.deliveries:
         show_delivery(settings, delivery, numbered=True)
@@ -178,11 +178,7 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
-@click.option(
-    "--always-count",
-    is_flag=True,
-    help="Count the failure even if older messages are queued. Needs feature level 8.",
-)
+@ignored_flags.accept(["always_count"])
 @_EPOCH
 @pass_settings
 def nack(
@@ -192,13 +188,11 @@ def nack(
     device_id: str,
     seqs: tuple[int, ...],
     reason: str,
-    always_count: bool,
     epoch: int,
 ) -> None:
     """Report that messages could not be processed.
 
-    The messages stay queued. A message becomes a dead letter on its 20th failure, but by default only
-    failures of the oldest message in a queue count.
+    The messages stay queued. A message becomes a dead letter on its 20th failure.
 
     \b
     kvctl msg nack bob phone 3 --reason "cannot be decrypted"
@@ -206,7 +200,7 @@ def nack(
     """
     with connect(settings) as client, _needing_epoch(epoch):
         done = client.messages.acknowledge(
-            user_id, device_id, nacks=[(seq, reason) for seq in seqs], always_count=always_count, epoch=epoch
+            user_id, device_id, nacks=[(seq, reason) for seq in seqs], epoch=epoch
         )
     answer = {"header": done.header, "dead": done.dead, "ack_floor": done.ack_floor}
     show(settings, answer, f"reported {len(seqs)} as failed; {done.dead} became dead letters")

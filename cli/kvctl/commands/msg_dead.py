@@ -42,11 +42,7 @@ def list_(settings: Settings, *, user_id: str, device_id: str, consistency: Cons
     kvctl msg dead list bob phone
     """
     with connect(settings) as client:
-        letters = list(
-            client.messages.all_dead_letters(
-                user_id, device_id, consistency=consistency, silent_messages=True
-            )
-        )
+        letters = list(client.messages.all_dead_letters(user_id, device_id, consistency=consistency))
     columns: Columns[DeadLetter] = {
         "NUMBER": lambda letter: letter.seq,
         "SENDER": lambda letter: letter.message.sender_id,

@@ -70,7 +70,7 @@ def _lines(client: SyncClient, queue: Queue) -> Iterator[bytes]:
     after_seq = 0
     while True:
         pulled = client.messages.pull(
-            queue.user_id, queue.device_id, max_messages=_PULLED, after_seq=after_seq, silent_messages=True
+            queue.user_id, queue.device_id, max_messages=_PULLED, after_seq=after_seq
         )
         for delivery in pulled.deliveries:
             if delivery.message.event is None:

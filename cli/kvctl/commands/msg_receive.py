@@ -105,7 +105,6 @@ def _print_each(
                 *device,
                 window_messages=min(window, count or window),
                 until_empty=not follow,
-                silent_messages=True,
             )
         except ValueError as error:
             raise click.UsageError(f"{error}.") from None

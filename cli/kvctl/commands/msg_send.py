@@ -96,7 +96,7 @@ _REVISION = click.option(
     "--collapse-key",
     default="",
     metavar="KEY",
-    help="Replace an older queued message that has the same collapse key.",
+    help="Replace the sender's queued message that has the same collapse key.",
 )
 @click.option(
     "--ephemeral", is_flag=True, help="Deliver only to connected devices, without storing the message."

@@ -82,7 +82,8 @@ def _event(event: MessageEvent) -> str:
             text = f"settings: {settings_text(event.settings) or 'default'}"
         case "synchronize":
             scope = to_cell(event.peer_id or event.group_id) or "all conversations"
-            text = f"synchronize {scope} after revision {event.after_revision}"
+            lost = f"; {event.lost_messages:,} lost" if event.lost_messages else ""
+            text = f"synchronize {scope} after revision {event.after_revision}{lost}"
         case "membership":
             users = f" {', '.join(event.user_ids)}" if event.user_ids else ""
             role = f" to {event.role}" if event.role else ""

@@ -166,8 +166,7 @@ class Gateway:
         require(
             hello["userId"] in ("", USER) and hello["deviceId"] == DEVICE, "The hello must name the device."
         )
-        for name in "ephemeralReadReceipts", "silentMessages":
-            require(hello[name], f"The hello must set `{name}`.")
+        require(hello["ephemeralReadReceipts"], "The hello must set `ephemeralReadReceipts`.")
         require("previousEpoch" in hello, "The hello must set `previous_epoch`, even to 0.")
         require(connection.is_binary or not hello["splitFrames"], "`split_frames` needs protobuf frames.")
         require(

@@ -103,7 +103,6 @@ class Connection(ABC):
             ephemeral_read_receipts=True,
             receipt_markers=True,
             advance_cursor=True,
-            silent_messages=True,
             push_when_unreachable=True,
             background=self.background,
             split_frames=True,

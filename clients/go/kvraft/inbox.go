@@ -88,6 +88,7 @@ func (i *inbox) attach() *kvraftv1.ReceiveCommand {
 	attach := &kvraftv1.ReceiveCommand_Attach{
 		AttachmentId: i.id, UserId: i.device.UserID, DeviceId: i.device.DeviceID, Epoch: i.device.Epoch,
 		WindowMessages: i.device.Window, FailOnDisconnect: i.device.FailOnDisconnect,
+		SilentMessages: true, // for nodes of 0.9.0
 	}
 	return &kvraftv1.ReceiveCommand{Command: &kvraftv1.ReceiveCommand_Attach_{Attach: attach}}
 }

@@ -67,7 +67,9 @@ func (m *Message) AckSoon() { m.inbox.settle(m, acknowledged, nil) }
 // Nack requests redelivery after delay (at most 1 hour). On its 20th failure the message becomes a dead
 // letter with the given reason (at most 256 bytes).
 func (m *Message) Nack(delay time.Duration, reason string) {
-	m.inbox.settle(m, nacked, &kvraftv1.Nack{Seq: m.Seq, Delay: durationpb.New(delay), Reason: reason})
+	nack := &kvraftv1.Nack{Seq: m.Seq, Delay: durationpb.New(delay), Reason: reason}
+	nack.AlwaysCount = true // for feature level 8
+	m.inbox.settle(m, nacked, nack)
 }
 
 // Receive yields a device's messages in order, without duplicates across failover. Unacknowledged messages

@@ -97,7 +97,8 @@ export class Inbox {
     this.#delivered = 0n; // nothing can be acknowledged until the node reports the ack floor
     if (this.#isDetaching) this.all.markDue(this);
     const { userId, deviceId, epoch, windowMessages = 0, failOnDisconnect = false } = this.device;
-    const value = { attachmentId: this.id, userId, deviceId, epoch, windowMessages, failOnDisconnect };
+    const silentMessages = true; // for nodes of 0.9.0
+    const value = { attachmentId: this.id, userId, deviceId, epoch, windowMessages, failOnDisconnect, silentMessages };
     return create(ReceiveCommandSchema, { command: { case: "attach", value } });
   }
 
@@ -116,7 +117,8 @@ export class Inbox {
       }
       message.needsSend = false;
       if (verdict.is === "refused") {
-        ack.nacks.push(create(NackSchema, { seq, delay: durationFromMs(verdict.delayMs), reason: verdict.reason }));
+        const nack = { seq, delay: durationFromMs(verdict.delayMs), reason: verdict.reason };
+        ack.nacks.push(create(NackSchema, { ...nack, alwaysCount: true })); // for feature level 8
       } else if (hasGap) {
         ack.seqs.push(seq);
       } else {

@@ -144,6 +144,9 @@ class SynchronizeRequired:
     group_id: str
     after_revision: int
     """Pass it to `History.all_messages` as `after`, and replace the stored entries after it."""
+    lost_messages: int = 0
+    """The number of missed messages that the history may lack, apart from silent ones. It includes those of
+    an unacknowledged event that this one has replaced."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +205,8 @@ def event_of(event: message_pb2.MessageEvent) -> MessageEvent:
             return ConversationCleared(event.cleared.through_revision)
         case "synchronize":
             missed = event.synchronize
-            return SynchronizeRequired(missed.peer_id, missed.group_id, missed.after_revision)
+            return SynchronizeRequired(
+                missed.peer_id, missed.group_id, missed.after_revision, missed.lost_messages
+            )
         case _:
             return UnknownEvent()

@@ -278,7 +278,7 @@ class OutgoingMessage:
     deliver_time: datetime | None = None
     """Scheduled delivery time. Must be timezone-aware. Default: immediately."""
     collapse_key: str = ""
-    """If set, the message replaces an unacknowledged message with the same collapse key."""
+    """If set, the message replaces its sender's unacknowledged message with the same collapse key."""
     ephemeral: bool = False
     """Deliver only to currently connected devices, without storing the message."""
     request_receipt: bool = False

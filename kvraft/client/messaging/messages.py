@@ -9,7 +9,7 @@ from functools import partial
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.api.reasons import Reason
-from kvraft.client.arguments import check_number, checked
+from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
 from kvraft.client.errors import (
@@ -275,6 +275,7 @@ class Messages:
 
     # --- receiving ----------------------------------------------------------------------------
 
+    @ignores_removed
     def receive(
         self,
         user_id: str,
@@ -287,7 +288,6 @@ class Messages:
         ttl_s: float = 10.0,
         fail_on_disconnect: bool = False,
         reaction_events: bool = False,
-        silent_messages: bool = False,
     ) -> Receiver:
         """Returns an iterator over a device's messages, in queue order.
 
@@ -307,8 +307,6 @@ class Messages:
 
         With `reaction_events`, the device also receives `ReactionChanged` events while it is connected, and
         `SynchronizeRequired` if it may have missed some.
-
-        Without `silent_messages`, an empty event takes the place of each silent message.
         """
         session: DeviceSession
         if epoch is None:
@@ -327,7 +325,6 @@ class Messages:
             until_empty=until_empty,
             fail_on_disconnect=fail_on_disconnect,
             reaction_events=reaction_events,
-            silent_messages=silent_messages,
         )
         return Receiver(reception)
 
@@ -335,6 +332,7 @@ class Messages:
         """Stops all receivers of this client. `Client.close` also does this."""
         await self._stream.detach_all()
 
+    @ignores_removed
     async def pull(
         self,
         user_id: str,
@@ -343,11 +341,9 @@ class Messages:
         max_messages: int = 50,
         wait_s: float = 0.0,
         after_seq: int = 0,
-        silent_messages: bool = False,
     ) -> PullResult:
         """Reads the oldest messages (at most 256) with sequence numbers above `after_seq`, waiting up to
-        `wait_s` if there are none. Messages stay in the queue until they are acknowledged. Without
-        `silent_messages`, an empty event takes the place of each silent message."""
+        `wait_s` if there are none. Messages stay in the queue until they are acknowledged."""
         clock = asyncio.get_running_loop().time
         ends_at_s = clock() + wait_s
         while True:
@@ -356,13 +352,14 @@ class Messages:
             request = message_pb2.PullMessagesRequest(
                 user_id=user_id, device_id=device_id, max_messages=max_messages, after_seq=after_seq
             )
-            request.silent_messages = silent_messages
+            request.silent_messages = True  # for nodes of 0.9.0
             request.wait.FromMilliseconds(round(part_s * 1000))
             response = await self._failover.call(_PULL, request)
             if response.deliveries or clock() >= ends_at_s:
                 deliveries = tuple(map(Delivery.of, response.deliveries))
                 return PullResult(Header.of(response.header), deliveries, response.more)
 
+    @ignores_removed
     async def acknowledge(
         self,
         user_id: str,
@@ -371,22 +368,18 @@ class Messages:
         through_seq: int = 0,
         seqs: Sequence[int] = (),
         nacks: Sequence[tuple[int, str]] = (),
-        always_count: bool = False,
         epoch: int = 0,
     ) -> AcknowledgeResult:
         """Acknowledges all messages up to a sequence number, and at most 1,000 individual ones. `nacks` lists
-        rejected messages with their reasons, and `always_count` is as in `ReceivedMessage.nack`. Raises
-        Aborted (SESSION_SUPERSEDED) unless `epoch` is that of the device's session, or 0 for a device without
-        one."""
+        rejected messages with their reasons. Raises Aborted (SESSION_SUPERSEDED) unless `epoch` is that of
+        the device's session, or 0 for a device without one."""
         request = message_pb2.AcknowledgeMessagesRequest(
             user_id=user_id,
             device_id=device_id,
             epoch=epoch,
             through_seq=through_seq,
             seqs=seqs,
-            nacks=[
-                message_pb2.Nack(seq=seq, reason=reason, always_count=always_count) for seq, reason in nacks
-            ],
+            nacks=[message_pb2.Nack(seq=seq, reason=reason, always_count=True) for seq, reason in nacks],
         )
         header, response = await write(self._pipeline, "acknowledge_messages", request)
         return AcknowledgeResult(header, response.acknowledged, response.ack_floor, response.dead)
@@ -442,6 +435,7 @@ class Messages:
 
     # --- dead letters -------------------------------------------------------------------------
 
+    @ignores_removed
     async def dead_letters(
         self,
         user_id: str,
@@ -450,32 +444,25 @@ class Messages:
         page_size: int = 50,
         page_token: str = "",
         consistency: Consistency = LINEARIZABLE,
-        silent_messages: bool = False,
     ) -> DeadLetterPage:
-        """Reads one page of a device's dead letters, oldest first. `silent_messages` is as for `pull`."""
+        """Reads one page of a device's dead letters, oldest first."""
         request = message_pb2.ListDeadLettersRequest(
             user_id=user_id,
             device_id=device_id,
             page_size=page_size,
             page_token=page_token,
-            silent_messages=silent_messages,
+            silent_messages=True,
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_DEAD, request)
         return convert(DeadLetterPage, response)
 
+    @ignores_removed
     def all_dead_letters(
-        self,
-        user_id: str,
-        device_id: str,
-        *,
-        consistency: Consistency = LINEARIZABLE,
-        silent_messages: bool = False,
+        self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
     ) -> Listing[DeadLetter]:
         """Yields all dead letters of a device, oldest first."""
-        read = partial(
-            self.dead_letters, user_id, device_id, consistency=consistency, silent_messages=silent_messages
-        )
+        read = partial(self.dead_letters, user_id, device_id, consistency=consistency)
         return whole_list(read, lambda page: page.dead_letters)
 
     async def redrive(self, user_id: str, device_id: str, seqs: Sequence[int] = ()) -> RedriveResult:

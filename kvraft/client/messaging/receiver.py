@@ -21,7 +21,7 @@ from kvraft.api.limits import (
     WINDOW_MESSAGES_MAX,
 )
 from kvraft.api.receipts import request_to_synchronize
-from kvraft.client.arguments import check_number, checked
+from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.errors import (
     UNCONFIRMED_ACK,
     InternalError,
@@ -98,14 +98,14 @@ class ReceivedMessage:
         acknowledgements as long as a node responds."""
         self._reception.acknowledge_soon(self.seq)
 
-    def nack(self, delay_s: float = 0.0, reason: str = "", *, always_count: bool = False) -> None:
+    @ignores_removed
+    def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
         """Rejects the message, which is redelivered immediately or after `delay_s` (at most 1 hour).
 
-        After 20 failures, the oldest message in the queue becomes a dead letter with the last `reason` (at
-        most 256 bytes). With `always_count` (feature level 8), the failures of a later message count too.
-        Raises ValueError or TypeError.
+        On its 20th failure, it becomes a dead letter with the last `reason` (at most 256 bytes). Raises
+        ValueError or TypeError.
         """
-        self._reception.refuse(self.seq, delay_s, reason, always_count)
+        self._reception.refuse(self.seq, delay_s, reason)
 
     def __repr__(self) -> str:
         return f"<ReceivedMessage {self.seq} from {self.message.sender_id!r}>"
@@ -227,9 +227,10 @@ class Receiver:
         """As `ReceivedMessage.ack_soon`, by sequence number. Returns the pending confirmation, if any."""
         return self._reception.acknowledge_soon(seq)
 
-    def refuse(self, seq: int, delay_s: float, reason: str, *, always_count: bool = False) -> None:
+    @ignores_removed
+    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
         """As `ReceivedMessage.nack`, by sequence number."""
-        self._reception.refuse(seq, delay_s, reason, always_count)
+        self._reception.refuse(seq, delay_s, reason)
 
 
 class Reception:
@@ -248,7 +249,6 @@ class Reception:
         until_empty: bool = False,
         fail_on_disconnect: bool = False,
         reaction_events: bool = False,
-        silent_messages: bool = False,
     ) -> None:
         check_id("user_id", user_id, USER_ID_BYTES_MAX)
         check_id("device_id", device_id, DEVICE_ID_BYTES_MAX)
@@ -264,7 +264,6 @@ class Reception:
         self._until_empty = until_empty
         self._fail_on_disconnect = fail_on_disconnect
         self._reaction_events = reaction_events
-        self._silent_messages = silent_messages
         self._epoch = 0
         self._attachment_id = 0
         self._device_revision = 0
@@ -346,12 +345,12 @@ class Reception:
             self._stream.schedule_send(self._attachment_id)
         return acks.confirming.get(seq)
 
-    def refuse(self, seq: int, delay_s: float, reason: str, always_count: bool = False) -> None:
+    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
         check_number("delay_s", delay_s, 0, NACK_DELAY_S_MAX)
         check_text("reason", reason, NACK_REASON_BYTES_MAX)
         if seq in self._acks.handed:
             del self._acks.handed[seq]
-            nack = message_pb2.Nack(seq=seq, reason=reason, always_count=always_count)
+            nack = message_pb2.Nack(seq=seq, reason=reason, always_count=True)
             nack.delay.FromMilliseconds(round(delay_s * 1000))
             self._acks.refused[seq] = nack
             self._stream.schedule_send(self._attachment_id)
@@ -378,7 +377,7 @@ class Reception:
                 window_bytes=self._window_bytes,
                 fail_on_disconnect=self._fail_on_disconnect,
                 reaction_events=self._reaction_events,
-                silent_messages=self._silent_messages,
+                silent_messages=True,
             )
         )
 

@@ -8,6 +8,7 @@ from collections.abc import AsyncGenerator, Iterator
 from contextlib import aclosing
 from datetime import datetime
 
+from kvraft.client.arguments import ignores_removed
 from kvraft.client.messaging.events import MessageEvent
 from kvraft.client.messaging.message import Message
 from kvraft.client.messaging.messages import Messages
@@ -58,12 +59,13 @@ class SyncReceivedMessage:
         """Acknowledges the message without waiting."""
         self._thread.call(self._message.ack_soon)
 
-    def nack(self, delay_s: float = 0.0, reason: str = "", *, always_count: bool = False) -> None:
+    @ignores_removed
+    def nack(self, delay_s: float = 0.0, reason: str = "") -> None:
         """Rejects the message, which is redelivered immediately or after `delay_s`. See
         `ReceivedMessage.nack`. Raises ValueError or TypeError."""
 
         async def nack() -> None:
-            self._message.nack(delay_s, reason, always_count=always_count)
+            self._message.nack(delay_s, reason)
 
         self._thread.run(nack)
 
@@ -91,11 +93,12 @@ class SyncReceiver(Closing):
         """As `SyncReceivedMessage.ack_soon`, by sequence number."""
         self._thread.call(lambda: self._receiver.acknowledge_soon(seq))
 
-    def refuse(self, seq: int, delay_s: float, reason: str, *, always_count: bool = False) -> None:
+    @ignores_removed
+    def refuse(self, seq: int, delay_s: float, reason: str) -> None:
         """As `SyncReceivedMessage.nack`, by sequence number."""
 
         async def refuse() -> None:
-            self._receiver.refuse(seq, delay_s, reason, always_count=always_count)
+            self._receiver.refuse(seq, delay_s, reason)
 
         self._thread.run(refuse)
 
@@ -133,6 +136,7 @@ class SyncMessages(Blocking[Messages]):
     redrive = blocking(Messages.redrive)
     delete_dead_letters = blocking(Messages.delete_dead_letters)
 
+    @ignores_removed
     def receive(
         self,
         user_id: str,
@@ -145,7 +149,6 @@ class SyncMessages(Blocking[Messages]):
         ttl_s: float = 10.0,
         fail_on_disconnect: bool = False,
         reaction_events: bool = False,
-        silent_messages: bool = False,
     ) -> SyncReceiver:
         """Receives the messages of a device: `for message in client.messages.receive("bob", "phone")`."""
         receiver = self._service.receive(
@@ -158,6 +161,5 @@ class SyncMessages(Blocking[Messages]):
             ttl_s=ttl_s,
             fail_on_disconnect=fail_on_disconnect,
             reaction_events=reaction_events,
-            silent_messages=silent_messages,
         )
         return SyncReceiver(receiver, self._thread)

@@ -68,10 +68,8 @@ async def queue(request: PageRequest) -> Mapping[str, object]:
     found = (await messages.queue(user, device)).queue
     if request.is_live:
         return {"queue": found, "messages": (), "dead_letters": ()}
-    queued = await messages.pull(user, device, max_messages=ROWS, after_seq=after, silent_messages=True)
-    dead = await messages.dead_letters(
-        user, device, page_size=ROWS, page_token=request.text("dead"), silent_messages=True
-    )
+    queued = await messages.pull(user, device, max_messages=ROWS, after_seq=after)
+    dead = await messages.dead_letters(user, device, page_size=ROWS, page_token=request.text("dead"))
     return {
         "queue": found,
         "messages": queued.deliveries,

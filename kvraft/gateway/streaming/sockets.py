@@ -162,8 +162,8 @@ class _Receiver:
                 self._leader.note_request(request)
                 self.has_acknowledged |= any(each.HasField("acknowledge") for each in request.commands)
                 for command in request.commands:
-                    if command.attach.silent_messages:
-                        command.attach.silent_messages = False
+                    if command.HasField("attach"):
+                        command.attach.silent_messages = True  # for nodes of 0.9.0
                 # If the stream has ended, the other direction reports why.
                 with suppress(grpc.aio.AioRpcError, asyncio.InvalidStateError):
                     await call.write(request.SerializeToString())

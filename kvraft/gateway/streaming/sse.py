@@ -145,7 +145,7 @@ async def messages(
     """Yields the messages of a device, in the order of its queue, and those to come. They stay in the queue
     until they are acknowledged, by a call of its own. Raises KvraftError."""
     request.after_seq = max(request.after_seq, last or 0)
-    request.ClearField("silent_messages")
+    request.silent_messages = True  # for nodes of 0.9.0
     request.ClearField("wait")  # the first pull returns at once and decides the HTTP status
     failures, has_started = 0, False
     with caller.waiting(request.user_id) as assigned:

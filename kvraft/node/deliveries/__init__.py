@@ -9,7 +9,6 @@ Modules:
     attachment        one device's queue position and next messages
     delivery_stream   ordered output of one stream, and slow reader detection
     events            stream event types
-    silence           hides silent messages from a receiver that would show them
     acknowledgements  batches acknowledgements into one log entry every few milliseconds
     queue_waiters     long polling without an attachment, on any node
 """

@@ -12,7 +12,6 @@ from kvraft.machine.users.history import conversations
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_entry
 from kvraft.node.core import Proposer
-from kvraft.node.deliveries import silence
 from kvraft.node.deliveries.events import AckConfirmed, Delivered, QueueEmpty, StreamEvent
 
 NACKED_MAX = 1_000
@@ -37,7 +36,7 @@ class AttachOrder:
     wants_confirmations: bool = True
     """Whether applied acknowledgements cause `AckConfirmed`."""
     wants_reactions: bool = False
-    wants_silent: bool = False
+    wants_silent: bool = True
     own_writes: list[object] | None = None
     """The keys of the writes that a device's connection has carried (`rpc.devices.own_writes`)."""
     may_advance: bool = False
@@ -297,8 +296,6 @@ class Attachment:
         message = queues.encoded_message(state, entry)
         encoded = queues.encoded_delivery(row, seq, entry, message, redelivered)
         encoded += conversations.encoded_unread(state, self.device[0], message)
-        if not self.order.wants_silent:
-            encoded = silence.masked(encoded)
         self.queued(seq, entry.size_bytes)
         self.stream.queue(Delivered(self.order.attachment_id, seq, encoded, entry.size_bytes))
 

@@ -42,7 +42,6 @@ from kvraft.machine.users.messages.acknowledgements import NO_EPOCH
 from kvraft.machine.users.queues import queues
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.core import Proposer
-from kvraft.node.deliveries import silence
 from kvraft.node.deliveries.acknowledgements import (
     GATHER_MS,
     NEVER_MS,
@@ -392,8 +391,7 @@ class DeliveryHub:
             attachment = self._by_device.get(device)
             if attachment is None or attachment.is_detaching or attachment.stream.is_full:
                 continue
-            shown = delivery if attachment.order.wants_silent else silence.masked(delivery)
-            attachment.stream.queue(Delivered(attachment.order.attachment_id, 0, shown, size_bytes))
+            attachment.stream.queue(Delivered(attachment.order.attachment_id, 0, delivery, size_bytes))
             count += 1
         return count
 

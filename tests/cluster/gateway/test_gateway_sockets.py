@@ -66,9 +66,9 @@ class Phone:
             self._heard.extend(json.loads(self._socket.recv(PATIENCE_S)).get("events", ()))
 
 
-def test_the_socket_and_event_streams_mask_silent_messages(cluster: LocalCluster) -> None:
+def test_the_socket_and_event_streams_deliver_silent_messages(cluster: LocalCluster) -> None:
     message = {"messageId": "key", "senderId": "ann", "userId": "bob", "silent": True, "payload": "aGk="}
-    inbox = f"{DEVICE}/messages?silentMessages=true"
+    inbox = f"{DEVICE}/messages"
     with front(cluster.endpoints) as gateway, ExitStack() as sockets:
         assert gateway.ask("PUT", DEVICE).status == 200
         message["contentType"] = "CONTENT_TYPE_TEXT"
@@ -77,11 +77,11 @@ def test_the_socket_and_event_streams_mask_silent_messages(cluster: LocalCluster
         with gateway.events(inbox) as heard:
             found.append(heard.get(timeout=PATIENCE_S)[1])
         phone = Phone(gateway, sockets)
-        phone.attach(silentMessages=True)
+        phone.attach()
         found.append(phone.hear("delivery"))
         phone.say(acknowledge={"attachmentId": 1, "throughSeq": found[0]["seq"]})
         phone.hear("ackConfirmed")
-    assert [each["message"].get("payload", "") for each in found] == ["aGk=", "", ""]
+    assert [each["message"].get("payload", "") for each in found] == ["aGk="] * 3
 
 
 def test_websocket_delivery_resumes_after_interruptions(cluster: LocalCluster) -> None:

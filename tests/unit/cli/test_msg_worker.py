@@ -77,21 +77,16 @@ def test_each_delayed_message_counts_its_failures(served: Served, monkeypatch: p
     monkeypatch.setattr(dead_letters, "ATTEMPTS_MAX", 2)
     assert work(served, "exit 3", "--retry-delay", "3600", "--count", "3").exit_code == 7
     assert queued(served) == [("a", 2), ("b", 2), ("c", 2)]
-    assert served.run("msg", "nack", "jobs", "worker", "3", "--always-count").exit_code == 0
+    assert served.run("msg", "nack", "jobs", "worker", "3").exit_code == 0
     assert queued(served) == [("a", 2), ("b", 2)]
     result = work(served, "exit 3", "--retry-delay", "3600")
     assert (result.exit_code, result.stderr.count("(attempt 2)"), queued(served)) == (7, 2, [])
     assert served.run("msg", "dead", "list", "jobs", "worker").stdout.count("exited with code 3") == 2
 
 
-def test_counting_each_message_needs_its_feature_level(served: Served) -> None:
-    served.node.node.told.feature_level = features.COUNTED_FAILURES - 1
-    for result in (
-        served.run("msg", "nack", "jobs", "worker", "3", "--always-count"),
-        work(served, "false", "--retry-delay", "0"),
-    ):
-        assert (result.exit_code != 0, "always_count" in result.stderr) == (True, True)
-    assert queued(served) == [("a", 1), ("b", 1), ("c", 1)]
+def test_the_removed_flag_of_nack_is_ignored(served: Served) -> None:
+    result = served.run("msg", "nack", "jobs", "worker", "3", "--always-count")
+    assert result.exit_code == 0
 
 
 def test_an_interrupted_command_is_not_acknowledged_even_if_it_exits_with_0(served: Served) -> None:

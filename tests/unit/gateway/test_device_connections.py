@@ -169,14 +169,12 @@ def test_reads_that_wait_for_a_slow_reader_do_not_time_out(monkeypatch: pytest.M
     asyncio.run(story())
 
 
-@pytest.mark.parametrize("understands", [False, True])
-def test_only_a_device_that_understands_silent_messages_gets_their_content(understands: bool) -> None:
+def test_every_device_gets_silent_messages() -> None:
     async def story() -> None:
         async with phones() as site:
-            laptop, phone = await site.connect("laptop"), await site.connect(silentMessages=understands)
+            laptop, phone = await site.connect("laptop"), await site.connect(silentMessages=False)
             key = {"messageId": "key", "userId": "ann", "silent": True, "replyToRevision": "3"}
             text = {"messageId": "text", "userId": "ann"}
-            # The payload is the encoding of the field `silent`.
             content = {"senderId": "bob", "contentType": "CONTENT_TYPE_TEXT", "payload": "iAEB"}
             for call_id, each in enumerate((key, text), 1):
                 laptop.frame(
@@ -188,9 +186,7 @@ def test_only_a_device_that_understands_silent_messages_gets_their_content(under
 
             await until(lambda: len(received()) == 2)
             first, second = received()
-            masked = {"contentType": "CONTENT_TYPE_EVENT", "event": {}, "silent": True}
-            assert first.items() >= (key | content if understands else masked).items()
-            assert bool(first.get("payload")) == understands
+            assert first.items() >= (key | content).items()
             assert second.items() >= (text | content).items()
 
     asyncio.run(story())

@@ -160,7 +160,7 @@ async def test_a_write_without_effect_hides_no_later_one_over_http(site: Site, k
 
 @story
 async def test_a_device_without_ephemeral_events_gets_none_for_its_writes(site: Site) -> None:
-    ann, bob = await site.pair(silentMessages=True)
+    ann, bob = await site.pair(ephemeralReadReceipts=False)
     await site.connect_call(*writes(await bob.send("a", userId="ann"), 1)[0])
     assert await ann.events() == []
 

@@ -17,7 +17,6 @@ from kvraft.machine.send_result import SendResult
 from kvraft.machine.users.core.rows import has_device
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells.parts import ListOptions
-from kvraft.node.deliveries import silence
 from kvraft.node.serving import Serving
 from kvraft.node.writes.refusals import request_error
 from kvraft.rpc.admission.redaction import visible_error
@@ -166,9 +165,6 @@ class MessageServicer(UserService):
         state = await self._fresh(request.consistency, request.min_revision, page.revision)
         header = self._header()
         found, token = page.read(state, header.revision)
-        # A client that has not opted in to silent messages gets empty events in their place.
-        for letter in () if request.silent_messages else found:
-            silence.mask(letter.message)
         return message_pb2.ListDeadLettersResponse(header=header, dead_letters=found, next_page_token=token)
 
 

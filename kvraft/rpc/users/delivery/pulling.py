@@ -10,7 +10,6 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.queues import queues
-from kvraft.node.deliveries import silence
 from kvraft.node.serving import Serving
 from kvraft.rpc.core.freshness import check_served
 from kvraft.rpc.core.header import ResponseHeaders
@@ -78,7 +77,5 @@ def _read_queue(
             break
         delivery, message = queues.delivery(row, queued), queues.encoded_message(state, queued.entry)
         delivery.MergeFromString(conversations.encoded_unread(state, user_id, message))
-        if not request.silent_messages:
-            silence.mask(delivery.message)
         response.deliveries.append(delivery)
     return response

@@ -19,7 +19,6 @@ from kvraft.internal.v1.row_pb2 import SubscriptionsRow
 from kvraft.machine.results import UserDataResult
 from kvraft.machine.users.changes import backlog, change_rows, subscriptions
 from kvraft.machine.users.core import keys
-from kvraft.node.deliveries import silence
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.meters import idle
 from kvraft.rpc.users.feeds import feed_polling
@@ -108,9 +107,6 @@ class ChangeServicer(UserService):
         async def lease() -> change_pb2.LeaseChangesResponse | None:
             header, result = await self._write("lease_changes", leasing)
             batches = result.batches
-            for event in (each for batch in batches for each in batch.events):
-                if event.kind == message_pb2.CHANGE_KIND_SEND and not request.silent_messages:
-                    silence.mask(event.message)
             return change_pb2.LeaseChangesResponse(header=header, batches=batches) if batches else None
 
         leased = await feed_polling.poll(

@@ -151,7 +151,6 @@ async def reserve(
     keeper: MediaKeeper, request: media_pb2.UploadMediaRequest, **fields: object
 ) -> tuple[int, media_pb2.ReserveMediaResponse]:
     """Proposes the reservation of a request's file. Raises RequestError."""
-    is_expiring = keeper.settings.expires_with_message
     return await keeper.write(
         "reserve_media",
         grows=True,
@@ -162,7 +161,7 @@ async def reserve(
         sha256=request.sha256,
         file_name=request.file_name,
         quota_bytes=keeper.settings.quota_bytes,
-        expires_with_message=is_expiring,
+        expires_with_message=True,
         **fields,
     )
 

@@ -37,7 +37,6 @@ def attach_order(node: Serving, attach: message_pb2.ReceiveCommand.Attach) -> At
         or policy.of(node.state, node.feature_level) == admin_pb2.LIFETIME_POLICY_LEGACY,
         fail_on_detach=attach.fail_on_disconnect,
         wants_reactions=attach.reaction_events,
-        wants_silent=attach.silent_messages,
     )
 
 

@@ -674,18 +674,15 @@ def test_reply_silent_and_system_fields_round_trip() -> None:
         notice = (await client.messages.send("app", group="team", text="hi", system=True)).header.revision
         await client.messages.send("alice", group="team", text="hello", reply_to=notice)
         await client.messages.send("alice", to="bob", payload=b"key", silent=True, scope_group="team")
-        pulled = [
-            each.message
-            for each in (await client.messages.pull("bob", "phone", silent_messages=True)).deliveries
-        ]
+        pulled = [each.message for each in (await client.messages.pull("bob", "phone")).deliveries]
         roles = [(each.system, each.reply_to_revision, each.silent, each.scope_group_id) for each in pulled]
         assert roles == [(True, 0, False, ""), (False, notice, False, ""), (False, 0, True, "team")]
 
     with_client(scenario)
 
 
-@pytest.mark.parametrize("options", [{}, {"silent_messages": True}])
-def test_only_a_receiver_that_asks_gets_silent_messages(options: dict[str, Any]) -> None:
+@pytest.mark.parametrize("options", [{}, {"silent_messages": False}])
+def test_every_receiver_gets_silent_messages(options: dict[str, Any]) -> None:
     async def scenario(served: OneNode, client: Client) -> None:
         messages = client.messages
         await client.changes.subscribe("all", include_payloads=True)
@@ -699,8 +696,7 @@ def test_only_a_receiver_that_asks_gets_silent_messages(options: dict[str, Any])
             await messages.acknowledge("bob", "phone", nacks=[(1, "failed")])
         found += [each.message async for each in messages.all_dead_letters("bob", "phone", **options)]
         found.append((await client.changes.lease("all", **options)).batches[0].events[0].message)
-        expected = (ContentType.TEXT, b"key") if options else (ContentType.EVENT, b"")
-        assert [(each.content_type, each.payload) for each in found] == [expected] * 5
+        assert [(each.content_type, each.payload) for each in found] == [(ContentType.TEXT, b"key")] * 5
 
     with_client(scenario)
 

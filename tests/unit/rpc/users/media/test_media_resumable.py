@@ -14,7 +14,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import MediaStore as ObjectStore
-from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.users.media import media_resumable, media_rewrites, media_upload
 from kvraft.rpc.users.media.media_keeper import MediaKeeper
 from kvraft.v1 import media_pb2
@@ -148,12 +147,7 @@ def test_a_slow_link_and_small_chunks_are_not_delayed(
     assert (site.offset, site.now_s) == (3 * MIB + 60 * size_bytes, 60 * gap_s)
 
 
-@pytest.mark.parametrize(("is_set", "level", "is_expiring"), [(True, 8, True), (False, 8, False)])
-def test_a_reservation_has_the_nodes_choice_of_expiry(*, is_set: bool, level: int, is_expiring: bool) -> None:
-    async def reserve() -> None:
-        CALL.set(Mock(level=lambda: level))
-        await media_upload.reserve(keeper, media_pb2.UploadMediaRequest(user_id="ada", media_id="f"))
-
-    keeper = Mock(settings=MediaSettings(expires_with_message=is_set), write=AsyncMock())
-    asyncio.run(reserve())
-    assert keeper.write.call_args.kwargs["expires_with_message"] == is_expiring
+def test_a_new_file_expires_with_its_message() -> None:
+    keeper = Mock(settings=MediaSettings(), write=AsyncMock())
+    asyncio.run(media_upload.reserve(keeper, media_pb2.UploadMediaRequest(user_id="ada", media_id="f")))
+    assert keeper.write.call_args.kwargs["expires_with_message"]

@@ -171,6 +171,7 @@ final class Inbox extends Feed<ReceivedMessage> {
      * Returns the command that starts a new attachment. Commands in flight are lost, and every unacknowledged message
      * will be redelivered.
      */
+    @SuppressWarnings("deprecation") // nodes of 0.9.0 need silent_messages
     ReceiveCommand attach() {
         messages.values().removeIf(message -> message.state == State.NACKED);
         messages.values().forEach(message -> message.needsSend = message.state == State.ACKNOWLEDGED);
@@ -185,6 +186,7 @@ final class Inbox extends Feed<ReceivedMessage> {
                         .setDeviceId(device.deviceId())
                         .setEpoch(epoch)
                         .setWindowMessages(device.window())
+                        .setSilentMessages(true)
                         .setFailOnDisconnect(failOnDisconnect))
                 .build();
     }

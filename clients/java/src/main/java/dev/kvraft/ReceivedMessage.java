@@ -61,8 +61,10 @@ public final class ReceivedMessage {
      * Requests redelivery after {@code delay} (at most 1 hour). On its 20th failure the message becomes a dead letter
      * with the given reason (at most 256 bytes).
      */
+    @SuppressWarnings("deprecation") // feature level 8 needs always_count
     public void nack(Duration delay, String reason) {
         Nack.Builder nack = Nack.newBuilder().setSeq(seq()).setReason(reason);
+        nack.setAlwaysCount(true);
         nack.getDelayBuilder().setSeconds(delay.getSeconds()).setNanos(delay.getNano());
         inbox.settle(this, State.NACKED, nack.build());
     }
