@@ -14,7 +14,9 @@ import click
 
 from kvctl.aliases import option_hint
 from kvctl.arguments.parameters import TEXT, TIMEOUT
-from kvraft.api import text_files
+from kvctl.printing.output import warn
+from kvraft.api import removed, text_files
+from kvraft.process import ignored_flags
 from kvraft.process.usage import UserPath
 from kvraft.tls.files import TlsFiles
 
@@ -179,6 +181,8 @@ class Command(click.Command):
         settings = ctx.ensure_object(Settings)
         if settings.token_from_environment and settings.uses_admin_socket:
             settings.token_file = None  # the admin socket must work when that token is no longer valid
+        for flag in ignored_flags.given():
+            warn(removed.notice(flag))
         return super().invoke(ctx)
 
 

@@ -6,11 +6,16 @@ import ipaddress
 import os
 import re
 import socket
+import sys
 from dataclasses import dataclass
 from pathlib import Path
 
 READER_ADDRESS = "kvraft:sse"
 """The `gateway_address` of the session of a device that reads over SSE."""
+_PLAIN_SOCKET_PATH = re.compile(r"[\w./+@=,:-]{1,103}", re.ASCII)
+"""Within every system's limit, and without the characters that gRPC would read as parts of a URI."""
+_SOCKET_DIRECTORIES: dict[Path, int] = {}
+"""Descriptors, which must stay open for as long as a socket's name may be used."""
 
 
 class AddressError(Exception):
@@ -59,13 +64,29 @@ def check_address(address: str) -> None:
     listen(address).close()
 
 
+def socket_name(path: Path) -> str:
+    """Returns a name with which to bind or connect to a Unix socket. A path may have only about 100 bytes, so
+    on Linux a descriptor stands in for the directory of a longer one."""
+    if _PLAIN_SOCKET_PATH.fullmatch(str(path)) or sys.platform != "linux":
+        return str(path)
+    try:
+        opened = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
+    except OSError:
+        return str(path)  # using it reports the error
+    descriptor = _SOCKET_DIRECTORIES.setdefault(path.parent, opened)
+    if descriptor != opened:  # the directory may have been replaced
+        os.dup2(opened, descriptor, inheritable=False)
+        os.close(opened)
+    return f"/proc/self/fd/{descriptor}/{path.name}"
+
+
 def check_socket(path: Path) -> None:
     """Checks that a Unix socket can be created, removing any stale one. Raises AddressError."""
     try:
         if path.is_socket():
             path.unlink()
         with socket.socket(socket.AF_UNIX) as probe:
-            probe.bind(str(path))
+            probe.bind(socket_name(path))
         path.unlink()
     except OSError as error:
         raise AddressError(

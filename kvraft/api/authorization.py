@@ -30,6 +30,13 @@ AUTH_DISABLED_WARNING = (
     "TLS is on but auth is disabled, so every client that can connect has full access; run `kvctl auth "
     "enable`, and set `require_auth` to refuse requests in this state"
 )
+LAST_OPEN_LEVEL = 8
+
+
+def stays_open(level: int) -> bool:
+    """Returns whether a process without `require_auth` serves anonymous callers beyond loopback at a feature
+    level (0: unknown). An upgrade must not lock them out before it is finalized."""
+    return 0 < level <= LAST_OPEN_LEVEL
 
 
 def new_token() -> str:

@@ -25,13 +25,19 @@ NODE = (
     "strict_import",
     "strict_update_mask",
 )
-GATEWAY = ("hook_confirm_outage", "queue_by_timeout", "require_leader", "strict_settings")
+GATEWAY = ("hook_confirm_outage", "keep_removed_out", "queue_by_timeout", "require_leader", "strict_settings")
 PUSH = ("defaults", "fast_recovery", "per_conversation")
+KVCTL = {
+    "issuer set": ("keep_others",),
+    "session revoke": ("stolen",),
+}
+"""Flags, by command."""
 
 PYTHON_KEYWORDS = (
     "always_count",
     "per_conversation",
     "silent_messages",
+    "stolen",
 )
 """Keyword arguments of the Python library. The methods that had one are marked `@ignores_removed`."""
 

@@ -7,13 +7,13 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
+from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import new_token
 from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvraft.client` exports it
 from kvraft.client.arguments import checked
-from kvraft.client.cluster import require_level
 from kvraft.client.conversion import convert
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.results import Header
@@ -26,12 +26,9 @@ from kvraft.v1 import auth_pb2, operation_pb2
 
 _WHO_AM_I = Method("/kvraft.v1.AuthService/WhoAmI", auth_pb2.WhoAmIResponse.FromString)
 _GET = Method("/kvraft.v1.AuthService/GetAuth", auth_pb2.GetAuthResponse.FromString)
-_AUDIENCES_LEVEL = 3
-"""Nodes of releases below this feature level would silently keep only the first audience."""
-_USER_OPTIONS_LEVEL = 4
-"""Nodes of releases below this feature level would ignore a prefix, and mix the users of two issuers."""
-_REQUIRED_CLAIMS_LEVEL = 5
-"""Nodes of releases below this feature level would accept tokens without the claims."""
+_NEW_ISSUER = auth_pb2.Issuer(operations_per_second=100, login_time_claim="auth_time")
+"""The defaults, which a cluster at feature level 8 does not apply itself."""
+MessageT = TypeVar("MessageT", bound=Message)
 FORM = "ACCESS:keys:PREFIX, ACCESS:users:PREFIX or ACCESS:RESOURCE"
 """The syntax of a grant."""
 
@@ -190,7 +187,7 @@ class Issuer:
     shared_users: bool = False
     """Whether it deliberately has the same users as other issuers with its prefix."""
     login_time_claim: str = ""
-    """The claim that is compared with the time of a revocation; empty: `iat`."""
+    """The claim that is compared with the time of a revocation; empty: `auth_time`."""
     required_claims: tuple[str, ...] = ()
     """The requirements that every token must meet, such as `aal=aal2`."""
 
@@ -279,7 +276,7 @@ class Auth:
         return await self._write("enable_auth", auth_pb2.EnableAuthRequest())
 
     async def disable(self) -> Header:
-        """Disables authentication and RBAC. Every client that can connect gets full access."""
+        """Disables authentication and RBAC. Every client that a node admits gets full access."""
         return await self._write("disable_auth", auth_pb2.DisableAuthRequest())
 
     async def update_role(self, name: str, grants: Sequence[Grant]) -> Header:
@@ -292,11 +289,14 @@ class Auth:
         return await self._write("delete_role", auth_pb2.DeleteRoleRequest(role=name))
 
     async def update_principal(
-        self, name: str, roles: Collection[str], *, operations_per_second: int = 0
+        self, name: str, roles: Collection[str] | Keep = KEEP, *, operations_per_second: int | Keep = KEEP
     ) -> Header:
-        """Creates a principal or replaces its roles. `operations_per_second` is a rate limit per node (0:
-        unlimited); operations that free space are exempt. Raises NotFound for an unknown role."""
-        principal = auth_pb2.Principal(name=name, roles=roles, operations_per_second=operations_per_second)
+        """Creates a principal, or changes the given settings. `roles` replaces all its roles.
+        `operations_per_second` is a rate limit per node (0: unlimited); operations that free space are
+        exempt. Raises NotFound for an unknown role."""
+        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
+        stored = next((each for each in state.principals if each.name == name), auth_pb2.Principal())
+        principal = _updated(stored, name=name, roles=roles, operations_per_second=operations_per_second)
         return await self._write("update_principal", auth_pb2.UpdatePrincipalRequest(principal=principal))
 
     async def delete_principal(self, name: str) -> Header:
@@ -323,36 +323,39 @@ class Auth:
         name: str,
         jwks: str = "",
         *,
-        audience: str,
-        operations_per_second: int = 0,
-        jwks_url: str = "",
-        audience_claim: str = "",
-        additional_audiences: Sequence[str] = (),
-        subject_claim: str = "",
-        user_id_prefix: str = "",
+        audience: str | Keep = KEEP,
+        operations_per_second: int | Keep = KEEP,
+        jwks_url: str | Keep = KEEP,
+        audience_claim: str | Keep = KEEP,
+        additional_audiences: Sequence[str] | Keep = KEEP,
+        subject_claim: str | Keep = KEEP,
+        user_id_prefix: str | Keep = KEEP,
         shared_users: bool = False,
-        login_time_claim: str = "",
+        login_time_claim: str | Keep = KEEP,
         required_claims: Sequence[str] | Keep = KEEP,
     ) -> Header:
-        """Trusts a JWT issuer, or replaces its settings.
+        """Trusts a JWT issuer, or changes the given settings.
 
-        Pass its public keys as a JSON Web Key Set in `jwks`, or a `jwks_url` from which the nodes download
-        and refresh them, or both. `audience_claim` names the claim that must contain `audience` or one of
-        `additional_audiences` (default: `aud`).
+        A new issuer needs an `audience`, and its public keys as a JSON Web Key Set in `jwks`, or a `jwks_url`
+        from which the nodes download and refresh them, or both. `audience_claim` names the claim that must
+        contain `audience` or one of `additional_audiences` (default: `aud`). `operations_per_second` is the
+        rate limit per user and node (default: 100; 0: unlimited).
 
         A user's ID is `user_id_prefix` and the value of `subject_claim` (default: `sub`). Raises
         FailedPrecondition (ISSUER_CONFLICT) if either would change, or if a new issuer has the prefix of
         another one with which it has not shared users before, and `shared_users` is false.
 
-        A revocation covers the tokens whose `login_time_claim` is earlier. The default is the stored claim,
-        or `iat` for a new issuer. Pass `auth_time` to keep out an identity provider's refreshed tokens.
+        A revocation covers the tokens whose `login_time_claim` (default: `auth_time`) is earlier. With `iat`,
+        a refreshed token undoes a logout.
 
         `required_claims` replaces the requirements that every token must meet, such as `["aal=aal2",
-        "sts!=pending"]`. An empty list removes them. Needs feature level 5."""
-        issuer = auth_pb2.Issuer(
+        "sts!=pending"]`. An empty list removes them."""
+        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
+        issuer = _updated(
+            next((each for each in state.issuers if each.name == name), _NEW_ISSUER),
             name=name,
             audience=audience,
-            jwks=jwks,
+            jwks=jwks or KEEP,
             operations_per_second=operations_per_second,
             jwks_url=jwks_url,
             audience_claim=audience_claim,
@@ -361,17 +364,13 @@ class Auth:
             user_id_prefix=user_id_prefix,
             shared_users=shared_users,
             login_time_claim=login_time_claim,
+            required_claims=required_claims,
         )
-        request = auth_pb2.UpdateIssuerRequest(issuer=issuer, secure_defaults=True)
-        if required_claims is not KEEP:
-            request.issuer.required_claims.extend(required_claims)
-            request.clear_required_claims = not required_claims
-        if request.issuer.required_claims:
-            await require_level(self._failover, _REQUIRED_CLAIMS_LEVEL, "required claims need")
-        elif subject_claim or user_id_prefix or shared_users or login_time_claim:
-            await require_level(self._failover, _USER_OPTIONS_LEVEL, "these options need")
-        elif request.issuer.additional_audiences:
-            await require_level(self._failover, _AUDIENCES_LEVEL, "several audiences need")
+        if issuer.jwks_url:
+            issuer.jwks = jwks  # the cluster keeps the keys that it has downloaded from the same URL
+        request = auth_pb2.UpdateIssuerRequest(
+            issuer=issuer, secure_defaults=True, clear_required_claims=True, clear_rate_limit=True
+        )
         return await self._write("update_issuer", request)
 
     async def delete_issuer(self, name: str) -> Header:
@@ -381,3 +380,9 @@ class Auth:
     async def _write(self, kind: str, request: Message) -> Header:
         header, _ = await write(self._pipeline, kind, request)
         return header
+
+
+def _updated(stored: MessageT, **fields: Any) -> MessageT:
+    """Returns a copy in which the fields that are not `KEEP` are replaced."""
+    kept = {field.name: value for field, value in stored.ListFields()}
+    return type(stored)(**kept | {name: value for name, value in fields.items() if value is not KEEP})

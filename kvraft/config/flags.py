@@ -52,10 +52,12 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "peer_tls_issuer_file": "The same for the peer certificate.",
         "insecure": "Allow plaintext on addresses other than loopback.",
         "require_auth": "While auth is disabled, report not ready and serve only administrators and "
-        "`local_socket`.",
+        "`local_socket`. If unset, a node that listens beyond loopback serves only clients with a "
+        "certificate or a principal's token. False serves everyone.",
         "initial_auth_file": "JSON file of principals, token digests, JWT issuers and `absent_after`, as "
-        "written by `kvraft init`. A new cluster applies it once and enables auth. Needs `require_auth`.",
-        "local_socket": "Path of a Unix socket that grants all permissions without a token.",
+        "written by `kvraft init`. A new cluster applies it once and enables auth. Implies `require_auth`.",
+        "local_socket": "Path of the admin socket, a Unix socket that grants all permissions without a token "
+        "(default: `admin.sock` in the data directory).",
     },
     "Replication": {
         "election_timeout_ms": "Election timeout in milliseconds. An election starts after 1 to 2 timeouts "
@@ -180,7 +182,7 @@ def config_flags(command: CommandT, keys: Collection[str] = _FLAG_HELP.keys()) -
         if key not in keys or key in ("initial_members", "insecure"):
             continue
         default = default_of(key)
-        if isinstance(default, bool):
+        if KEYS[key].metavar == "BOOLEAN":
             names = f"{flag(key)}/{flag(f'no_{key}')}"
             command = click.option(names, key, default=None, help=text)(command)
             continue

@@ -83,7 +83,7 @@ class ServerConfig:
     history_bytes_max: int = NodeSettings().history_bytes_max
     history_age_ms_max: int = NodeSettings().history_age_ms_max
     local_socket: Path | None = None
-    """A Unix socket whose callers may do everything; None: there is none."""
+    """A Unix socket whose callers may do everything; None: `admin.sock` in the data directory."""
     backup_directory: Path | None = None
     """The directory for scheduled backups; None disables them."""
     backup_volume: str = ""
@@ -136,8 +136,8 @@ class ServerConfig:
     peer_tls_issuer_file: Path | None = None
     insecure: bool = False
     """Plaintext also beyond this machine."""
-    require_auth: bool = False
-    """Whether clients are refused while auth is disabled."""
+    require_auth: bool | None = None
+    """Whether clients are refused while auth is disabled; None: see `requires_credentials`."""
     queue_timeout_ms: int = NodeSettings().queue_timeout_ms
     initial_auth_file: Path | None = None
     """The principals, tokens and issuers of a new cluster (`kvraft.server.initial_auth`)."""
@@ -183,7 +183,12 @@ class ServerConfig:
         files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
         flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
         flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
-        return flags
+        return [*flags, flag("no_require_auth")] if self.require_auth is False else flags
+
+    @property
+    def requires_credentials(self) -> bool:
+        """Whether a client needs a certificate or a principal's token even while auth is disabled."""
+        return self.require_auth is None and not is_loopback(self.client_address)
 
     @property
     def cluster_id(self) -> int:
@@ -378,6 +383,8 @@ class _Found:
         sources = self.sources
         if self._defaults_source is not None:
             self._derive("require_auth", True, self._defaults_source)
+        if "initial_auth_file" in sources:
+            self._derive("require_auth", True, sources["initial_auth_file"])
         if "flush_interval_ms" in sources:  # otherwise those flushes would be postponed
             self._derive("flush_replay_ms", 0, sources["flush_interval_ms"])
         if "backup_key_file" in sources and sources.keys() & {"backup_directory", "backup_archive_store"}:

@@ -31,6 +31,7 @@ from kvraft.console.guard import UPLOAD, Guard
 from kvraft.console.page_request import PageRequest, link, read_pairs
 from kvraft.console.sessions import Sessions
 from kvraft.console.table import ACTIONS, PAGES, Page
+from kvraft.proxy.backend import auth_disabled
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, off_loop
 from kvraft.proxy.problems import problem_of
@@ -46,6 +47,7 @@ class Console:
 
     def __init__(self, settings: WebSettings) -> None:
         """Raises ValueError, TlsError."""
+        self._settings = settings
         self._sessions = Sessions(settings.endpoints, settings.tls, settings.timeout_s)
         self._templates = Environment(
             loader=FileSystemLoader(HERE / "templates"),
@@ -137,6 +139,10 @@ class Console:
         if me.enabled and not session.is_logged_in:
             # The console may have a client certificate. No anonymous user may use its permissions.
             raise Unauthenticated("log in", reason="CREDENTIALS_MISSING")
+        if not me.enabled and self._settings.may_require_auth:
+            status = await session.client.cluster.status()
+            if self._settings.requires_auth_at(status.feature_level):
+                raise auth_disabled()
         form = await _form(request, REQUEST_BYTES_MAX)
         request.state.page_request = page_request = PageRequest(
             session, me, cookie, _address(request), form, is_live=is_live

@@ -16,8 +16,9 @@ from kvraft.tls.files import TlsError
 def console(**flags: Any) -> None:
     """Run the web console for operators.
 
-    If auth is enabled, operators log in with a token and have that token's permissions. Otherwise no login
-    is required. List every node in --endpoints: the console queries each one for its status.
+    If auth is enabled, operators log in with a token and have that token's permissions. Otherwise it needs
+    no login, and serves only on loopback. List every node in --endpoints: the console queries each one for
+    its status.
 
     \b
     kvraft console --endpoints 127.0.0.1:7001,127.0.0.1:7003,127.0.0.1:7005

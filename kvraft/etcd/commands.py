@@ -35,6 +35,7 @@ def etcd(*, advertised: tuple[str, ...], **flags: Any) -> None:
     import uvloop
 
     from kvraft.etcd.server import EtcdServer
+    from kvraft.proxy.auth_check import AuthCheck
     from kvraft.proxy.backend import Backend
     from kvraft.tls.credentials import PortCredentials
 
@@ -42,12 +43,11 @@ def etcd(*, advertised: tuple[str, ...], **flags: Any) -> None:
     scheme = "https" if is_encrypted else "http"
 
     async def run() -> None:
-        server = EtcdServer(
-            Backend(settings.endpoints, settings.tls, settings.timeout_s),
-            advertised or (f"{scheme}://{settings.listen}",),
-            connections_max=settings.connections_max,
-        )
-        await server.run(settings.listen, PortCredentials(settings.server_tls) if is_encrypted else None)
+        backend = Backend(settings.endpoints, settings.tls, settings.timeout_s)
+        urls = advertised or (f"{scheme}://{settings.listen}",)
+        server = EtcdServer(backend, urls, connections_max=settings.connections_max)
+        credentials = PortCredentials(settings.server_tls) if is_encrypted else None
+        await server.run(settings.listen, credentials, AuthCheck(backend, settings, server.end_streams))
 
     try:
         uvloop.run(run())

@@ -25,7 +25,8 @@ from kvraft.etcd.txn import txn
 from kvraft.etcd.unsupported import Unsupported
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
 from kvraft.process import signals
-from kvraft.proxy.backend import Backend
+from kvraft.proxy.auth_check import AuthCheck
+from kvraft.proxy.backend import Backend, auth_disabled
 from kvraft.tls.credentials import PortCredentials
 from kvraft.tls.renewal import POLL_INTERVAL_S, renew
 from kvraft.wire.servers import SERVER_OPTIONS, listen, method_handler
@@ -91,14 +92,15 @@ class EtcdServer:
                 handlers = {method.name: self._handler(method) for method in service.methods}
                 served.append(grpc.method_handlers_generic_handler(service.full_name, handlers))
         self._server.add_generic_rpc_handlers((*served, Unsupported()))
+        self._streams: set[asyncio.Timeout] = set()
         self._health = health_aio.HealthServicer()
         health_pb2_grpc.add_HealthServicer_to_server(self._health, self._server)
 
-    async def run(self, address: str, credentials: PortCredentials | None) -> None:
+    async def run(self, address: str, credentials: PortCredentials | None, auth_check: AuthCheck) -> None:
         """Serves at an address until a signal, in plaintext without credentials. Raises AddressError."""
         loop, stopping = asyncio.get_running_loop(), asyncio.Event()
         signals.on_stop(lambda: loop.call_soon_threadsafe(stopping.set))
-        async with self.serving(address, credentials):
+        async with self.serving(address, credentials), auth_check.running():
             _log.info("serving the etcd API", address=address)
             while not stopping.is_set():
                 with suppress(TimeoutError):
@@ -129,7 +131,7 @@ class EtcdServer:
             try:
                 call = await self._call(context)
                 if method.server_streaming:
-                    await _send_all(partial(serve, call, request), context)
+                    await self._stream(partial(serve, call, request), context)
                 else:
                     response = await serve(call, request)
             except Exception as error:  # noqa: BLE001 - an unexpected one's text may hold keys or values
@@ -138,6 +140,24 @@ class EtcdServer:
             return response
 
         return method_handler(method, handle)
+
+    async def _stream(self, serve: Any, context: _Context) -> None:
+        """Sends the responses of a stream, until it ends or `end_streams` is called."""
+        try:
+            async with asyncio.timeout(None) as deadline:
+                self._streams.add(deadline)
+                await _send_all(serve, context)
+        except TimeoutError:
+            if deadline.expired():
+                raise auth_disabled() from None
+            raise
+        finally:
+            self._streams.discard(deadline)
+
+    def end_streams(self) -> None:
+        """Ends the open streams, because auth is required and disabled."""
+        while self._streams:
+            self._streams.pop().reschedule(0)
 
     async def _call(self, context: _Context) -> EtcdCall:
         """Returns a call with its caller's permissions. Raises Unauthenticated."""

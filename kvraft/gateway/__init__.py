@@ -26,7 +26,6 @@ It is stateless and has no permissions of its own: each client's credentials are
     tickets          credentials for EventSource
     identity         the subject of a token and the origin of a page
     hook             lets the application's back end allow or refuse end users' writes
-    auth_check       warns or refuses requests while the cluster's auth is disabled
     readiness        whether the gateway should receive traffic
     open_streams     tracks open streams for graceful shutdown
     unary            unary gRPC calls

@@ -18,7 +18,6 @@ from starlette.websockets import WebSocket
 from kvraft.api.operations import names_of_rpcs
 from kvraft.client.wire import tracing
 from kvraft.gateway import metrics, relay, unary
-from kvraft.gateway.auth_check import AuthCheck
 from kvraft.gateway.calls import Headers, Shared
 from kvraft.gateway.devices import endpoints
 from kvraft.gateway.devices.connection import Devices
@@ -32,6 +31,7 @@ from kvraft.gateway.rest import Rest, let_in
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.gateway.streaming import sockets
 from kvraft.gateway.tickets import Tickets
+from kvraft.proxy.auth_check import AuthCheck
 from kvraft.proxy.backend import Backend
 from kvraft.proxy.budget import Budget
 from kvraft.proxy.policy import read_policy
@@ -56,7 +56,7 @@ class Gateway:
             settings = replace(settings, require_auth=True)
         self._backend = backend
         self._settings = settings
-        backend.awaits_auth = settings.require_auth
+        self._auth_check = AuthCheck(backend, settings, self.let_go)
         self._streams = OpenStreams()
         self._meters = metrics.Meters()
         self._shared = Shared(
@@ -65,7 +65,6 @@ class Gateway:
             budget=Budget(on_refusal=self.note_refusal),
             memory=MemoryLimit(settings.memory_max, self.note_refusal),
             hook=self._hook,
-            keeps_removed_out=settings.keep_removed_out,
         )
         self._devices = Devices(self._shared, self._meters, Total())
         routes = Rest(self._shared, settings.origins, sse_online=settings.sse_online)
@@ -189,28 +188,16 @@ class Gateway:
                 )
                 tasks.create_task(metrics.serve(self.metrics_socket, seen, self._shared.readiness, ended))
             starting = tasks.create_task(self._shared.readiness.wait_for_leader())
-            checking = await self._check_auth(tasks)
-            await send({"type": "lifespan.startup.complete"})
-            await receive()
+            async with self._auth_check.running():
+                await send({"type": "lifespan.startup.complete"})
+                await receive()
             ended.set()
             starting.cancel()
-            if checking is not None:
-                checking.cancel()
         await self._shared.cells.close()
         await self._backend.close()
         if self._hook is not None:
             await self._hook.webhook.close()
         await send({"type": "lifespan.shutdown.complete"})
-
-    async def _check_auth(self, tasks: asyncio.TaskGroup) -> asyncio.Task[None] | None:
-        """Starts following the cluster's auth state, if the gateway requires auth or uses TLS."""
-        settings = self._settings
-        if not (settings.require_auth or settings.ca_file or settings.tls_cert_file):
-            return None
-        check = AuthCheck(self._backend, is_required=settings.require_auth, end_streams=self.let_go)
-        if settings.require_auth:
-            await check.check()  # so that the first requests are not refused
-        return tasks.create_task(check.run())
 
 
 def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:

@@ -62,7 +62,6 @@ class Shared:
     slots: Slots = field(default_factory=Slots)
     memory: MemoryLimit = field(default_factory=MemoryLimit)
     hook: Authorizer | None = None
-    keeps_removed_out: bool = False
     cells: Multiplexer = field(init=False)
     readiness: Readiness = field(init=False)
 

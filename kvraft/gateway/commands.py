@@ -68,18 +68,6 @@ def _check(settings: GatewaySettings) -> None:
     "https://app.example.org, or * for any. Repeatable. Default: same origin only.",
 )
 @click.option(
-    "--require-auth/--no-require-auth",
-    envvar="KVRAFT_REQUIRE_AUTH",
-    help="Refuse requests and report not ready while the cluster's auth is disabled, which is checked "
-    "every second. Default: $KVRAFT_REQUIRE_AUTH, or false.",
-)
-@click.option(
-    "--keep-removed-out/--no-keep-removed-out",
-    help="Refuse a removed device until its user logs in again, even if it has refreshed its token or its "
-    "hello lacks stay_removed. If tokens have no login time, the app must log out before that login. "
-    "Default: false.",
-)
-@click.option(
     "--memory-max",
     type=_memory_size,
     default="0",

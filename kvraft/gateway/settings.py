@@ -18,10 +18,6 @@ class GatewaySettings(WebSettings):
     """What callers may ask for; None: the default policy."""
     metrics_address: str | None
     """Where Prometheus asks; None: nowhere."""
-    require_auth: bool = False
-    """Whether requests are refused while the cluster's auth is disabled."""
-    keep_removed_out: bool = False
-    """Whether every hello gets `stay_removed`, and a refreshed token never counts as a new login."""
     memory_max: int = 0
     """The resident bytes of this process beyond which it refuses streams; 0: unlimited."""
     sse_online: bool = False

@@ -3,6 +3,7 @@
 Modules:
 
     backend      finds the caller for a token; start here
+    auth_check   refuses requests or warns while the cluster's auth is disabled
     callers      calls the cluster with one caller's token
     pool         connections to the nodes, shared by all callers
     routing      chooses the node for a stream

@@ -7,6 +7,7 @@ import hashlib
 import random
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from weakref import WeakValueDictionary
 
@@ -27,16 +28,25 @@ from kvraft.proxy.policy import Policy
 from kvraft.proxy.pool import headers_for
 from kvraft.proxy.routing import Nodes
 from kvraft.tls.files import TlsFiles
-from kvraft.v1 import kv_pb2
+from kvraft.v1 import cluster_pb2, kv_pb2
 
-__all__ = ["Backend", "Caller", "method_of"]
+__all__ = ["Backend", "Caller", "auth_disabled", "method_of"]
 
 CALLERS_MAX = 1_000
 """Idle services that are kept, and as many idle end users. The least recently used one is evicted."""
 _GET: Method[kv_pb2.GetResponse] = method_of(
     kv_pb2.DESCRIPTOR.services_by_name["KvService"].methods_by_name["Get"]
 )
+_STATUS: Method[cluster_pb2.StatusResponse] = method_of(
+    cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["Status"]
+)
 _PROBE = kv_pb2.GetRequest(key=LEADER_PROBE_KEY)
+
+
+def auth_disabled() -> Unavailable:
+    """Returns the error with which a proxy refuses callers because of its `require_auth`."""
+    reason = Reason.AUTH_DISABLED
+    return Unavailable(f"{reason.what}; {reason.advice}", reason=reason.name)
 
 
 class Backend:
@@ -92,7 +102,7 @@ class Backend:
         if self.awaits_auth and not self.knows_auth:
             raise Unavailable("the gateway has not reached a node yet", reason=Reason.CONNECT_FAILED.name)
         if self.awaits_auth:
-            raise Unavailable(Reason.AUTH_DISABLED.what, reason=Reason.AUTH_DISABLED.name)
+            raise auth_disabled()
 
     async def is_auth_enabled(self) -> bool | None:
         """Returns whether the cluster refuses an anonymous read, or None if no node can answer."""
@@ -106,6 +116,18 @@ class Backend:
                     return reason == Reason.CREDENTIALS_MISSING.name
             else:
                 return False
+        return None
+
+    async def feature_level(self) -> int | None:
+        """Returns the feature level of a cluster whose auth is disabled, or None if no node can answer."""
+        pool, request = self.cells.default.calls, cluster_pb2.StatusRequest()
+        for address in random.sample(pool.addresses, len(pool.addresses)):
+            with suppress(grpc.aio.AioRpcError):
+                status = await pool.endpoint(address, headers_for("")).unary(
+                    _STATUS, request, PROBE_TIMEOUT_S
+                )
+                if status.feature_level:
+                    return status.feature_level
         return None
 
     def headers(self, token: str, client_id: str = "") -> Headers:

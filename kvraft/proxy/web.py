@@ -13,6 +13,7 @@ import click
 import structlog
 
 from kvraft.api.addresses import is_loopback, parse_address
+from kvraft.api.authorization import LAST_OPEN_LEVEL
 from kvraft.api.origins import is_among
 from kvraft.api.units import parse_duration_ms
 from kvraft.process.logs import LogFormat, LogLevel, configure_logs
@@ -112,6 +113,13 @@ _FLAGS = (
         help="Allow plaintext on non-loopback addresses; a gateway then also sends tokens to nodes "
         "without TLS. Use only behind a proxy or service mesh that encrypts traffic.",
     ),
+    click.option(
+        "--require-auth/--no-require-auth",
+        default=None,
+        envvar="KVRAFT_REQUIRE_AUTH",
+        help="Refuse requests while the cluster's auth is disabled. Default: $KVRAFT_REQUIRE_AUTH, or true "
+        "unless --listen is a loopback address or --tls-client-ca-file is set.",
+    ),
 )
 
 
@@ -133,6 +141,20 @@ class WebSettings:
     log_level: LogLevel
     log_format: LogFormat
     insecure: bool
+    require_auth: bool | None = None
+    """None if it is not set."""
+
+    @property
+    def may_require_auth(self) -> bool:
+        """Whether callers are refused while auth is disabled, at least after the upgrade is finalized."""
+        if self.require_auth is not None:
+            return self.require_auth
+        return self.tls_client_ca_file is None and not is_loopback(self.listen)
+
+    def requires_auth_at(self, level: int) -> bool:
+        """Returns whether callers are refused while auth is disabled, at a feature level. A lower one
+        than `LAST_OPEN_LEVEL` comes from a new node that has not caught up."""
+        return self.may_require_auth and (bool(self.require_auth) or level != LAST_OPEN_LEVEL)
 
     @property
     def tls(self) -> TlsFiles | None:

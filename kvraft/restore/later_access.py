@@ -75,7 +75,9 @@ def commands(old: Access, new: Access) -> Iterator[UserDataCommand]:
         principal.roles[:] = [each.name for each in new.defined(principal.roles)]
         yield UserDataCommand(update_principal={"principal": principal})
     for issuer in _updated(old.issuers, new.issuers):
-        yield UserDataCommand(update_issuer={"issuer": issuer, "clear_required_claims": True})
+        yield UserDataCommand(
+            update_issuer={"issuer": issuer, "clear_required_claims": True, "clear_rate_limit": True}
+        )
 
 
 def _updated(old: Mapping[str, RowT], new: Mapping[str, RowT]) -> list[RowT]:
@@ -157,7 +159,7 @@ def _narrowed_issuer(old: Issuer, new: Issuer) -> Issuer | None:
         issuer.jwks = jwks.encode(kept)
     issuer.required_claims.extend(each for each in new.required_claims if each not in old.required_claims)
     issuer.operations_per_second = _rate(old, new)
-    if not issuers.checks_login_time(old):
+    if old.login_time_claim == "iat":
         issuer.login_time_claim = new.login_time_claim
     return issuer
 
@@ -210,11 +212,16 @@ def _issuer_changes(old: Issuer, new: Issuer) -> Iterator[Change]:
         yield Change(f"{subject} {verb} the audience {audience!r}", verb == "gains")
     for verb, claim in _differences(old.required_claims, new.required_claims):
         yield Change(f"{subject} {verb} the required claim {claim!r}", verb == "loses")
-    harmless = {"jwks_url": not new.jwks_url, "login_time_claim": not issuers.checks_login_time(old)}
+    harmless = {"jwks_url": not new.jwks_url, "login_time_claim": _checks_no_fewer_logins(old, new)}
     for field in (*harmless, "audience_claim", "subject_claim", "user_id_prefix", "shared_users"):
         if (before := getattr(old, field)) != (after := getattr(new, field)):
             yield Change(f"{subject} changes {field} from {before!r} to {after!r}", not harmless.get(field))
     yield from _rate_changes(subject, old, new)
+
+
+def _checks_no_fewer_logins(old: Issuer, new: Issuer) -> bool:
+    before, after = (each.login_time_claim or issuers.LOGIN_TIME_CLAIM for each in (old, new))
+    return before in ("iat", after)
 
 
 def _rate_changes(subject: str, old: Principal | Issuer, new: Principal | Issuer) -> Iterator[Change]:

@@ -11,13 +11,14 @@ import asyncio
 import base64
 import bisect
 import json
+import os
 import re
 import secrets
 from collections.abc import Iterator
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import structlog
 from google.protobuf import json_format
@@ -56,15 +57,12 @@ _log = structlog.get_logger(__name__)
 
 
 def check(config: ServerConfig) -> None:
-    """Raises ConfigError if a new node's file is invalid. A node with data starts without the file."""
+    """Raises ConfigError if a new node's file is invalid. A node starts without the file, because it is
+    removed after its use. If its cluster has no auth, it then serves only the admin socket."""
     if config.initial_auth_file is None or has_format(config.data_dir):
         return
-    needs_certificate = any(each.HasField("delete_token") for each in read(config.initial_auth_file))
-    if needs_certificate and config.tls_client_ca_file is None and config.local_socket is None:
-        raise ConfigError(
-            f"initial_auth_file {config.initial_auth_file}: admin_certificate needs tls_client_ca_file or "
-            "local_socket, or the administrator could not log in"
-        )
+    if os.path.lexists(config.initial_auth_file):
+        read(config.initial_auth_file)
 
 
 async def run(node: Serving, config: ServerConfig) -> None:
@@ -85,7 +83,8 @@ def read(path: Path) -> list[UserDataCommand]:
         return commands_of(text_files.parse_json(text_files.read_text(path)))
     except FileNotFoundError:
         raise ConfigError(
-            f"initial_auth_file {path} does not exist; if the cluster already has auth, remove this setting"
+            f"initial_auth_file {path} does not exist; unless the cluster already has auth, create an "
+            "administrator and enable auth through the admin socket"
         ) from None
     except (OSError, ValueError) as error:
         raise ConfigError(f"initial_auth_file {path}: {error}") from None
@@ -129,6 +128,11 @@ def _command(section: str, number: int, entry: object) -> UserDataCommand:
         fields = {"create_token": entry} if noun == "token" else {f"update_{noun}": {noun: entry}}
         command = json_format.ParseDict(fields, UserDataCommand())
         check_command(command)
+        if noun == "issuer":  # an explicit 0 means unlimited
+            given = cast(dict[str, Any], entry).keys()
+            command.update_issuer.clear_rate_limit = bool(
+                {"operations_per_second", "operationsPerSecond"} & given
+            )
     except (json_format.ParseError, RequestError, ValueError) as error:
         raise ValueError(f"invalid {noun}{f' number {number}' if number > 1 else ''}: {error}") from None
     return command

@@ -46,7 +46,7 @@ from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.server import delays, initial_auth, sharding
+from kvraft.server import admin_socket, delays, initial_auth, sharding
 from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.server.ops.readiness import is_serving
@@ -376,16 +376,20 @@ class _Server:
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),
         )
-        return ClientPort(
+        port = ClientPort(
             self._client_server,
             node=node,
             headers=headers,
             cluster=cluster,
             backups_until=self._backups_until,
             media=self._config.media,
-            require_auth=self._config.require_auth,
+            require_auth=bool(self._config.require_auth),
             expects_auth=bool(self._config.initial_auth_file or self._config.join),
         )
+        if self._config.requires_credentials:
+            has_ca = self._config.tls_client_ca_file is not None
+            port.authority.require_credentials(verifies_certificates=has_ca)
+        return port
 
     def reload(self, load: Callable[[], ServerConfig]) -> str | None:
         """Reloads the settings that may change at run time. On an error or any other change, applies nothing
@@ -429,8 +433,7 @@ class _Server:
         try:
             await self._peer_port.serve(self._peer_service())
             servers.listen(self._client_server, self._config.client_address, "client", self._tls.client_port)
-            if self._config.local_socket is not None:
-                servers.listen_locally(self._client_server, self._config.local_socket)
+            admin_socket.listen(self._client_server, self._config)
             await self._client_server.start()
             logger.info(
                 "serving",

@@ -249,18 +249,20 @@ class DeleteTokenResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ...) -> None: ...
 
 class UpdateIssuerRequest(_message.Message):
-    __slots__ = ("issuer", "request_id", "expected", "secure_defaults", "clear_required_claims")
+    __slots__ = ("issuer", "request_id", "expected", "secure_defaults", "clear_required_claims", "clear_rate_limit")
     ISSUER_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     EXPECTED_FIELD_NUMBER: _ClassVar[int]
     SECURE_DEFAULTS_FIELD_NUMBER: _ClassVar[int]
     CLEAR_REQUIRED_CLAIMS_FIELD_NUMBER: _ClassVar[int]
+    CLEAR_RATE_LIMIT_FIELD_NUMBER: _ClassVar[int]
     issuer: Issuer
     request_id: _common_pb2.RequestId
     expected: Issuer
     secure_defaults: bool
     clear_required_claims: bool
-    def __init__(self, issuer: _Optional[_Union[Issuer, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., expected: _Optional[_Union[Issuer, _Mapping]] = ..., secure_defaults: _Optional[bool] = ..., clear_required_claims: _Optional[bool] = ...) -> None: ...
+    clear_rate_limit: bool
+    def __init__(self, issuer: _Optional[_Union[Issuer, _Mapping]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., expected: _Optional[_Union[Issuer, _Mapping]] = ..., secure_defaults: _Optional[bool] = ..., clear_required_claims: _Optional[bool] = ..., clear_rate_limit: _Optional[bool] = ...) -> None: ...
 
 class UpdateIssuerResponse(_message.Message):
     __slots__ = ("header",)

@@ -32,20 +32,18 @@ class MultiplexRequest(_message.Message):
         timeout_ms: int
         def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ..., background: _Optional[bool] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
     class Open(_message.Message):
-        __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register", "is_reader", "admits_later_tokens")
+        __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register", "is_reader")
         HELLO_FIELD_NUMBER: _ClassVar[int]
         IS_RESUMED_FIELD_NUMBER: _ClassVar[int]
         DELIVERED_THROUGH_SEQ_FIELD_NUMBER: _ClassVar[int]
         MAY_REGISTER_FIELD_NUMBER: _ClassVar[int]
         IS_READER_FIELD_NUMBER: _ClassVar[int]
-        ADMITS_LATER_TOKENS_FIELD_NUMBER: _ClassVar[int]
         hello: _device_pb2.ConnectDeviceRequest.Hello
         is_resumed: bool
         delivered_through_seq: int
         may_register: bool
         is_reader: bool
-        admits_later_tokens: bool
-        def __init__(self, hello: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Hello, _Mapping]] = ..., is_resumed: _Optional[bool] = ..., delivered_through_seq: _Optional[int] = ..., may_register: _Optional[bool] = ..., is_reader: _Optional[bool] = ..., admits_later_tokens: _Optional[bool] = ...) -> None: ...
+        def __init__(self, hello: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Hello, _Mapping]] = ..., is_resumed: _Optional[bool] = ..., delivered_through_seq: _Optional[int] = ..., may_register: _Optional[bool] = ..., is_reader: _Optional[bool] = ...) -> None: ...
     class Close(_message.Message):
         __slots__ = ("is_broken",)
         IS_BROKEN_FIELD_NUMBER: _ClassVar[int]

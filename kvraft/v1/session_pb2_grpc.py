@@ -79,7 +79,9 @@ class SessionServiceServicer:
 
     def RegisterDevice(self, request, context):
         """Registers a device, creating the user if necessary. For an existing device, only the label is
-        updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES.
+        updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES. An end
+        user who registers a removed device without a later login gets NOT_FOUND with reason
+        DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -94,8 +96,8 @@ class SessionServiceServicer:
 
     def RemoveDevice(self, request, context):
         """Removes a device with its session, queue and dead letters in one revision, and revokes its
-        tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
-        LAST_DEVICE; use AdminService.EraseUser instead.
+        tokens as RevokeSessions does, except that the caller's own login stays valid. Removing the last
+        device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
         An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
@@ -124,6 +126,10 @@ class SessionServiceServicer:
         """Logs out a user or one device by closing its sessions and revoking the tokens issued so far.
         Message delivery ends with UNAUTHENTICATED and reason SESSION_REVOKED. Queues are kept. An
         unknown user or device returns NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+
+        For one device, tokens with its `dev` claim or its `login_time` get SESSION_REVOKED, also after
+        its removal. The user's earlier tokens without a `dev` claim get CREDENTIALS_INVALID, so the other
+        devices refresh theirs and stay logged in.
 
         If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2), and
         the response is delayed until the next whole second, so that any token issued after it is

@@ -11,7 +11,7 @@ import grpc.aio
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 
-from kvraft.api.addresses import AddressError
+from kvraft.api.addresses import AddressError, socket_name
 from kvraft.tls.credentials import PortCredentials
 from kvraft.transport.interfaces import BatchingServer
 from kvraft.transport.limits import METADATA_BYTES_MAX, STREAMS_MAX, Limits
@@ -109,7 +109,7 @@ def listen_locally(server: Server, path: Path) -> None:
     """Has a server listen at a Unix socket that only its own user can open. Raises AddressError."""
     before = os.umask(0o177)
     try:
-        server.add_insecure_port(f"{LOCAL}{path}")
+        server.add_insecure_port(f"{LOCAL}{socket_name(path)}")
     except (RuntimeError, OSError) as error:
         raise AddressError(f"cannot create the local socket {path}: {error}") from error
     finally:

@@ -66,6 +66,26 @@ def test_a_logout_needs_neither_the_outbox_nor_cell_0(fault: str, device_id: str
     on_three_cells(story)
 
 
+@pytest.mark.parametrize("kind", ["revoke_sessions", "remove_device"])
+@pytest.mark.parametrize("is_mutant", [False, True], ids=["correct", "only tokens with dev are revoked"])
+def test_the_login_of_a_logged_out_device_is_revoked_in_every_cell(
+    kind: str, is_mutant: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(site: ThreeCells) -> None:
+        await site.apply(0, update_issuer={"issuer": {"name": "login"}})
+        await asyncio.sleep(1)
+        device = {"user_id": site.user(1), "device_id": "tablet", "login_time": {"seconds": 5}}
+        await site.apply(1, register_device=device)
+        user_id = await log_out(site, 1, kind, device_id="tablet")
+        await asyncio.sleep(LIMIT_S)
+        records = [revocations.find(site.node(each).state, user_id) for each in range(CELLS)]
+        assert all(each.stolen_logins_ms == [5_000] for each in records) is not is_mutant
+
+    if is_mutant:
+        monkeypatch.setattr(revocations, "revoke_login", lambda *_: False)
+    on_three_cells(story)
+
+
 def test_a_cell_that_returns_learns_of_a_logout_even_if_its_origin_is_gone() -> None:
     async def story(site: ThreeCells) -> None:
         await configure_auth(site)

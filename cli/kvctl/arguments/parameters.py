@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+from collections.abc import Callable
 from pathlib import Path
 from types import GenericAlias
 from typing import TYPE_CHECKING, Any
@@ -98,12 +99,12 @@ POSITIVE = click.IntRange(1, UINT64_MAX)
 """Ids of leases, epochs, numbers of messages, revisions to begin with."""
 
 
-operations_option = click.option(
-    "--operations-per-second",
-    "operations",
-    type=click.IntRange(0, 1_000_000),
-    default=0,
-    metavar="N",
-    help="Rate limit per caller and node, in operations per second. Operations that free space are "
-    "exempt (default: 0, unlimited).",
-)
+def operations_option(default: str) -> Callable[[Any], Any]:
+    """Returns the option of a rate limit. `default` is that of a new principal or issuer."""
+    return click.option(
+        "--operations-per-second",
+        type=click.IntRange(0, 1_000_000),
+        metavar="N",
+        help="Rate limit per caller and node, in operations per second; 0 is unlimited. Operations that free "
+        f"space are exempt (default: {default}).",
+    )

@@ -56,7 +56,9 @@ def change() -> None:
     multiple=True,
     help="Kind of events to record; repeatable (default: all but reaction).",
 )
-@click.option("--payloads", is_flag=True, help="Include the payloads of messages.")
+@click.option(
+    "--payloads/--no-payloads", default=None, help="Include the payloads of messages (default: no)."
+)
 @click.option(
     "--max-age",
     "max_age_s",
@@ -76,11 +78,11 @@ def subscribe(
     *,
     name: str,
     kinds: tuple[str, ...],
-    payloads: bool,
+    payloads: bool | None,
     max_age_s: float | None,
     max_bytes: int | None,
 ) -> None:
-    """Create a subscription, or replace all its options.
+    """Create a subscription, or change the given options.
 
     An existing subscription keeps its backlog.
 
@@ -88,17 +90,17 @@ def subscribe(
     kvctl change subscribe search --payloads
     kvctl change subscribe cleanup --kind erasure --kind group --max-age 1d
     """
-    from kvraft.client import ChangeKind
+    from kvraft.client import KEEP, ChangeKind
 
     if max_bytes == 0:
         raise click.UsageError("--max-bytes must be greater than 0")
     with connect(settings) as client:
         result = client.changes.subscribe(
             name,
-            kinds=[ChangeKind(each) for each in kinds],
-            include_payloads=payloads,
-            max_age_s=max_age_s,
-            max_bytes=max_bytes or 0,
+            kinds=[ChangeKind(each) for each in kinds] or KEEP,
+            include_payloads=KEEP if payloads is None else payloads,
+            max_age_s=max_age_s or KEEP,
+            max_bytes=max_bytes or KEEP,
         )
     show(settings, result, "subscribed")
 

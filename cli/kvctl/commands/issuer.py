@@ -16,8 +16,9 @@ from kvctl.input_output import INPUT
 from kvctl.printing.output import Columns, show, show_each, warn
 from kvctl.process.files import read_input
 from kvctl.settings import Command, Settings, pass_settings
-from kvraft.api import text_files
+from kvraft.api import removed, text_files
 from kvraft.api.subjects import user_id_of
+from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Issuer, SyncClient
@@ -34,7 +35,7 @@ _COLUMNS: Columns[Issuer] = {
     "USER ID": lambda each: (
         f"{each.user_id_prefix}<{each.subject_claim or 'sub'}>" + (" (shared)" if each.shared_users else "")
     ),
-    "LOGIN TIME": lambda each: each.login_time_claim or "iat",
+    "LOGIN TIME": lambda each: each.login_time_claim or "auth_time",
 }
 _REQUIREMENTS: Columns[Issuer] = {"REQUIRED CLAIMS": lambda each: " ".join(each.required_claims) or "-"}
 
@@ -85,23 +86,17 @@ def list_(settings: Settings) -> None:
 @click.option(
     "--audience",
     "audiences",
-    required=True,
     multiple=True,
     metavar="NAME",
-    help="Accepted value of the tokens' audience claim. Repeatable.",
+    help="Accepted value of the tokens' audience claim. Repeatable; replaces all earlier audiences.",
 )
+@click.option("--audience-claim", metavar="CLAIM", help="Claim that holds the audience (default: aud).")
 @click.option(
-    "--audience-claim", default="", metavar="CLAIM", help="Claim that holds the audience (default: aud)."
+    "--jwks-url", metavar="URL", help="HTTPS URL from which the nodes refresh the keys. Empty removes it."
 )
-@click.option(
-    "--jwks-url", default="", metavar="URL", help="HTTPS URL from which the nodes refresh the keys."
-)
-@click.option(
-    "--subject-claim", default="", metavar="CLAIM", help="Claim that identifies the user (default: sub)."
-)
+@click.option("--subject-claim", metavar="CLAIM", help="Claim that identifies the user (default: sub).")
 @click.option(
     "--user-id-prefix",
-    default="",
     metavar="PREFIX",
     help="Start the IDs of its users with this, such as 'partner:', to keep them apart from other issuers'.",
 )
@@ -112,10 +107,8 @@ def list_(settings: Settings) -> None:
 )
 @click.option(
     "--login-time-claim",
-    default="",
     metavar="CLAIM",
-    help="Claim with the time of the login, usually auth_time, so that revocations cover refreshed tokens. "
-    "Recommended for an identity provider (default: unchanged, or iat for a new issuer).",
+    help="Claim with the login time, by which revocations cover refreshed tokens (default: auth_time).",
 )
 @click.option(
     "--require-claim",
@@ -123,16 +116,11 @@ def list_(settings: Settings) -> None:
     multiple=True,
     metavar="CLAIM=VALUE",
     help="Accept only tokens with this value, such as aal=aal2, or with != only those without it. Separate "
-    "alternatives with commas. Repeatable; replaces all earlier requirements (default: unchanged).",
+    "alternatives with commas. Repeatable; replaces all earlier requirements.",
 )
 @click.option("--no-required-claims", is_flag=True, help="Remove the issuer's required claims.")
-@click.option(
-    "--keep-others",
-    is_flag=True,
-    help="Keep the rate limit, JWKS URL, audience claim, subject claim and prefix of an existing issuer, "
-    "unless you give them. Recommended for an update (default: reset them).",
-)
-@operations_option
+@operations_option("100")
+@ignored_flags.accept(removed.KVCTL["issuer set"])
 @pass_settings
 def set_(
     settings: Settings,
@@ -141,81 +129,43 @@ def set_(
     name: str,
     file: Path | None,
     audiences: tuple[str, ...],
-    shared_users: bool,
-    login_time_claim: str,
     required_claims: tuple[str, ...],
     no_required_claims: bool,
-    keep_others: bool,
-    **replaced: Any,
+    **options: Any,
 ) -> None:
-    """Trust a JWT issuer, or replace its keys and settings.
+    """Trust a JWT issuer, or change the given keys and settings.
 
-    NAME is the 'iss' claim of its tokens. Give JWKS_FILE, --jwks-url, or both. To rotate keys by file, set
-    both keys, sign with the new one, then set the new one alone.
+    NAME is the 'iss' claim of its tokens. A new issuer needs --audience, and JWKS_FILE or --jwks-url. To
+    rotate keys by file, set both keys, sign with the new one, then set the new one alone.
 
-    A further issuer needs --user-id-prefix or --shared-users, unless it has shared these users before. In an
-    update, repeat every setting or pass --keep-others. The prefix and the subject claim change only if you
-    remove the issuer first.
+    A further issuer needs --user-id-prefix or --shared-users, unless it has shared these users before. The
+    prefix and the subject claim change only if you remove the issuer first.
 
     \b
     kvctl issuer set https://login.example.com jwks.json --audience chat
     """
-    from kvraft.client import KEEP
-
     if required_claims and no_required_claims:
         raise click.UsageError("specify either --require-claim or --no-required-claims")
-    if not keep_others:
-        _require_keys(file, replaced["jwks_url"])
-    audiences = tuple(dict.fromkeys(audiences))
+    given = {key: value for key, value in options.items() if value is not None}
+    if audiences := tuple(dict.fromkeys(audiences)):
+        given |= {"audience": audiences[0], "additional_audiences": audiences[1:]}
+    if required_claims or no_required_claims:
+        given["required_claims"] = required_claims
     jwks = "" if file is None else _read_keys(file)
     with connect(settings) as client:
         previous = next((each for each in client.auth.get().issuers if each.name == name), None)
-        others = _settings(replaced, previous if keep_others else None)
-        _require_keys(file, others["jwks_url"])
-        header = client.auth.update_issuer(
-            name,
-            jwks,
-            audience=audiences[0],
-            additional_audiences=audiences[1:],
-            shared_users=shared_users,
-            login_time_claim=login_time_claim,
-            required_claims=required_claims if required_claims or no_required_claims else KEEP,
-            **others,
-        )
-        if previous is not None and not keep_others:
-            _warn_of_resets(previous)
-        if file is None:
+        if previous is None and not audiences:
+            raise click.UsageError("a new issuer needs --audience")
+        if file is None and not given.get("jwks_url", previous is not None):
+            raise click.UsageError("specify JWKS_FILE or --jwks-url")
+        header = client.auth.update_issuer(name, jwks, **given)
+        if file is None and given.get("jwks_url"):
             _wait_for_keys(client, name)
+    if previous is not None:
+        audiences = audiences or (previous.audience, *previous.additional_audiences)
+        if file is not None and previous.jwks_url and "jwks_url" not in given:
+            warn(f"the keys at {previous.jwks_url} will replace those of the file; --jwks-url '' stops that")
     show(settings, header, f"{name} is trusted for audience {', '.join(audiences)}")
-
-
-def _require_keys(file: Path | None, jwks_url: str) -> None:
-    if file is None and not jwks_url:
-        raise click.UsageError("specify JWKS_FILE or --jwks-url")
-
-
-def _is_omitted(parameter: str) -> bool:
-    return click.get_current_context().get_parameter_source(parameter) is click.core.ParameterSource.DEFAULT
-
-
-def _settings(options: dict[str, Any], kept: Issuer | None) -> dict[str, Any]:
-    """Returns the values of options by the names of an issuer's fields. Omitted ones come from `kept`."""
-    settings = {}
-    for parameter, value in options.items():
-        field = "operations_per_second" if parameter == "operations" else parameter
-        settings[field] = getattr(kept, field) if kept is not None and _is_omitted(parameter) else value
-    return settings
-
-
-def _warn_of_resets(previous: Issuer) -> None:
-    """Names the settings that the command has not repeated, and so has removed."""
-    for parameter, flag, value in (
-        ("operations", "--operations-per-second", previous.operations_per_second),
-        ("jwks_url", "--jwks-url", previous.jwks_url),
-        ("audience_claim", "--audience-claim", previous.audience_claim),
-    ):
-        if value and _is_omitted(parameter):
-            warn(f"the issuer no longer has {flag} {value}; to keep it, repeat the command with it")
 
 
 def _read_keys(file: Path) -> str:

@@ -50,16 +50,35 @@ def list_(settings: Settings) -> None:
 @principal.command("set", cls=Command)
 @click.argument("name")
 @click.argument("roles", metavar="[ROLE]...", nargs=-1)
-@operations_option
+@click.option("--no-roles", is_flag=True, help="Remove all of the principal's roles.")
+@operations_option("0")
 @pass_settings
-def set_(settings: Settings, *, name: str, roles: tuple[str, ...], operations: int) -> None:
-    """Create a principal or replace its roles.
+def set_(
+    settings: Settings,
+    *,
+    name: str,
+    roles: tuple[str, ...],
+    no_roles: bool,
+    operations_per_second: int | None,
+) -> None:
+    """Create a principal, or change its roles or its rate limit.
+
+    The given roles replace all earlier ones.
 
     \b
     kvctl principal set chat-service service
     """
+    from kvraft.client import KEEP
+
+    if roles and no_roles:
+        raise click.UsageError("specify either ROLE... or --no-roles")
     with connect(settings) as client:
-        header = client.auth.update_principal(name, roles, operations_per_second=operations)
+        if not roles and not no_roles:
+            roles = next((each.roles for each in client.auth.get().principals if each.name == name), ())
+            if roles and operations_per_second is None:
+                raise click.UsageError(f"{name} has roles; specify ROLE..., --no-roles or a rate limit")
+        rate = KEEP if operations_per_second is None else operations_per_second
+        header = client.auth.update_principal(name, roles, operations_per_second=rate)
     show(settings, header, f"{name}: {' '.join(roles) or 'no roles'}")
 
 

@@ -8,14 +8,17 @@ from typing import TYPE_CHECKING
 import click
 
 from kvctl.arguments.consistency import consistency_option
-from kvctl.arguments.encoding import from_typed, to_cell
+from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import device_arguments, lease_id_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
+from kvctl.input_output import typed_value
 from kvctl.printing.output import Columns, Table, show, show_each, warn
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
+from kvraft.api import removed
+from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
     from kvraft.client import Consistency, Session, SessionEvent
@@ -94,7 +97,7 @@ def open_(
             lease_id,
             gateway_address=gateway_address,
             mode=OpenMode.FAIL_IF_OPEN if fail_if_open else OpenMode.TAKE_OVER,
-            info=from_typed(info, hexadecimal=settings.hex),
+            info=typed_value(info, hexadecimal=settings.hex),
         )
     show(settings, opened, str(opened.session.epoch))
 
@@ -119,20 +122,21 @@ def close(settings: Settings, *, user_id: str, device_id: str, epoch: int) -> No
 @session.command(cls=Command)
 @click.argument("user_id", metavar="USER")
 @click.argument("device_id", metavar="[DEVICE]", default="")
-@click.option("--stolen", is_flag=True, help="Also revoke DEVICE's tokens that have no `dev` claim.")
+@ignored_flags.accept(removed.KVCTL["session revoke"])
 @pass_settings
-def revoke(settings: Settings, *, user_id: str, device_id: str, stolen: bool) -> None:
+def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     """Log out one or all of a user's devices.
 
     Closes the sessions and prints the revocation time; tokens issued up to that time are rejected. Queues are
-    kept. If a JWT issuer is configured, the user or device need not be registered.
+    kept. After the logout of one device, the others refresh their tokens. If a JWT issuer is configured, the
+    user or device need not be registered.
 
     \b
     kvctl session revoke alice
-    kvctl session revoke alice phone --stolen
+    kvctl session revoke alice phone
     """
     with connect(settings) as client:
-        revoked = client.sessions.revoke(user_id, device_id, stolen=stolen)
+        revoked = client.sessions.revoke(user_id, device_id)
     until = revoked.revoke_time.isoformat()
     show(settings, revoked, f"closed {revoked.closed_sessions}; revoked tokens issued up to {until}")
     if revoked.login_unknown:

@@ -14,6 +14,7 @@ from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.message import Message
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -226,22 +227,28 @@ class Changes:
         self,
         name: str,
         *,
-        kinds: Sequence[ChangeKind] = (),
-        include_payloads: bool = False,
-        max_age_s: float | None = None,
-        max_bytes: int = 0,
+        kinds: Sequence[ChangeKind] | Keep = KEEP,
+        include_payloads: bool | Keep = KEEP,
+        max_age_s: float | Keep | None = KEEP,
+        max_bytes: int | Keep = KEEP,
     ) -> SubscribeResult:
-        """Creates a subscription, or replaces its options and keeps its backlog. Every change that begins
-        after this returns is recorded. By default it selects all kinds but REACTION, and keeps events for 7
-        days and up to 1 GiB per cell. Raises ValueError."""
-        subscription = message_pb2.Subscription(
-            name=name,
-            kinds=[_KINDS[each] for each in kinds],
-            include_payloads=include_payloads,
-            max_bytes=max_bytes,
-        )
-        if max_age_s is not None:
+        """Creates a subscription, or changes the given options and keeps its backlog. Every change that
+        begins after this returns is recorded. A new one selects all kinds but REACTION, without payloads, and
+        keeps events for 7 days and up to 1 GiB per cell. Raises ValueError."""
+        if max_age_s is not KEEP and max_age_s is not None:
             check_number("max_age_s", max_age_s, 1, CHANGE_AGE_MS_MAX // 1000)
+        listed = await self._failover.call(_LIST, change_pb2.ListSubscriptionsRequest())
+        stored = (each.subscription for each in listed.subscriptions if each.subscription.name == name)
+        subscription = next(stored, message_pb2.Subscription(name=name))
+        if kinds is not KEEP:
+            subscription.kinds[:] = [_KINDS[each] for each in kinds]
+        if include_payloads is not KEEP:
+            subscription.include_payloads = include_payloads
+        if max_bytes is not KEEP:
+            subscription.max_bytes = max_bytes
+        if max_age_s is None:
+            subscription.ClearField("max_age")
+        elif max_age_s is not KEEP:
             subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
         request = change_pb2.UpdateSubscriptionRequest(subscription=subscription)
         response = await self._failover.call(_UPDATE, request)

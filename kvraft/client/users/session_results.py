@@ -117,7 +117,7 @@ class RevokeSessionsResult:
     revoke_time: datetime
     """Tokens issued up to this time are revoked."""
     login_unknown: bool = False
-    """With `stolen`: whether the device has no login time, so its refreshed tokens are still accepted."""
+    """For one device: whether it has no login time, so its refreshed tokens are still accepted."""
 
 
 @dataclass(frozen=True, slots=True)

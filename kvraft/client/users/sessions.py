@@ -10,10 +10,9 @@ from functools import partial
 from types import TracebackType
 from typing import Self
 
-from kvraft.client.arguments import checked
+from kvraft.client.arguments import checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
-from kvraft.client.errors import FailedPrecondition
 from kvraft.client.leases.leases import HeldLease, Leases
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.releases import Releases
@@ -85,7 +84,7 @@ class Sessions:
         return convert(DeviceList, response)
 
     async def remove_device(self, user_id: str, device_id: str) -> RemoveDeviceResult:
-        """Removes a device with its session, its queue and its dead letters. Raises FailedPrecondition
+        """Logs a device out, and removes it with its queue and its dead letters. Raises FailedPrecondition
         (LAST_DEVICE) if it is the user's last one."""
         request = session_pb2.RemoveDeviceRequest(user_id=user_id, device_id=device_id)
         header, response = await write(self._pipeline, "remove_device", request)
@@ -123,22 +122,15 @@ class Sessions:
         header, response = await write(self._pipeline, "close_session", request)
         return CloseSessionResult(header, response.closed)
 
-    async def revoke(
-        self, user_id: str, device_id: str = "", *, stolen: bool = False
-    ) -> RevokeSessionsResult:
+    @ignores_removed
+    async def revoke(self, user_id: str, device_id: str = "") -> RevokeSessionsResult:
         """Logs a user out on one or all devices: closes the sessions and revokes the tokens issued so far.
-        Queues are kept. `stolen` covers a device's tokens even if they have no `dev` claim (level 7)."""
-        request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id, stolen=stolen)
+        Queues are kept. After the logout of one device, the others refresh their tokens."""
+        # Feature level 8 needs `stolen` to cover tokens without a `dev` claim.
+        request = session_pb2.RevokeSessionsRequest(user_id=user_id, device_id=device_id, stolen=True)
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
         response = await self._failover.attempts().call(_REVOKE, request)
-        if stolen and device_id and not response.HasField("login_unknown"):
-            raise FailedPrecondition(
-                "the node is too old for `stolen`: the device is logged out, but its tokens without a `dev` "
-                "claim remain valid. Revoke all of the user's tokens instead [FEATURE_LEVEL].",
-                reason="FEATURE_LEVEL",
-                applied="unknown",
-            )
         return convert(RevokeSessionsResult, response)
 
     async def get(

@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 
 from kvraft.api import relay
+from kvraft.api.addresses import socket_name
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.binding import PROCESS, Binding
 from kvraft.client.wire.token import BearerToken, Headers
@@ -103,6 +104,8 @@ class Links:
     def channel(self, address: str) -> grpc.aio.Channel:
         """Returns a new channel to a node."""
         address = self._via or address
+        if address.startswith("unix:/") and not address.startswith("unix://"):
+            address = f"unix:{socket_name(Path(address.removeprefix('unix:')))}"
         if self._credentials is None or address.startswith("unix:"):
             channel = grpc.aio.insecure_channel(address, options=self._options)
         else:

@@ -31,7 +31,6 @@ from kvraft.config.values import KEYS, read_directory
 from kvraft.process.usage import EXISTING_DIRECTORY, EXISTING_FILE, refuse
 from kvraft.restore.commands import parse_history_ids, parse_until, skip_later_option
 
-_ISSUER = {"login_time_claim": "auth_time", "operations_per_second": 100}
 _SOURCE_FLAGS = {"source", "encryption_key", "s3_endpoint", "s3_region", "wheels"}
 _RESTORE_FLAGS = {"ssh_user", "history", "skip_later", "dry_run", *_SOURCE_FLAGS}
 _SITE_FLAGS = {
@@ -132,11 +131,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
 @click.option("--audience-claim", metavar="CLAIM", help="Claim that holds the audience (default: aud).")
 @click.option("--subject-claim", metavar="CLAIM", help="Claim that identifies the user (default: sub).")
 @click.option("--user-id-prefix", metavar="PREFIX", help="Start the IDs of the issuer's users with this.")
-@click.option(
-    "--login-time-claim",
-    metavar="CLAIM",
-    help=f"Claim with the time of the login (default: {_ISSUER['login_time_claim']}).",
-)
+@click.option("--login-time-claim", metavar="CLAIM", help="Claim with the login time (default: auth_time).")
 @click.option(
     "--require-claim",
     multiple=True,
@@ -153,8 +148,7 @@ _HIDDEN_BY_UNIT = re.compile(r"/(home|root|run/user|tmp|var/tmp)(/|$)")
     "--operations-per-second",
     type=click.IntRange(0, 1_000_000),
     metavar="N",
-    help=f"Rate limit for each end user of the issuer on each node "
-    f"(default: {_ISSUER['operations_per_second']}; 0: unlimited).",
+    help="Rate limit for each end user of the issuer on each node (default: 100; 0: unlimited).",
 )
 @click.option(
     "--metrics-port",
@@ -463,7 +457,7 @@ def _issuer(cluster_name: str, flags: dict[str, Any]) -> dict[str, Any] | None:
                 )
         return None
     audience, *others = flags["audiences"] or [cluster_name]
-    issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others, **_ISSUER}
+    issuer = {"name": flags["issuer"], "audience": audience, "additional_audiences": others}
     issuer |= {each: flags[each] for each in (*fields, "operations_per_second") if flags[each] is not None}
     if flags["require_claim"]:
         issuer["required_claims"] = list(flags["require_claim"])

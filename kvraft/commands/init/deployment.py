@@ -117,7 +117,7 @@ class Node(Process):
 
     @property
     def admin_socket(self) -> Path | None:
-        """Its `local_socket`, or None if the path is too long for a Unix socket."""
+        """Its `local_socket`, or None for the default if the path is too long for that setting."""
         path = Path("/run/kvraft" if self.uses_systemd else self.directory, "admin.sock")
         return path if len(bytes(path)) <= SOCKET_PATH_BYTES_MAX else None
 

@@ -235,8 +235,6 @@ def _metrics(processes: Sequence[Process]) -> Iterator[str]:
 
 
 def _node_warnings(nodes: Sequence[Node]) -> Iterator[str]:
-    if nodes[-1].admin_socket is None:
-        yield "The path is too long for admin sockets: set local_socket in each kvraft.toml."
     if (count := len(nodes)) % 2 == 0:
         yield f"{count} nodes tolerate no more failures than {count - 1}; an odd number is recommended."
 

@@ -472,8 +472,7 @@ class Connection(Handle):
         command = MultiplexRequest.Open(is_resumed=not self.is_new, delivered_through_seq=self._delivered_seq)
         command.hello.MergeFromString(self._hello)
         command.hello.token = self.token
-        command.hello.stay_removed |= self._shared.keeps_removed_out
-        command.admits_later_tokens = not self._shared.keeps_removed_out
+        command.hello.stay_removed = True  # for nodes of 0.9.0
         if not self.is_new:
             command.hello.processed_through_seq = self._acknowledged_seq
         with suppress(PermissionDenied):

@@ -8,10 +8,13 @@ from typing import NamedTuple
 
 import structlog
 
+from kvraft.api.authorization import stays_open
 from kvraft.api.limits import DAY_MS
+from kvraft.api.reasons import Reason
 from kvraft.machine.users.auth import issuers, rbac, revocations
 from kvraft.machine.users.core import keys
 from kvraft.node.serving import Serving
+from kvraft.rpc.auth import open_nodes
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.v1 import auth_pb2, cluster_pb2
 
@@ -67,7 +70,9 @@ class AuthAlarms:
     def find(self) -> Iterator[cluster_pb2.Alarm]:
         """Yields the active alarms. Those without a member concern the whole cluster."""
         self._refresh()
-        if (message := self._disabled()) is not None:
+        if self._is_open_until_finalized():
+            yield open_nodes.alarm(self._node.node_id)
+        elif (message := self._disabled()) is not None:
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED, message=message)
         if self._overlapping:
             yield cluster_pb2.Alarm(
@@ -107,6 +112,14 @@ class AuthAlarms:
                 )
                 yield f"token {each.token_id} of {each.principal} {verb} at {time:%Y-%m-%d %H:%M} UTC"
 
+    def _is_open_until_finalized(self) -> bool:
+        node = self._node
+        return (
+            self._authority.needs_credentials
+            and stays_open(node.members.level)
+            and not rbac.is_enabled(node.state)
+        )
+
     def _disabled(self) -> str | None:
         """Returns the alarm's message if auth is disabled although it is required or an issuer is
         registered."""
@@ -116,6 +129,8 @@ class AuthAlarms:
             return "auth is disabled, so this cell refuses clients until `kvctl cell add` adds it"
         if self._authority.is_required:
             return "auth is disabled, so nodes with `require_auth` refuse clients; run `kvctl auth enable`"
+        if self._authority.needs_credentials and not self._authority.verifies_certificates:
+            return f"auth is disabled, so anonymous clients are refused; {Reason.AUTH_DISABLED.advice}"
         if self._has_issuers:
             return (
                 "a JWT issuer is registered but auth is disabled, so tokens are not verified and every "

@@ -5,7 +5,7 @@ from kvraft.rpc.admission.calls cimport Call
 
 @cython.final
 cdef class Authority:
-    cdef public bint is_current, is_enabled, is_required
+    cdef public bint is_current, is_enabled, is_required, needs_credentials, verifies_certificates
     cdef readonly object clock, refresher, write_quota
     cdef readonly dict expired_uses_ms
     cdef object _anonymous, _auth_changes, _failures, _failures_s, _jwts, _latest, _node, _polled_at, _revision
@@ -14,6 +14,7 @@ cdef class Authority:
     cdef bint _expects_auth
 
     cpdef bint authenticate_now(self, Call call) except -1
+    cdef bint _lacks_credentials(self, Call call) except -1
     cdef _begin(self, Call call)
     cdef _accept(self, Call call)
     cdef _version(self)

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterable
 from weakref import WeakValueDictionary
 
-from kvraft.api.authorization import CLIENT_HEADER
+from kvraft.api.authorization import CLIENT_HEADER, stays_open
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation
 from kvraft.api.reasons import Reason
@@ -63,6 +63,9 @@ class Authority:
         self._node = node
         self.clock = TokenClock(node)
         self.is_required = is_required
+        self.needs_credentials = False
+        """Whether anonymous callers are refused even while auth is disabled. See `require_credentials`."""
+        self.verifies_certificates = False
         self._expects_auth = expects_auth and node.state.get(keys.AUTH) is None
         self._row: bytes | None = None
         """The row `keys.AUTH` for which the cached values are valid."""
@@ -93,6 +96,11 @@ class Authority:
         """Whether this node has caught up with the cluster since it started, at a level that it serves."""
         self._refresh()
 
+    def require_credentials(self, *, verifies_certificates: bool) -> None:
+        """Refuses anonymous callers even while auth is disabled, once the cluster's upgrade is finalized.
+        `verifies_certificates`: the client port accepts no connection without a certificate."""
+        self.needs_credentials, self.verifies_certificates = True, verifies_certificates
+
     @property
     def expects_auth(self) -> bool:
         """Whether the node's first auth rows are still to come, so that `is_required` covers status too.
@@ -115,9 +123,27 @@ class Authority:
             call.permissions = await self._authenticate(call.credentials)
             if isinstance(call.permissions, Refused):
                 return
-        elif self.is_required and not self._is_exempt(call, operation):
+        elif not self._admits_without_auth(call, operation):
             raise RequestError.of(Reason.AUTH_DISABLED)
         self._begin(call)
+
+    def _admits_without_auth(self, call: Call, operation: Operation) -> bool:
+        if self.is_required:
+            return self._is_exempt(call, operation)
+        return operation.resource == operation_pb2.RESOURCE_NODE or not self._lacks_credentials(call)
+
+    def _lacks_credentials(self, call: Call) -> bool:
+        """Returns whether `require_credentials` refuses a call. A proxy sends a token with every call, if
+        only `ANONYMOUS`, so its own certificate never counts. Nor does a JWT, which would get full access."""
+        if not self.needs_credentials or stays_open(self._node.members.level):
+            return False
+        assert call.context is not None
+        if self.verifies_certificates and header_of(call.context, "authorization") is None:
+            return False
+        credentials = credentials_of(call.context)
+        if credentials.is_signed:
+            return True
+        return not credentials.certificate and not isinstance(self._permissions_of(credentials), Rights)
 
     def _is_exempt(self, call: Call, operation: Operation) -> bool:
         """Returns whether a call is exempt from `require_auth`: a status query, or an administrator's."""
@@ -140,7 +166,7 @@ class Authority:
             call.permissions = self._permissions_of(call.credentials)
             if isinstance(call.permissions, Refused):
                 return False
-        elif self.is_required:
+        elif self.is_required or self._lacks_credentials(call):
             return False
         self._begin(call)
         return True

@@ -26,9 +26,12 @@ from kvraft.wire.rate_limit import Pace
 if TYPE_CHECKING:
     from kvraft.rpc.auth.jwt_verifier import TrustedKey
 
+DEVICE_LOGGED_OUT = "the token must be refreshed: one of the user's devices was logged out or removed"
+
 _OF_NODES = (operation_pb2.RESOURCE_NODE, operation_pb2.RESOURCE_STREAM)
 _GROUP_READS = (group_pb2.GetGroupRequest, group_pb2.ListGroupMembersRequest)
 """In a sharded cluster their handlers call `check_member`, in the cell that owns the group."""
+_WITH_LOGIN_TIME = (session_pb2.RegisterDeviceRequest, session_pb2.RemoveDeviceRequest)
 _OWNER_RULES = {
     "group_id": "must be a group of which the token's subject is a member",
     "lease_id": "is not allowed for end users",
@@ -126,6 +129,15 @@ class EndUser:
             self._check_owners(operation, request)
         if self.device_id:
             self._check_device(request)
+        if isinstance(request, _WITH_LOGIN_TIME):
+            self._set_login_time(request)
+
+    def _set_login_time(self, request: Any) -> None:
+        """Replaces a request's login time with the token's. A token without one may only have been
+        refreshed, so it counts as the earliest login, unless it was issued for this very device."""
+        request.ClearField("login_time")
+        if self.login_ms or not self.device_id:
+            request.login_time.FromMilliseconds(self.login_ms or revocations.UNKNOWN_LOGIN_MS)
 
     def charge(self, operation: Operation, request: Message) -> None:
         """Counts a request against the user's write quota. Raises RequestError."""

@@ -14,7 +14,7 @@ from kvraft.machine.users.core import calendar_time, keys
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.callers import EXPIRED, Refused
 from kvraft.rpc.auth import token_clock
-from kvraft.rpc.auth.end_users import EndUser
+from kvraft.rpc.auth.end_users import DEVICE_LOGGED_OUT, EndUser
 from kvraft.rpc.auth.jwt_verifier import CLOCK_SKEW_MS, InvalidTokenError, JwtVerifier, UnknownKeyError
 from kvraft.rpc.auth.write_quota import WriteQuota
 from kvraft.v1 import auth_pb2
@@ -60,8 +60,9 @@ class JwtCache:
         if revision and (record := revocations.find(node.state, user.user_id)).refresh_time_ms:
             if user.login_ms in record.stolen_logins_ms:
                 return Refused(Reason.SESSION_REVOKED)
-            if user.issue_ms <= revocations.corrected(node.state, record).refresh_time_ms:
-                return Refused(Reason.CREDENTIALS_INVALID, "the token must be refreshed: a device was stolen")
+            refresh_ms = 0 if user.device_id else revocations.corrected(node.state, record).refresh_time_ms
+            if user.issue_ms <= refresh_ms:
+                return Refused(Reason.CREDENTIALS_INVALID, DEVICE_LOGGED_OUT)
         if cause := self._needs_refresh(user.issue_ms, cutoff_ms, now_ms):
             return Refused(Reason.CREDENTIALS_INVALID, cause)
         if revision and (end_ms := revocations.suspension_end_ms(node.state, user.user_id, node.time_ms())):

@@ -15,7 +15,7 @@ import jwt
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import KEYS_PER_KID_MAX
 from kvraft.api.subjects import user_id_of
-from kvraft.machine.users.auth.issuers import foreign_prefixes
+from kvraft.machine.users.auth.issuers import LOGIN_TIME_CLAIM, foreign_prefixes
 from kvraft.machine.users.core.calendar_time import TOKEN_LIFETIME_MS_MAX
 from kvraft.rpc.admission.callers import EXPIRED, TOKEN_CHARACTERS_MAX
 from kvraft.rpc.auth import jwks, required_claims
@@ -195,7 +195,12 @@ def _time_ms(claims: dict[str, Any], name: str) -> int:
 
 def _login_ms(claims: dict[str, Any], name: str) -> int:
     """Returns 0 if the token has no login time. Of a list such as Supabase's `amr`, the earliest counts."""
-    value = claims.get(name) if name else None
+    if not name:
+        try:
+            return _time_ms(claims, LOGIN_TIME_CLAIM)
+        except InvalidTokenError:  # the operator has not chosen the claim, so it may mean something else
+            return 0
+    value = None if name == "iat" else claims.get(name)
     times = (
         [each.get("timestamp") for each in value if isinstance(each, dict)]
         if isinstance(value, list)

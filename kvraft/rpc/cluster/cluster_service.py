@@ -24,6 +24,7 @@ from kvraft.raft.configuration import NodeId
 from kvraft.raft.types import Index
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.sending import READER_TIMEOUT_S, send
+from kvraft.rpc.auth import open_nodes
 from kvraft.rpc.cells import upgrades
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.cells.tunneled import is_tunneled
@@ -231,6 +232,8 @@ class ClusterServicer:
         cell has an unknown outcome; the call can be repeated."""
         cells = self._node.cells
         current, level = await upgrades.settled_plan(self._node, is_cluster_wide=not is_tunneled())
+        if not is_tunneled() and min(current.values()) < level:
+            await open_nodes.check_finalization(self._node)
         behind = [] if request.dry_run else [cell_id for cell_id, each in current.items() if each < level]
         for raised, cell_id in enumerate(behind):
             try:

@@ -20,7 +20,7 @@ from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import sessions as session_rows
 from kvraft.machine.users.core import calendar_time, keys
-from kvraft.machine.users.core.rows import find_device, find_user, has_device
+from kvraft.machine.users.core.rows import find_device, find_user
 from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.deliveries.attachment import AttachOrder
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
@@ -28,7 +28,7 @@ from kvraft.node.deliveries.events import Attached, Closed, Delivered, QueueEmpt
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
-from kvraft.rpc.auth.end_users import EndUser
+from kvraft.rpc.auth.end_users import DEVICE_LOGGED_OUT, EndUser
 from kvraft.rpc.core.failures import request_error_of
 from kvraft.rpc.core.rules import check_count, check_most, invalid
 from kvraft.rpc.devices import sessions
@@ -256,8 +256,7 @@ class Device:
                 may_replace=hello.replace_idle_device,
                 is_unreachable=hello.background,
                 user=self.call.permissions if isinstance(self.call.permissions, EndUser) else None,
-                kept_out_id=hello.registration_id if hello.stay_removed else None,
-                admits_later_tokens=request.admits_later_tokens,
+                registration_id=hello.registration_id,
             )
         except RequestError as error:
             if error.reason is not Reason.SESSION_OPEN:
@@ -453,8 +452,9 @@ class Device:
         # The gateway then resumes the handle at the next leader, instead of disconnecting the device.
         if error.reason.action == "repeat elsewhere" and (node.is_stopping or not node.knows_all_committed):
             error = RequestError.of(Reason.NOT_LEADER)
-        if error.reason is Reason.SESSION_REVOKED and self.is_open and self._is_removed():
-            error = RequestError(Reason.DEVICE_NOT_FOUND, "the device was removed")  # which revoked its token
+        needs_refresh = self.call.lapse is not None and self.call.lapse.cause == DEVICE_LOGGED_OUT
+        if self.is_open and (needs_refresh or error.reason is Reason.SESSION_REVOKED):
+            error = self._logout() or error
         self._ending, self.is_open = error, False
         self._closes_session = error.reason not in _RESUMED and error.reason.code != "UNAVAILABLE"
         self.carrier.host.gate.calls.streams.discard(self.call)
@@ -470,9 +470,18 @@ class Device:
                 node.deliveries.detach(self._deliveries, _ATTACHMENT)
         self._close_if_finished()
 
-    def _is_removed(self) -> bool:
-        node = self.carrier.host.node
-        return node.cells.serves(self.user_id) and not has_device(node.state, self.user_id, self.device_id)
+    def _logout(self) -> RequestError | None:
+        """Returns the removal or logout of this device. It takes precedence over the refusal of the token,
+        after which the device would refresh it and connect again."""
+        node, user = self.carrier.host.node, self.call.permissions
+        if not node.cells.serves(self.user_id):
+            return None
+        found = find_user(node.state, self.user_id)
+        device = None if found is None else find_device(found[0], self.device_id)
+        if device is None:
+            return RequestError(Reason.DEVICE_NOT_FOUND, "the device was removed")
+        is_logged_out = isinstance(user, EndUser) and user.issue_ms <= device.revoke_time.ToMilliseconds()
+        return RequestError.of(Reason.SESSION_REVOKED) if is_logged_out else None
 
     def _close_if_finished(self) -> None:
         """Reports the handle as closed once its writes have results and its attachment has ended."""

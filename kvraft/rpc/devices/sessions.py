@@ -52,8 +52,7 @@ async def connect(
     may_replace: bool = False,
     is_unreachable: bool = False,
     user: EndUser | None = None,
-    kept_out_id: int | None = None,
-    admits_later_tokens: bool = False,
+    registration_id: int = 0,
 ) -> session_pb2.Session:
     """Opens a device's session for `CALLER`, in one log entry of the user's cell. Raises RequestError.
 
@@ -69,7 +68,7 @@ async def connect(
     if previous_epoch is not None:
         request.previous_epoch = previous_epoch
     if user is not None:
-        add_login(request, user, kept_out_id, admits_later_tokens=admits_later_tokens)
+        add_login(request, user, registration_id)
     try:
         check_fields(request)
     except RequestError as error:
@@ -96,28 +95,15 @@ async def _register_and_open(node: Serving, command: Command, *, may_register: b
         raise (refusal if refusal and error.reason is Reason.DEVICE_NOT_FOUND else error) from None
 
 
-def add_login(
-    request: user_data_pb2.ConnectDeviceCommand,
-    user: EndUser,
-    kept_out_id: int | None,
-    *,
-    admits_later_tokens: bool,
-) -> None:
+def add_login(request: user_data_pb2.ConnectDeviceCommand, user: EndUser, registration_id: int) -> None:
     """Sets the time of the user's login, with which the state machine compares the device's removal.
 
-    `kept_out_id` is the hello's `registration_id`, if it has `stay_removed`. For a token without a login
-    time, the issue time stands in. The token may only have been refreshed, so without `admits_later_tokens`
-    the device must also have discarded its registration."""
-    request.login_time_ms = user.login_ms
-    if kept_out_id is None or user.device_id:  # a removal revokes the tokens with a `dev` claim
-        return
-    request.registration_id = kept_out_id
-    if user.login_ms:
-        request.unless_removed_since_ms = user.login_ms
-    elif admits_later_tokens or not kept_out_id:
-        request.unless_removed_since_ms = user.issue_ms
-    else:
-        request.unless_removed_since_ms = UNKNOWN_LOGIN_MS
+    A token without a login time may only have been refreshed. Its issue time stands in once the device has
+    discarded its `registration_id`, as it does at a logout."""
+    request.login_time_ms, request.registration_id = user.login_ms, registration_id
+    request.unless_removed_since_ms = user.login_ms or (
+        UNKNOWN_LOGIN_MS if registration_id else user.issue_ms
+    )
 
 
 def _invalid_new_id(node: Serving, request: user_data_pb2.ConnectDeviceCommand) -> RequestError | None:

@@ -22,14 +22,13 @@ from tests.cluster.support.cell_admin import kvctl
 from tests.cluster.support.cells import Cells
 from tests.cluster.support.fronts import bearer, front
 from tests.cluster.support.harness import eventually, tls_flags
-from tests.compat.releases import ROOT, extract
 from tests.unit.rpc.auth.test_end_users import AUDIENCE, ISSUER, PUBLIC, SECRET
 
-pytestmark = pytest.mark.needs("node", "releases")
+pytestmark = pytest.mark.needs("node")
 
-BUNDLE = Path("kvraft/gateway/static/chat.js")
+ROOT = Path(__file__).parents[3]
+BUNDLE = ROOT / "kvraft/gateway/static/chat.js"
 SUPPORT = "peerId", "support"
-REMOVED = "stopped DEVICE_NOT_FOUND"
 
 
 class Login:
@@ -37,11 +36,9 @@ class Login:
 
     def __init__(self, time_s: int | None) -> None:
         self.claims = {"auth_time": time_s} if time_s else {}
-        self.issue_s = 0
-        """If it is set, the provider returns the token of that time instead of a new one."""
 
     def __call__(self, user_id: str, **_: object) -> str:
-        now_s = self.issue_s or int(time.time())
+        now_s = int(time.time())
         claims = {"iss": ISSUER, "aud": AUDIENCE, "sub": user_id, "iat": now_s, "exp": now_s + 3_600}
         return jwt.encode(claims | self.claims, SECRET, algorithm="ES256", headers={"kid": "1"})
 
@@ -49,16 +46,13 @@ class Login:
 class Story:
     def __init__(self, cells: Cells, admin: Client, directory: Path, stack: AsyncExitStack) -> None:
         self.cells, self.admin, self._directory, self._stack = cells, admin, directory, stack
-        self.gateway = self.start_gateway()
+        self.gateway = stack.enter_context(front(cells.endpoints, *tls_flags(cells[0].tls)))
 
-    def start_gateway(self, *flags: str):
-        return self._stack.enter_context(front(self.cells.endpoints, *tls_flags(self.cells[0].tls), *flags))
-
-    async def install(self, user_id: str, name: str, login: Login, bundle=ROOT / BUNDLE, port=0) -> Device:
+    async def install(self, user_id: str, name: str, login: Login) -> Device:
         """Returns a device that is online, and has chosen its own ID."""
         (directory := self._directory / f"{user_id}-{name}").mkdir()
-        shutil.copy(bundle, directory / "chat.mjs")
-        network = await self._stack.enter_async_context(Network(port or self.gateway.port))
+        shutil.copy(BUNDLE, directory / "chat.mjs")
+        network = await self._stack.enter_async_context(Network(self.gateway.port))
         device = Device(user_id, "", directory, network, login)
         await device.start()
         self._stack.push_async_callback(device.kill)
@@ -79,38 +73,25 @@ class Story:
         await self.admin.messages.send("support", to=device.user_id, text=text, keep_history=True)
         await eventually(is_shown, f"{device} shows {text}")
 
-    async def remove_offline_phone(self, user_id: str, login: Login, **app: object) -> Device:
-        phone = await self.install(user_id, "phone", login, **app)
+    async def remove_offline_phone(self, user_id: str, login: Login) -> Device:
+        phone = await self.install(user_id, "phone", login)
         await self.admin.sessions.register_device(user_id, "laptop")
         await phone.network.go_down()
         path = f"/v1/users/{user_id}/devices/{(await self.device_ids(user_id))[0]}"
-        assert await asyncio.to_thread(self.status_of, login(user_id), "DELETE", path) == 200
+        assert await asyncio.to_thread(self.status_of, Login(None)(user_id), "DELETE", path) == 200
         await self.admin.messages.send("support", to=user_id, text="secret", keep_history=True)
         return phone
 
-    async def removal(self, user_id: str, login_s: int | None, **app: object) -> tuple[Device, Login]:
+    async def removal(self, user_id: str, login_s: int | None) -> tuple[Device, Login]:
         login = Login(login_s)
-        phone = await self.remove_offline_phone(user_id, login, **app)
+        phone = await self.remove_offline_phone(user_id, login)
         phone.network.repair()
-        await stops(phone, phone.do("reconnect"))
+        await stops(phone, phone.do("reconnect"), login)
         return phone, login
 
-    async def return_with_new_token(self, user_id: str, **app: object) -> None:
-        """An app for 0.7.0: its tokens have no login time, and it logs in again without calling `logout`."""
-        login = Login(None)
-        login.issue_s = int(time.time())
-        phone = await self.remove_offline_phone(user_id, login, **app)
-        phone.network.repair()
-        await stops(phone, phone.do("reconnect"))
-        await stops(phone, restart(phone))
-        login.issue_s = 0
-        await phone.do("reconnect")
-        await phone.has_status("online")
-        await self.receives(phone, "welcome back")
-
     async def return_after_login(self, phone: Device, login: Login) -> None:
-        await stops(phone, phone.do("reconnect"))
-        await stops(phone, restart(phone))
+        await stops(phone, phone.do("reconnect"), login)
+        await stops(phone, restart(phone), login)
         assert await self.device_ids(phone.user_id) == ["laptop"]
         assert "secret" not in json.dumps(await phone.do("list"))
         if login.claims:
@@ -120,6 +101,14 @@ class Story:
         await restart(phone)
         await phone.has_status("online")
         await self.receives(phone, "welcome back")
+
+    async def stop_connected_phone(self, user_id: str, *, admin_does, reason: str) -> None:
+        """It could refresh its token, which has no login time."""
+        phone = await self.install(user_id, "phone", Login(None))
+        await self.admin.sessions.register_device(user_id, "laptop")
+        await admin_does(user_id, (await self.device_ids(user_id))[0])
+        await phone.has_status("stopped")
+        assert phone.statuses[-1] == f"stopped {reason}"
 
     async def theft(self, user_id: str, login_s: int | None) -> None:
         stolen = Login(login_s)
@@ -154,18 +143,14 @@ async def restart(device: Device) -> None:
     await device.start()
 
 
-async def stops(device: Device, cause) -> None:
+async def stops(device: Device, cause, login: Login) -> None:
     async def has_settled() -> bool:
         return device.status in ("stopped", "online") and bool(device.statuses)
 
     device.statuses.clear()
     await cause
     await eventually(has_settled, f"{device} has connected or stopped")
-    assert device.statuses[-1] == REMOVED
-
-
-def released_bundle(version: str) -> Path:
-    return extract(version).path / BUNDLE
+    assert device.statuses[-1] == ("stopped SESSION_REVOKED" if login.claims else "stopped DEVICE_NOT_FOUND")
 
 
 @asynccontextmanager
@@ -173,7 +158,7 @@ async def started(directory: Path, cell_count: int) -> AsyncIterator[Story]:
     cells = Cells(directory / "cluster", cells=cell_count, nodes=1, auth=True)
     async with cells, cells.admin() as admin, AsyncExitStack() as stack:
         keys = json.dumps({"keys": [PUBLIC]})
-        await admin.auth.update_issuer(ISSUER, keys, audience=AUDIENCE, login_time_claim="auth_time")
+        await admin.auth.update_issuer(ISSUER, keys, audience=AUDIENCE)
         yield Story(cells, admin, directory, stack)
 
 
@@ -181,15 +166,15 @@ async def play(directory: Path) -> None:
     async with started(directory, cell_count=2) as story:
         cells, login_s = story.cells, int(time.time()) - 3_600
         await cells.move("dan", 1)
-        strict = story.start_gateway("--defaults=0.8")
-        *removed, _ = await asyncio.gather(
-            story.removal("ann", login_s),
-            story.removal("bob", None, bundle=released_bundle("0.8.0"), port=strict.port),
-            story.removal("cyd", None, bundle=released_bundle("0.7.0"), port=strict.port),
-            story.return_with_new_token("fay"),
-        )
+        removed = await asyncio.gather(story.removal("ann", login_s), story.removal("bob", None))
         await story.theft("dan", login_s)
         await story.theft("eve", None)
+        await story.stop_connected_phone(
+            "fay", admin_does=story.admin.sessions.revoke, reason="SESSION_REVOKED"
+        )
+        await story.stop_connected_phone(
+            "gus", admin_does=story.admin.sessions.remove_device, reason="DEVICE_NOT_FOUND"
+        )
         await cells.move("ann", 1)
         await cells[0].kill(1)
         cells[0].start(1)
@@ -198,33 +183,3 @@ async def play(directory: Path) -> None:
 
 def test_removed_and_stolen_phones_stay_out(tmp_path: Path) -> None:
     asyncio.run(play(tmp_path))
-
-
-@pytest.mark.release(covered_by="test_removed_and_stolen_phones_stay_out")
-def test_released_sdks_and_gateways_keep_their_rules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def oldest_sdk_registers_again(story: Story) -> None:
-        phone = await story.remove_offline_phone("eve", Login(None), bundle=released_bundle("0.7.0"))
-        phone.network.repair()
-        await restart(phone)
-        await phone.has_status("online")
-        await story.receives(phone, "welcome back")
-
-    async def scenario() -> None:
-        async with started(tmp_path, cell_count=1) as story:
-            strict = story.start_gateway("--keep-removed-out")
-            with monkeypatch.context() as patch:
-                for name, value in extract("0.8.0").environment.items():
-                    patch.setenv(name, value)
-                released = story.start_gateway("--keep-removed-out")
-            removed = await asyncio.gather(
-                story.removal("ann", int(time.time()) - 3_600, bundle=released_bundle("0.8.0")),
-                story.removal("bob", None, port=strict.port),
-                story.removal("cyd", None, port=released.port),
-            )
-            await asyncio.gather(
-                *(story.return_after_login(*each) for each in removed),
-                story.return_with_new_token("dan", bundle=released_bundle("0.8.0")),
-                oldest_sdk_registers_again(story),
-            )
-
-    asyncio.run(scenario())

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -29,49 +27,6 @@ def test_every_audience_is_kept() -> None:
         )
         listed = json.loads(served.run("issuer", "list", "-o", "json").stdout)
     assert (listed["audience"], listed["additional_audiences"]) == ("web", ["ios"])
-
-
-def test_an_issuer_loses_no_setting_silently() -> None:
-    with serving() as served:
-        served.node.node.told.feature_level = features.LATEST
-        set_ = partial(served.run, "issuer", "set", "login", str(JWKS), "--audience=web")
-        assert set_("--operations-per-second=100", "--audience-claim=azp").stderr == ""
-        assert re.findall("no longer has (.*);", set_("--audience-claim=azp").stderr) == [
-            "--operations-per-second 100"
-        ]
-        assert set_("--audience-claim=").stderr == ""
-
-
-def test_an_update_can_keep_the_other_settings_of_an_issuer() -> None:
-    with serving() as served:
-        served.node.node.told.feature_level = features.LATEST
-        set_ = partial(served.run, "issuer", "set", "login", str(JWKS), "--audience=web", "--keep-others")
-        flags = "--operations-per-second=100 --audience-claim=azp --subject-claim=oid --user-id-prefix=a:"
-        assert set_(*flags.split()).exit_code == 0
-        before = json.loads(served.run("issuer", "list", "-o", "json").stdout)
-        updated = set_("--audience-claim=client_id")
-        assert (updated.exit_code, updated.stderr) == (0, "")
-        after = json.loads(served.run("issuer", "list", "-o", "json").stdout)
-    assert (after, after["operations_per_second"]) == (before | {"audience_claim": "client_id"}, 100)
-
-
-def test_an_update_that_keeps_the_url_of_the_keys_need_not_repeat_it() -> None:
-    with serving() as served:
-        served.node.node.told.feature_level = features.LATEST
-        set_ = partial(served.run, "issuer", "set", "login", "--audience=web", "--keep-others")
-        assert set_().exit_code == 2
-        assert set_(str(JWKS), "--jwks-url=https://login.example/keys").exit_code == 0
-        assert set_("--jwks-url=").exit_code == 2
-        updated = set_("--operations-per-second=100")
-        assert (updated.exit_code, updated.stderr) == (0, "")
-        after = json.loads(served.run("issuer", "list", "-o", "json").stdout)
-    assert (after["jwks_url"], after["operations_per_second"]) == ("https://login.example/keys", 100)
-
-
-def test_several_audiences_are_not_sent_to_a_release_that_keeps_one(run: Run) -> None:
-    result = run("issuer", "set", "login", str(JWKS), "--audience=web", "--audience=ios")
-    assert result.exit_code == 1
-    assert "several audiences need feature level 3" in result.stderr
 
 
 @pytest.mark.parametrize(

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from kvraft.machine import features
-from kvraft.v1 import session_pb2
 from tests.unit.cli.served import Served
 
 NOW_MS = 1_700_000_000_000
@@ -109,27 +107,22 @@ def test_session_commands_print_json(served: Served) -> None:
 
 
 @pytest.mark.parametrize("device_id", ["phone", "mistyped"])
-def test_revoking_a_stolen_device_warns_if_its_login_is_unknown(served: Served, device_id: str) -> None:
+def test_revoking_a_device_warns_if_its_login_is_unknown(served: Served, device_id: str) -> None:
     served.node.node.told.feature_level = features.LATEST
     served.run("device", "add", "alice", "phone")
-    assert served.run("session", "revoke", "alice", "phone", "--stolen").stderr == ""  # there are no JWTs
+    assert served.run("session", "revoke", "alice", "phone").stderr == ""  # there are no JWTs
     trusted = served.run("issuer", "set", "login", str(JWKS), "--audience=chat")
     assert trusted.exit_code == 0, trusted.output
-    result = served.run("session", "revoke", "alice", device_id, "--stolen")
+    result = served.run("session", "revoke", "alice", device_id)
     assert result.exit_code == 0, result.output
     assert "identity provider" in result.stderr
 
 
-def test_revoking_a_stolen_device_fails_if_an_old_node_ignores_the_theft(served: Served, monkeypatch) -> None:
+def test_the_removed_flag_stolen_is_ignored_with_a_notice(served: Served) -> None:
     served.run("device", "add", "alice", "phone")
-    request = session_pb2.RevokeSessionsRequest
-    monkeypatch.setattr(
-        "kvraft.client.users.sessions.session_pb2",
-        SimpleNamespace(RevokeSessionsRequest=lambda stolen, **fields: request(**fields)),
-    )
     result = served.run("session", "revoke", "alice", "phone", "--stolen")
-    assert (result.exit_code, result.stdout) == (1, "")
-    assert "Revoke all of the user's tokens" in result.stderr
+    assert result.exit_code == 0, result.output
+    assert "--stolen is ignored" in result.stderr
 
 
 def test_presence_prints_online_state_and_last_seen_day(served: Served) -> None:

@@ -26,7 +26,6 @@ from kvraft.proxy.policy import read_policy
 from kvraft.push import config as push_config
 from kvraft.push import keys
 from kvraft.server import initial_auth
-from kvraft.storage.data_directory import DataDirectory
 from kvraft.tls.authority import hosts_of
 from kvraft.tls.private_keys import new_key
 from tests.docs.systemd_hosts import Hosts
@@ -253,16 +252,21 @@ def test_a_public_gateway_has_limits_and_listens_on_ipv6_too(tmp_path: Path) -> 
     gateway = tomllib.loads((tmp_path / "chat/gateway/gateway.toml").read_text())
     policy = read_policy(Path(gateway["policy_file"]))
     assert (gateway["listen"], policy.streams_max) == ("[::]:8443", 100)
+
+
+@pytest.mark.parametrize(("flags", "is_unlimited"), [([], False), (["--operations-per-second=0"], True)])
+def test_the_issuer_is_unlimited_only_on_request(
+    tmp_path: Path, flags: list[str], is_unlimited: bool
+) -> None:
+    init(tmp_path / "chat", "localhost", "--issuer=login", *flags)
     *_, update, _ = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
-    assert update.update_issuer.issuer.login_time_claim == "auth_time"
-    assert update.update_issuer.issuer.operations_per_second == 100
+    assert update.update_issuer.clear_rate_limit is is_unlimited
 
 
-def test_a_missing_admin_socket_is_reported(tmp_path: Path) -> None:
-    deep = tmp_path / ("x" * 100)
-    assert "set local_socket" in init(deep / "local", *LOCAL).output
-    installed = init(deep / "installed", "10.0.0.1")
-    assert (installed.exit_code, "local_socket" in installed.output) == (0, False)
+def test_a_node_in_a_deep_directory_gets_the_default_admin_socket(tmp_path: Path) -> None:
+    deep = tmp_path / ("x" * 100) / "chat"
+    assert init(deep, *LOCAL).exit_code == 0
+    assert "local_socket" not in tomllib.loads((deep / "node1/kvraft.toml").read_text())
 
 
 def test_files_are_private_and_machines_get_no_foreign_secret(tmp_path: Path) -> None:
@@ -297,7 +301,7 @@ def test_an_existing_issuer_is_registered(tmp_path: Path) -> None:
     *_, update, enable = initial_auth.read(tmp_path / "chat/node1/initial-auth.json")
     found = update.update_issuer.issuer
     assert (found.name, found.audience, found.jwks_url) == ("https://login", "web", "https://login/k")
-    assert (found.additional_audiences, found.login_time_claim) == (["ios"], "auth_time")
+    assert found.additional_audiences == ["ios"]
     assert found.required_claims == ["aal=aal2", "sts!=pending"]
     assert ("k7" in found.jwks, enable.HasField("enable_auth")) == (True, True)
     assert not (tmp_path / "chat/service/issuer-key.pem").exists()
@@ -578,12 +582,10 @@ def test_an_addition_names_a_missing_or_damaged_deployment(tmp_path: Path) -> No
     assert "node1/kvraft.toml lacks 'node_id'" in init(tmp_path / "chat", "--add=cell", "b").output
 
 
-def test_only_a_new_node_needs_the_initial_auth_file(tmp_path: Path) -> None:
+def test_a_node_starts_without_the_initial_auth_file(tmp_path: Path) -> None:
     init(tmp_path / "chat", "localhost")
     (tmp_path / "chat/node1/initial-auth.json").unlink()
     words = ["config", "check", f"--config={tmp_path}/chat/node1/kvraft.toml"]
-    assert "remove this setting" in CliRunner().invoke(main, words).output
-    DataDirectory.open(tmp_path / "chat/node1/data").close()
     assert CliRunner().invoke(main, words).exit_code == 0
 
 

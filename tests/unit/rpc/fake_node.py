@@ -13,7 +13,9 @@ from sortedcontainers import SortedDict
 
 from kvraft.api.digest import MASK, row_hash
 from kvraft.api.errors import RequestError, no_space, outcome_unknown, revision_not_reached
+from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
+from kvraft.internal.v1.cell_peer_pb2 import TunnelResponse
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION, AppliedGroup, Machine
 from kvraft.machine.results import Answer, Failed
@@ -206,6 +208,18 @@ class FakeNode:
         self.health = SimpleNamespace(refusal=None)
         self.applying = SimpleNamespace()
         self.cells = Cells(self.replica)
+        self.cells.links = cast(Any, SimpleNamespace(tunnel_to=self._tunnel_to))
+        self.peer_statuses: dict[str, cluster_pb2.StatusResponse] = {}
+        """By peer address. The other members are unreachable."""
+
+    async def _tunnel_to(self, _cell_id: int, peer_address: str, _first: object) -> SimpleNamespace:
+        if peer_address not in self.peer_statuses:
+            raise RequestError.of(Reason.CONNECT_FAILED)
+
+        async def read() -> TunnelResponse:
+            return TunnelResponse(response=self.peer_statuses[peer_address].SerializeToString())
+
+        return SimpleNamespace(read=read, close=lambda: None)
 
     @property
     def revision(self) -> int:

@@ -18,7 +18,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.operations import operations
 from kvraft.commands.init.secrets import generate
 from kvraft.config.settings import ServerConfig, load_config
-from kvraft.config.values import ConfigError
 from kvraft.internal.v1.command_pb2 import CommandBatch
 from kvraft.machine import features
 from kvraft.machine.machine import BATCH_VERSION
@@ -28,6 +27,7 @@ from kvraft.rpc.admission.calls import Calls
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.server import initial_auth
+from kvraft.v1.auth_pb2 import Issuer
 from kvraft.v1.cluster_pb2 import ALARM_KIND_AUTH_DISABLED, StatusRequest
 from tests.unit.rpc.auth.test_authentication import Caller
 from tests.unit.rpc.fake_node import FakeNode
@@ -35,6 +35,7 @@ from tests.unit.rpc.secured_port import LaggingNode
 
 SECRETS = generate(timedelta(days=1), None)
 COMMANDS = initial_auth.commands_of(SECRETS.initial_auth)
+ABSENCE = {"absent_after": "7d"}
 
 
 def new_leader(*, days_later: int = 0, level: int = features.LATEST) -> LaggingNode:
@@ -162,7 +163,7 @@ def test_a_large_file_is_applied_whole_without_finalizing_an_upgrade(level: int)
     async def story() -> None:
         node = new_leader(level=level)
         await asyncio.wait_for(
-            initial_auth.apply(node, initial_auth.commands_of(extended(**services(250)))), 60
+            initial_auth.apply(node, initial_auth.commands_of(extended(**services(250)) | ABSENCE)), 60
         )
         assert (rbac.is_enabled(node.state), len(list(node.state.scan(*keys.TOKENS)))) == (True, 252)
         assert quotas.absent_after_ms(node.state) == 7 * 86_400_000
@@ -203,23 +204,33 @@ def test_a_cluster_with_users_gets_auth_but_no_policy_that_deletes_their_data() 
     node = new_leader()
     node.do(register_device={"user_id": "ann", "device_id": "phone"})
     with capture_logs() as lines:
-        asyncio.run(initial_auth.apply(node, COMMANDS))
+        asyncio.run(initial_auth.apply(node, initial_auth.commands_of(SECRETS.initial_auth | ABSENCE)))
     assert (rbac.is_enabled(node.state), quotas.absent_after_ms(node.state)) == (True, 0)
     assert "kvctl quota set --absent-after" in lines[0]["error"]
 
 
 def config_with(file: Path, **flags: str) -> ServerConfig:
     flags |= {"node_id": "1", "cluster_name": "chat", "initial_members": "1=127.0.0.1:7001,127.0.0.1:7002"}
-    flags |= {"data_dir": str(file.parent / "data"), "initial_auth_file": str(file), "require_auth": "true"}
+    flags |= {"data_dir": str(file.parent / "data"), "initial_auth_file": str(file)}
     return load_config(file=None, environment={}, flags=flags)[0]
 
 
-def test_a_file_that_would_lock_out_the_administrator_is_refused(tmp_path: Path) -> None:
-    document = {"principals": [{"name": "root", "roles": ["admin"]}], "admin_certificate": "root"}
-    (file := tmp_path / "auth.json").write_text(json.dumps(document))
-    with pytest.raises(ConfigError, match="admin_certificate needs tls_client_ca_file"):
-        initial_auth.check(config_with(file))
-    initial_auth.check(config_with(file, local_socket="/run/kvraft/admin.sock"))
+def test_an_empty_node_whose_file_was_removed_starts_closed(tmp_path: Path) -> None:
+    config, node = config_with(tmp_path / "removed.json"), new_leader()
+    initial_auth.check(config)
+    asyncio.run(initial_auth.run(node, config))
+    assert config.require_auth
+    assert not rbac.is_enabled(node.state)
+
+
+@pytest.mark.parametrize(("given", "rate"), [({}, 100), ({"operations_per_second": 0}, 0)])
+def test_an_issuer_is_unlimited_only_if_the_file_says_so(given: dict[str, int], rate: int) -> None:
+    document, node = (
+        generate(timedelta(days=1), {"name": "a", "audience": "b"} | given).initial_auth,
+        new_leader(),
+    )
+    asyncio.run(initial_auth.apply(node, initial_auth.commands_of(document)))
+    assert [each.operations_per_second for each in rbac.rows(node.state, keys.ISSUERS, Issuer)] == [rate]
 
 
 class Follower(LaggingNode):

@@ -284,7 +284,9 @@ type Issuer struct {
 	// need feature level 3. May be empty if `jwks_url` is set; keys already fetched from the same URL
 	// are then kept.
 	Jwks string `protobuf:"bytes,3,opt,name=jwks,proto3" json:"jwks,omitempty"`
-	// Rate limit per end user and node, in operations per second (0: unlimited). See Principal.
+	// Rate limit per end user and node, in operations per second (0: unlimited). See Principal. In an
+	// update, 0 keeps the stored limit, which for a new issuer is 100; see
+	// `UpdateIssuerRequest.clear_rate_limit`.
 	OperationsPerSecond uint32 `protobuf:"varint,4,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
 	// URL from which the nodes refresh `jwks`: HTTPS, or HTTP on loopback. It must respond within 10
 	// s, and redirects are not followed. Encryption keys, private keys, malformed keys and unsupported
@@ -303,13 +305,14 @@ type Issuer struct {
 	// Issuers with a shorter prefix cannot sign for these IDs. It cannot be changed later.
 	UserIdPrefix string `protobuf:"bytes,9,opt,name=user_id_prefix,json=userIdPrefix,proto3" json:"user_id_prefix,omitempty"`
 	// Confirms that a subject is the same person here and at other issuers with the same
-	// `user_id_prefix`. Once set, it stays set.
+	// `user_id_prefix`. Without it, a new issuer with the prefix of another gets ISSUER_CONFLICT, unless
+	// the two have shared users before or one is `kvraft-dev`. Once set, it stays set.
 	SharedUsers bool `protobuf:"varint,10,opt,name=shared_users,json=sharedUsers,proto3" json:"shared_users,omitempty"`
-	// The claim with the time of the user's login, usually `auth_time`. A revocation then also covers
-	// tokens that are refreshed later from an earlier login. With `iat`, or for a token without the
-	// claim, it covers only tokens issued so far. Empty keeps the stored value, which for a new issuer
-	// is `iat`. A user's record holds the last 100 logged-out devices; a further one revokes all of
-	// the user's logins from before the oldest.
+	// The claim with the time of the user's login; empty: `auth_time`. A revocation also covers tokens
+	// that are refreshed later from an earlier login. With `iat`, or for a token without the claim, it
+	// covers only tokens issued so far. In an update, empty keeps the stored value. A user's record
+	// holds the last 100 logged-out devices and logins; a further one revokes all of the user's logins
+	// from before the oldest.
 	LoginTimeClaim string `protobuf:"bytes,11,opt,name=login_time_claim,json=loginTimeClaim,proto3" json:"login_time_claim,omitempty"`
 	// Up to 16 requirements of at most 512 bytes, all of which a token must meet. Otherwise it gets
 	// CREDENTIALS_INVALID with the claim's name. Empty keeps the stored ones; see
@@ -1653,15 +1656,16 @@ type UpdateIssuerRequest struct {
 	RequestId *RequestId `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// If set, the update fails with ISSUER_NOT_FOUND unless the stored issuer equals this one.
 	Expected *Issuer `protobuf:"bytes,3,opt,name=expected,proto3" json:"expected,omitempty"`
-	// Recommended; kvctl and the Python library set it. From feature level 4, a new issuer without
-	// `shared_users` is then refused with ISSUER_CONFLICT if another has the same `user_id_prefix`.
-	// Without this field, that happens only if one of them has a setting of level 4.
-	// From level 5, `kvraft-dev` and issuers that have shared users before do not conflict.
+	// Read only at feature level 8, where it refuses a new issuer that would share users by accident.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/auth.proto.
 	SecureDefaults bool `protobuf:"varint,4,opt,name=secure_defaults,json=secureDefaults,proto3" json:"secure_defaults,omitempty"`
 	// Removes the stored `required_claims` if `issuer` has none.
 	ClearRequiredClaims bool `protobuf:"varint,5,opt,name=clear_required_claims,json=clearRequiredClaims,proto3" json:"clear_required_claims,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Removes the rate limit if `issuer.operations_per_second` is 0.
+	ClearRateLimit bool `protobuf:"varint,6,opt,name=clear_rate_limit,json=clearRateLimit,proto3" json:"clear_rate_limit,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *UpdateIssuerRequest) Reset() {
@@ -1715,6 +1719,7 @@ func (x *UpdateIssuerRequest) GetExpected() *Issuer {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/auth.proto.
 func (x *UpdateIssuerRequest) GetSecureDefaults() bool {
 	if x != nil {
 		return x.SecureDefaults
@@ -1725,6 +1730,13 @@ func (x *UpdateIssuerRequest) GetSecureDefaults() bool {
 func (x *UpdateIssuerRequest) GetClearRequiredClaims() bool {
 	if x != nil {
 		return x.ClearRequiredClaims
+	}
+	return false
+}
+
+func (x *UpdateIssuerRequest) GetClearRateLimit() bool {
+	if x != nil {
+		return x.ClearRateLimit
 	}
 	return false
 }
@@ -1989,14 +2001,15 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"H\n" +
 	"\x13DeleteTokenResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\x81\x02\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xaf\x02\n" +
 	"\x13UpdateIssuerRequest\x12)\n" +
 	"\x06issuer\x18\x01 \x01(\v2\x11.kvraft.v1.IssuerR\x06issuer\x123\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12-\n" +
-	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerR\bexpected\x12'\n" +
-	"\x0fsecure_defaults\x18\x04 \x01(\bR\x0esecureDefaults\x122\n" +
-	"\x15clear_required_claims\x18\x05 \x01(\bR\x13clearRequiredClaims\"I\n" +
+	"\bexpected\x18\x03 \x01(\v2\x11.kvraft.v1.IssuerR\bexpected\x12+\n" +
+	"\x0fsecure_defaults\x18\x04 \x01(\bB\x02\x18\x01R\x0esecureDefaults\x122\n" +
+	"\x15clear_required_claims\x18\x05 \x01(\bR\x13clearRequiredClaims\x12(\n" +
+	"\x10clear_rate_limit\x18\x06 \x01(\bR\x0eclearRateLimit\"I\n" +
 	"\x14UpdateIssuerResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"i\n" +
 	"\x13DeleteIssuerRequest\x12\x1d\n" +

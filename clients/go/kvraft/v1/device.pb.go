@@ -432,7 +432,9 @@ type ConnectDeviceRequest_Hello struct {
 	// each silent message.
 	SilentMessages bool `protobuf:"varint,15,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	// The `registration_id` of the connection that delivered `processed_through_seq`. If it is set and
-	// outdated, that number is ignored.
+	// outdated, that number is ignored. A removed device gets DEVICE_NOT_FOUND until its token is from
+	// a later login. A token without a login time counts as one if it was issued after the removal or
+	// the user's erasure, and this field is 0.
 	RegistrationId uint64 `protobuf:"varint,16,opt,name=registration_id,json=registrationId,proto3" json:"registration_id,omitempty"`
 	// Whether delivery receipts only raise `Conversation.delivered_revision`, instead of being queued. A
 	// connected device receives an ephemeral `delivered` event when it rises. Receipts for silent
@@ -445,11 +447,9 @@ type ConnectDeviceRequest_Hello struct {
 	// Whether a `periodic` Synchronize may only advance the cursor (`SynchronizeResponse.advanced`).
 	// Needs `ephemeral_read_receipts`.
 	AdvanceCursor bool `protobuf:"varint,19,opt,name=advance_cursor,json=advanceCursor,proto3" json:"advance_cursor,omitempty"`
-	// Whether a removed device is refused with DEVICE_NOT_FOUND instead of being registered again,
-	// until its token is from a later login. Without a login time claim, a token that was issued after
-	// the removal counts as one. If the gateway has `keep_removed_out`, such a token counts only in a
-	// hello without `registration_id`, also after an erasure. The option affects no replaced device,
-	// and only JWTs without a `dev` claim, because the removal revokes those with one.
+	// Read only by nodes of 0.9.0, which without it register a removed device again.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/device.proto.
 	StayRemoved bool `protobuf:"varint,20,opt,name=stay_removed,json=stayRemoved,proto3" json:"stay_removed,omitempty"`
 	// The cursor's value before each of its last 16 jumps, which are moves by more than 1,000,000 in
 	// either direction. A restore causes one. If there are any and `device_revision` is outdated, a cursor
@@ -623,6 +623,7 @@ func (x *ConnectDeviceRequest_Hello) GetAdvanceCursor() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/device.proto.
 func (x *ConnectDeviceRequest_Hello) GetStayRemoved() bool {
 	if x != nil {
 		return x.StayRemoved
@@ -997,7 +998,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xaf\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb3\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
@@ -1008,7 +1009,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xae\x06\n" +
+	"background\x88\x01\x01\x1a\xb2\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1031,8 +1032,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12'\n" +
 	"\x0freceipt_markers\x18\x11 \x01(\bR\x0ereceiptMarkers\x12#\n" +
 	"\rreceipt_times\x18\x12 \x01(\bR\freceiptTimes\x12%\n" +
-	"\x0eadvance_cursor\x18\x13 \x01(\bR\radvanceCursor\x12!\n" +
-	"\fstay_removed\x18\x14 \x01(\bR\vstayRemoved\x12!\n" +
+	"\x0eadvance_cursor\x18\x13 \x01(\bR\radvanceCursor\x12%\n" +
+	"\fstay_removed\x18\x14 \x01(\bB\x02\x18\x01R\vstayRemoved\x12!\n" +
 	"\fearlier_seqs\x18\x15 \x03(\x04R\vearlierSeqsB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +

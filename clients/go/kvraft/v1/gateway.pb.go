@@ -329,12 +329,9 @@ type MultiplexRequest_Open struct {
 	MayRegister bool `protobuf:"varint,4,opt,name=may_register,json=mayRegister,proto3" json:"may_register,omitempty"`
 	// Whether the device reads its messages elsewhere, over SSE. The node then only opens a session
 	// for it whenever it has none.
-	IsReader bool `protobuf:"varint,5,opt,name=is_reader,json=isReader,proto3" json:"is_reader,omitempty"`
-	// Whether `Hello.stay_removed` admits every token without a login time that was issued after the
-	// removal, although it may only have been refreshed. Set unless the gateway has `keep_removed_out`.
-	AdmitsLaterTokens bool `protobuf:"varint,6,opt,name=admits_later_tokens,json=admitsLaterTokens,proto3" json:"admits_later_tokens,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	IsReader      bool `protobuf:"varint,5,opt,name=is_reader,json=isReader,proto3" json:"is_reader,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *MultiplexRequest_Open) Reset() {
@@ -398,13 +395,6 @@ func (x *MultiplexRequest_Open) GetMayRegister() bool {
 func (x *MultiplexRequest_Open) GetIsReader() bool {
 	if x != nil {
 		return x.IsReader
-	}
-	return false
-}
-
-func (x *MultiplexRequest_Open) GetAdmitsLaterTokens() bool {
-	if x != nil {
-		return x.AdmitsLaterTokens
 	}
 	return false
 }
@@ -742,7 +732,7 @@ var File_kvraft_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xfa\x06\n" +
+	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xe5\x06\n" +
 	"\x10MultiplexRequest\x12\x1f\n" +
 	"\vgateway_key\x18\x01 \x01(\fR\n" +
 	"gatewayKey\x12?\n" +
@@ -760,15 +750,14 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"background\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\t \x01(\rR\ttimeoutMsB\t\n" +
-	"\acommand\x1a\x86\x02\n" +
+	"\acommand\x1a\xf1\x01\n" +
 	"\x04Open\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12\x1d\n" +
 	"\n" +
 	"is_resumed\x18\x02 \x01(\bR\tisResumed\x122\n" +
 	"\x15delivered_through_seq\x18\x03 \x01(\x04R\x13deliveredThroughSeq\x12!\n" +
 	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x12\x1b\n" +
-	"\tis_reader\x18\x05 \x01(\bR\bisReader\x12.\n" +
-	"\x13admits_later_tokens\x18\x06 \x01(\bR\x11admitsLaterTokens\x1a$\n" +
+	"\tis_reader\x18\x05 \x01(\bR\bisReaderJ\x04\b\x06\x10\aR\x13admits_later_tokens\x1a$\n" +
 	"\x05Close\x12\x1b\n" +
 	"\tis_broken\x18\x01 \x01(\bR\bisBroken\"\xa2\x05\n" +
 	"\x11MultiplexResponse\x12:\n" +

@@ -171,7 +171,7 @@ type Device struct {
 	LastSeenTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_seen_time,json=lastSeenTime,proto3" json:"last_seen_time,omitempty"`
 	// Whether the device has a session. Set only by ListDevices.
 	Connected bool `protobuf:"varint,7,opt,name=connected,proto3" json:"connected,omitempty"`
-	// The login time claim of the last hello whose token had one.
+	// The login time of the token that registered the device, or of its last hello that had one.
 	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -374,7 +374,10 @@ type RegisterDeviceRequest struct {
 	// Display name of the device, at most 64 bytes.
 	Label string `protobuf:"bytes,3,opt,name=label,proto3" json:"label,omitempty"`
 	// Optional. Deduplicates retries of this write.
-	RequestId     *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId *RequestId `protobuf:"bytes,4,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Optional. The time of the user's login. A device that was removed since then is refused. For an
+	// end user, the node takes it from the token.
+	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -433,6 +436,13 @@ func (x *RegisterDeviceRequest) GetLabel() string {
 func (x *RegisterDeviceRequest) GetRequestId() *RequestId {
 	if x != nil {
 		return x.RequestId
+	}
+	return nil
+}
+
+func (x *RegisterDeviceRequest) GetLoginTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LoginTime
 	}
 	return nil
 }
@@ -657,8 +667,11 @@ type RemoveDeviceRequest struct {
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether `Hello.stay_removed` ignores this removal, as it does a replacement.
-	MayReturn     bool `protobuf:"varint,4,opt,name=may_return,json=mayReturn,proto3" json:"may_return,omitempty"`
+	// Whether the device keeps its login and can register again, as after a replacement.
+	MayReturn bool `protobuf:"varint,4,opt,name=may_return,json=mayReturn,proto3" json:"may_return,omitempty"`
+	// Optional. The time of the caller's login, which stays valid even if the device shares it. For an
+	// end user, the node takes it from the token.
+	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -719,6 +732,13 @@ func (x *RemoveDeviceRequest) GetMayReturn() bool {
 		return x.MayReturn
 	}
 	return false
+}
+
+func (x *RemoveDeviceRequest) GetLoginTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LoginTime
+	}
+	return nil
 }
 
 // Response from RemoveDevice.
@@ -1086,9 +1106,9 @@ type RevokeSessionsRequest struct {
 	DeviceId string `protobuf:"bytes,2,opt,name=device_id,json=deviceId,proto3" json:"device_id,omitempty"`
 	// Optional. Deduplicates retries of this write.
 	RequestId *RequestId `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Whether to revoke the device's tokens even if they have no `dev` claim. Tokens with its
-	// `login_time` get SESSION_REVOKED, also after its removal. The user's other tokens issued so far get
-	// CREDENTIALS_INVALID, so the other devices refresh theirs and stay logged in.
+	// Read only at feature level 8, where it revokes the device's tokens that have no `dev` claim.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/session.proto.
 	Stolen        bool `protobuf:"varint,4,opt,name=stolen,proto3" json:"stolen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1145,6 +1165,7 @@ func (x *RevokeSessionsRequest) GetRequestId() *RequestId {
 	return nil
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/session.proto.
 func (x *RevokeSessionsRequest) GetStolen() bool {
 	if x != nil {
 		return x.Stolen
@@ -1161,8 +1182,7 @@ type RevokeSessionsResponse struct {
 	ClosedSessions uint32 `protobuf:"varint,2,opt,name=closed_sessions,json=closedSessions,proto3" json:"closed_sessions,omitempty"`
 	// Time of the revocation. Tokens issued at or before this time are rejected.
 	RevokeTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
-	// With `stolen` and a device: whether it has no `login_time`, so that its refreshed tokens are still
-	// accepted. Unset if the node is older than 0.8 and has ignored `stolen`.
+	// For one device: whether it has no `login_time`, so that its refreshed tokens are still accepted.
 	LoginUnknown  *bool `protobuf:"varint,4,opt,name=login_unknown,json=loginUnknown,proto3,oneof" json:"login_unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2102,13 +2122,15 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\blease_id\x18\x04 \x01(\x04R\aleaseId\x12'\n" +
 	"\x0fgateway_address\x18\x05 \x01(\tR\x0egatewayAddress\x12\x12\n" +
 	"\x04info\x18\x06 \x01(\fR\x04info\x127\n" +
-	"\topen_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bopenTime\"\xaa\x01\n" +
+	"\topen_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bopenTime\"\xe5\x01\n" +
 	"\x15RegisterDeviceRequest\x12\x1d\n" +
 	"\auser_id\x18\x01 \x01(\tB\x04\xc0\xbb\x18\x01R\x06userId\x12!\n" +
 	"\tdevice_id\x18\x02 \x01(\tB\x04\xc0\xbb\x18\x01R\bdeviceId\x12\x1a\n" +
 	"\x05label\x18\x03 \x01(\tB\x04\xb0\xbb\x18@R\x05label\x123\n" +
 	"\n" +
-	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xc0\x01\n" +
+	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x129\n" +
+	"\n" +
+	"login_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tloginTime\"\xc0\x01\n" +
 	"\x16RegisterDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06device\x18\x02 \x01(\v2\x11.kvraft.v1.DeviceR\x06device\x12\x18\n" +
@@ -2123,14 +2145,16 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\adevices\x18\x02 \x03(\v2\x11.kvraft.v1.DeviceR\adevices\x12.\n" +
 	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\x12;\n" +
 	"\vrevoke_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
-	"revokeTime\"\x9f\x01\n" +
+	"revokeTime\"\xda\x01\n" +
 	"\x13RemoveDeviceRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1d\n" +
 	"\n" +
-	"may_return\x18\x04 \x01(\bR\tmayReturn\"\xa2\x01\n" +
+	"may_return\x18\x04 \x01(\bR\tmayReturn\x129\n" +
+	"\n" +
+	"login_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tloginTime\"\xa2\x01\n" +
 	"\x14RemoveDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n" +
@@ -2156,13 +2180,13 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
 	"\x14CloseSessionResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x16\n" +
-	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa0\x01\n" +
+	"\x06closed\x18\x02 \x01(\bR\x06closed\"\xa4\x01\n" +
 	"\x15RevokeSessionsRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12!\n" +
 	"\tdevice_id\x18\x02 \x01(\tB\x04\xb8\xbb\x18\x01R\bdeviceId\x123\n" +
 	"\n" +
-	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
-	"\x06stolen\x18\x04 \x01(\bR\x06stolen\"\xed\x01\n" +
+	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x1a\n" +
+	"\x06stolen\x18\x04 \x01(\bB\x02\x18\x01R\x06stolen\"\xed\x01\n" +
 	"\x16RevokeSessionsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fclosed_sessions\x18\x02 \x01(\rR\x0eclosedSessions\x12;\n" +
@@ -2319,66 +2343,68 @@ var file_kvraft_v1_session_proto_depIdxs = []int32{
 	28, // 3: kvraft.v1.Device.login_time:type_name -> google.protobuf.Timestamp
 	28, // 4: kvraft.v1.Session.open_time:type_name -> google.protobuf.Timestamp
 	29, // 5: kvraft.v1.RegisterDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 6: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 7: kvraft.v1.RegisterDeviceResponse.device:type_name -> kvraft.v1.Device
-	31, // 8: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 9: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
-	2,  // 10: kvraft.v1.ListDevicesResponse.devices:type_name -> kvraft.v1.Device
-	28, // 11: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	29, // 12: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 13: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	0,  // 14: kvraft.v1.OpenSessionRequest.mode:type_name -> kvraft.v1.OpenMode
-	29, // 15: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 16: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 17: kvraft.v1.OpenSessionResponse.session:type_name -> kvraft.v1.Session
-	29, // 18: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 19: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	29, // 20: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
-	30, // 21: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	28, // 22: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
-	31, // 23: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 24: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 25: kvraft.v1.GetSessionResponse.session:type_name -> kvraft.v1.Session
-	31, // 26: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 27: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	3,  // 28: kvraft.v1.ListSessionsResponse.sessions:type_name -> kvraft.v1.Session
-	30, // 29: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
-	22, // 30: kvraft.v1.WatchSessionsResponse.events:type_name -> kvraft.v1.SessionEvent
-	1,  // 31: kvraft.v1.SessionEvent.kind:type_name -> kvraft.v1.SessionEvent.Kind
-	3,  // 32: kvraft.v1.SessionEvent.session:type_name -> kvraft.v1.Session
-	31, // 33: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
-	30, // 34: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 35: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
-	30, // 36: kvraft.v1.WatchPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
-	27, // 37: kvraft.v1.WatchPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
-	28, // 38: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
-	4,  // 39: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
-	6,  // 40: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
-	8,  // 41: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
-	10, // 42: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
-	12, // 43: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
-	14, // 44: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
-	16, // 45: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
-	18, // 46: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
-	20, // 47: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
-	23, // 48: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
-	25, // 49: kvraft.v1.SessionService.WatchPresence:input_type -> kvraft.v1.WatchPresenceRequest
-	5,  // 50: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
-	7,  // 51: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
-	9,  // 52: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
-	11, // 53: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
-	13, // 54: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
-	15, // 55: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
-	17, // 56: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
-	19, // 57: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
-	21, // 58: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
-	24, // 59: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
-	26, // 60: kvraft.v1.SessionService.WatchPresence:output_type -> kvraft.v1.WatchPresenceResponse
-	50, // [50:61] is the sub-list for method output_type
-	39, // [39:50] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	28, // 6: kvraft.v1.RegisterDeviceRequest.login_time:type_name -> google.protobuf.Timestamp
+	30, // 7: kvraft.v1.RegisterDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 8: kvraft.v1.RegisterDeviceResponse.device:type_name -> kvraft.v1.Device
+	31, // 9: kvraft.v1.ListDevicesRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 10: kvraft.v1.ListDevicesResponse.header:type_name -> kvraft.v1.ResponseHeader
+	2,  // 11: kvraft.v1.ListDevicesResponse.devices:type_name -> kvraft.v1.Device
+	28, // 12: kvraft.v1.ListDevicesResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	29, // 13: kvraft.v1.RemoveDeviceRequest.request_id:type_name -> kvraft.v1.RequestId
+	28, // 14: kvraft.v1.RemoveDeviceRequest.login_time:type_name -> google.protobuf.Timestamp
+	30, // 15: kvraft.v1.RemoveDeviceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	0,  // 16: kvraft.v1.OpenSessionRequest.mode:type_name -> kvraft.v1.OpenMode
+	29, // 17: kvraft.v1.OpenSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 18: kvraft.v1.OpenSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 19: kvraft.v1.OpenSessionResponse.session:type_name -> kvraft.v1.Session
+	29, // 20: kvraft.v1.CloseSessionRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 21: kvraft.v1.CloseSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	29, // 22: kvraft.v1.RevokeSessionsRequest.request_id:type_name -> kvraft.v1.RequestId
+	30, // 23: kvraft.v1.RevokeSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	28, // 24: kvraft.v1.RevokeSessionsResponse.revoke_time:type_name -> google.protobuf.Timestamp
+	31, // 25: kvraft.v1.GetSessionRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 26: kvraft.v1.GetSessionResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 27: kvraft.v1.GetSessionResponse.session:type_name -> kvraft.v1.Session
+	31, // 28: kvraft.v1.ListSessionsRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 29: kvraft.v1.ListSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	3,  // 30: kvraft.v1.ListSessionsResponse.sessions:type_name -> kvraft.v1.Session
+	30, // 31: kvraft.v1.WatchSessionsResponse.header:type_name -> kvraft.v1.ResponseHeader
+	22, // 32: kvraft.v1.WatchSessionsResponse.events:type_name -> kvraft.v1.SessionEvent
+	1,  // 33: kvraft.v1.SessionEvent.kind:type_name -> kvraft.v1.SessionEvent.Kind
+	3,  // 34: kvraft.v1.SessionEvent.session:type_name -> kvraft.v1.Session
+	31, // 35: kvraft.v1.GetPresenceRequest.consistency:type_name -> kvraft.v1.Consistency
+	30, // 36: kvraft.v1.GetPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 37: kvraft.v1.GetPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	30, // 38: kvraft.v1.WatchPresenceResponse.header:type_name -> kvraft.v1.ResponseHeader
+	27, // 39: kvraft.v1.WatchPresenceResponse.presences:type_name -> kvraft.v1.GetPresenceResponse.Presence
+	28, // 40: kvraft.v1.GetPresenceResponse.Presence.last_seen_day:type_name -> google.protobuf.Timestamp
+	4,  // 41: kvraft.v1.SessionService.RegisterDevice:input_type -> kvraft.v1.RegisterDeviceRequest
+	6,  // 42: kvraft.v1.SessionService.ListDevices:input_type -> kvraft.v1.ListDevicesRequest
+	8,  // 43: kvraft.v1.SessionService.RemoveDevice:input_type -> kvraft.v1.RemoveDeviceRequest
+	10, // 44: kvraft.v1.SessionService.OpenSession:input_type -> kvraft.v1.OpenSessionRequest
+	12, // 45: kvraft.v1.SessionService.CloseSession:input_type -> kvraft.v1.CloseSessionRequest
+	14, // 46: kvraft.v1.SessionService.RevokeSessions:input_type -> kvraft.v1.RevokeSessionsRequest
+	16, // 47: kvraft.v1.SessionService.GetSession:input_type -> kvraft.v1.GetSessionRequest
+	18, // 48: kvraft.v1.SessionService.ListSessions:input_type -> kvraft.v1.ListSessionsRequest
+	20, // 49: kvraft.v1.SessionService.WatchSessions:input_type -> kvraft.v1.WatchSessionsRequest
+	23, // 50: kvraft.v1.SessionService.GetPresence:input_type -> kvraft.v1.GetPresenceRequest
+	25, // 51: kvraft.v1.SessionService.WatchPresence:input_type -> kvraft.v1.WatchPresenceRequest
+	5,  // 52: kvraft.v1.SessionService.RegisterDevice:output_type -> kvraft.v1.RegisterDeviceResponse
+	7,  // 53: kvraft.v1.SessionService.ListDevices:output_type -> kvraft.v1.ListDevicesResponse
+	9,  // 54: kvraft.v1.SessionService.RemoveDevice:output_type -> kvraft.v1.RemoveDeviceResponse
+	11, // 55: kvraft.v1.SessionService.OpenSession:output_type -> kvraft.v1.OpenSessionResponse
+	13, // 56: kvraft.v1.SessionService.CloseSession:output_type -> kvraft.v1.CloseSessionResponse
+	15, // 57: kvraft.v1.SessionService.RevokeSessions:output_type -> kvraft.v1.RevokeSessionsResponse
+	17, // 58: kvraft.v1.SessionService.GetSession:output_type -> kvraft.v1.GetSessionResponse
+	19, // 59: kvraft.v1.SessionService.ListSessions:output_type -> kvraft.v1.ListSessionsResponse
+	21, // 60: kvraft.v1.SessionService.WatchSessions:output_type -> kvraft.v1.WatchSessionsResponse
+	24, // 61: kvraft.v1.SessionService.GetPresence:output_type -> kvraft.v1.GetPresenceResponse
+	26, // 62: kvraft.v1.SessionService.WatchPresence:output_type -> kvraft.v1.WatchPresenceResponse
+	52, // [52:63] is the sub-list for method output_type
+	41, // [41:52] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_session_proto_init() }

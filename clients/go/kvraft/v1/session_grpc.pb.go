@@ -50,13 +50,15 @@ const (
 // Manages devices, sessions and presence. Served by every node.
 type SessionServiceClient interface {
 	// Registers a device, creating the user if necessary. For an existing device, only the label is
-	// updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES.
+	// updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES. An end
+	// user who registers a removed device without a later login gets NOT_FOUND with reason
+	// DEVICE_NOT_FOUND.
 	RegisterDevice(ctx context.Context, in *RegisterDeviceRequest, opts ...grpc.CallOption) (*RegisterDeviceResponse, error)
 	// Lists a user's devices. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListDevices(ctx context.Context, in *ListDevicesRequest, opts ...grpc.CallOption) (*ListDevicesResponse, error)
 	// Removes a device with its session, queue and dead letters in one revision, and revokes its
-	// tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
-	// LAST_DEVICE; use AdminService.EraseUser instead.
+	// tokens as RevokeSessions does, except that the caller's own login stays valid. Removing the last
+	// device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
 	// An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	RemoveDevice(ctx context.Context, in *RemoveDeviceRequest, opts ...grpc.CallOption) (*RemoveDeviceResponse, error)
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
@@ -70,6 +72,10 @@ type SessionServiceClient interface {
 	// Logs out a user or one device by closing its sessions and revoking the tokens issued so far.
 	// Message delivery ends with UNAUTHENTICATED and reason SESSION_REVOKED. Queues are kept. An
 	// unknown user or device returns NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+	//
+	// For one device, tokens with its `dev` claim or its `login_time` get SESSION_REVOKED, also after
+	// its removal. The user's earlier tokens without a `dev` claim get CREDENTIALS_INVALID, so the other
+	// devices refresh theirs and stay logged in.
 	//
 	// If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2), and
 	// the response is delayed until the next whole second, so that any token issued after it is
@@ -248,13 +254,15 @@ type SessionService_WatchPresenceClient = grpc.ServerStreamingClient[WatchPresen
 // Manages devices, sessions and presence. Served by every node.
 type SessionServiceServer interface {
 	// Registers a device, creating the user if necessary. For an existing device, only the label is
-	// updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES.
+	// updated. Exceeding 6 devices returns RESOURCE_EXHAUSTED with reason TOO_MANY_DEVICES. An end
+	// user who registers a removed device without a later login gets NOT_FOUND with reason
+	// DEVICE_NOT_FOUND.
 	RegisterDevice(context.Context, *RegisterDeviceRequest) (*RegisterDeviceResponse, error)
 	// Lists a user's devices. An unknown user returns NOT_FOUND with reason USER_NOT_FOUND.
 	ListDevices(context.Context, *ListDevicesRequest) (*ListDevicesResponse, error)
 	// Removes a device with its session, queue and dead letters in one revision, and revokes its
-	// tokens as RevokeSessions does. Removing the last device returns FAILED_PRECONDITION with reason
-	// LAST_DEVICE; use AdminService.EraseUser instead.
+	// tokens as RevokeSessions does, except that the caller's own login stays valid. Removing the last
+	// device returns FAILED_PRECONDITION with reason LAST_DEVICE; use AdminService.EraseUser instead.
 	// An unknown device returns NOT_FOUND with reason DEVICE_NOT_FOUND.
 	RemoveDevice(context.Context, *RemoveDeviceRequest) (*RemoveDeviceResponse, error)
 	// Opens a session for a device. Its epoch is the revision of this write and serves as a fencing
@@ -268,6 +276,10 @@ type SessionServiceServer interface {
 	// Logs out a user or one device by closing its sessions and revoking the tokens issued so far.
 	// Message delivery ends with UNAUTHENTICATED and reason SESSION_REVOKED. Queues are kept. An
 	// unknown user or device returns NOT_FOUND with reason USER_NOT_FOUND or DEVICE_NOT_FOUND.
+	//
+	// For one device, tokens with its `dev` claim or its `login_time` get SESSION_REVOKED, also after
+	// its removal. The user's earlier tokens without a `dev` claim get CREDENTIALS_INVALID, so the other
+	// devices refresh theirs and stay logged in.
 	//
 	// If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2), and
 	// the response is delayed until the next whole second, so that any token issued after it is

@@ -27,6 +27,10 @@ def register(
     space: UserSpace, request: session_pb2.RegisterDeviceRequest
 ) -> session_pb2.RegisterDeviceResponse | Failed:
     """Registers a device, or changes the label of an existing one."""
+    login_ms = request.login_time.ToMilliseconds() if space.level >= features.REVOKED_LOGINS else 0
+    is_checked = login_ms > 0 and not has_device(space.state, request.user_id, request.device_id)
+    if is_checked and revocations.is_removed_since(space.state, request.user_id, request.device_id, login_ms):
+        return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     found = find_user(space.state, request.user_id)
     user, previous = (_new_user(space, request.user_id), None) if found is None else found
     device = find_device(user, request.device_id)
@@ -36,6 +40,8 @@ def register(
             return Failed(Reason.TOO_MANY_DEVICES)
         device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
         device.create_time.FromMilliseconds(space.clock_ms)
+        if login_ms > revocations.UNKNOWN_LOGIN_MS:
+            device.login_time.FromMilliseconds(login_ms)
         user.device_set_revision = space.revision
     if created or device.label != request.label:
         device.label = request.label
@@ -161,6 +167,8 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     purged = yield from _remove(space, user_id, device, is_logout=is_logout)
     if is_logout and space.level >= features.REMOVED_DEVICES and not request.may_return:
         revocations.record_removal(space, user_id, device)
+        if space.level >= features.REVOKED_LOGINS:
+            revocations.revoke_login(space, user_id, device_id, device, request.login_time.ToMilliseconds())
     return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
 
 

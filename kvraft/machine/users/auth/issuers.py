@@ -15,12 +15,17 @@ from kvraft.api.subjects import DEVELOPMENT_ISSUER
 from kvraft.machine.results import Failed
 from kvraft.v1.auth_pb2 import Issuer
 
+LOGIN_TIME_CLAIM = "auth_time"
+"""For an issuer that names none."""
+OPERATIONS_PER_SECOND = 100
+"""The rate limit of a new issuer."""
+
 _PAIR_BYTES = 16
 _PAIRS_MAX = 256
 """10 issuers have 45."""
 
 
-def has_identity_options(issuer: Issuer) -> bool:
+def _has_identity_options(issuer: Issuer) -> bool:
     """Returns whether an issuer has a setting that needs `features.ISSUER_USERS`."""
     return bool(
         issuer.user_id_prefix or issuer.subject_claim or issuer.shared_users or issuer.login_time_claim
@@ -28,7 +33,7 @@ def has_identity_options(issuer: Issuer) -> bool:
 
 
 def checks_login_time(issuer: Issuer) -> bool:
-    """Returns whether revocations also cover an issuer's later tokens for an earlier login."""
+    """Returns whether an issuer names a login time claim, as `AuthRow.checks_login_time` records."""
     return issuer.login_time_claim not in ("", "iat")
 
 
@@ -39,11 +44,11 @@ def with_defaults(given: Issuer, stored: Issuer) -> Issuer:
     return issuer
 
 
-def check_new(issuer: Issuer, others: Iterable[Issuer], *, secure_defaults: bool) -> Failed | None:
-    """Refuses a new issuer that would share users by accident. Earlier releases allowed that, so their
-    programs may still do it among issuers without newer settings; `sharing_by_accident` finds those."""
+def check_new(issuer: Issuer, others: Iterable[Issuer], *, checks_all: bool) -> Failed | None:
+    """Refuses a new issuer that would share users by accident. Without `checks_all`, it ignores the pairs
+    that have no identity options; `sharing_by_accident` finds those."""
     for other in () if issuer.shared_users else others:
-        is_checked = secure_defaults or has_identity_options(issuer) or has_identity_options(other)
+        is_checked = checks_all or _has_identity_options(issuer) or _has_identity_options(other)
         if is_checked and other.user_id_prefix == issuer.user_id_prefix:
             return _conflict(
                 issuer,

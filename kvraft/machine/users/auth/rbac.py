@@ -270,16 +270,23 @@ def update_issuer(
         others: Iterable[auth_pb2.Issuer] = _counted_rows(space, keys.ISSUERS, auth_pb2.Issuer)
         if space.level >= features.RETURNING_ISSUERS and not stored.name:
             others = issuers.strangers(issuer, others, space.get(keys.ISSUER_PAIRS) or b"")
+        checks_all = space.level >= features.ISSUER_DEFAULTS or request.secure_defaults
         if (
             conflict := issuers.check_change(issuer, stored)
             if stored.name
-            else issuers.check_new(issuer, others, secure_defaults=request.secure_defaults)
+            else issuers.check_new(issuer, others, checks_all=checks_all)
         ):
             return conflict
     if space.level >= features.REQUIRED_CLAIMS and not (
         issuer.required_claims or request.clear_required_claims
     ):
         issuer.required_claims.extend(stored.required_claims)  # an older client cannot repeat them
+    if space.level >= features.ISSUER_DEFAULTS and not (
+        issuer.operations_per_second or request.clear_rate_limit
+    ):
+        issuer.operations_per_second = (
+            stored.operations_per_second if stored.name else issuers.OPERATIONS_PER_SECOND
+        )
     if issuer.jwks_url and not issuer.jwks and issuer.jwks_url == stored.jwks_url:
         given, issuer = issuer, auth_pb2.Issuer(jwks=stored.jwks)
         issuer.MergeFrom(given)

@@ -4,8 +4,8 @@ A record is stored apart from the user's rows, so it survives device removal and
 instead of IDs and is deleted once every token that it covers has expired and no suspension is left. Below the
 feature level `DURABLE_REVOCATION`, revocation times exist only in the user's row.
 
-If an issuer has a login time claim, new tokens can be refreshed from a revoked login, so the record is kept
-for `LOGIN_RETENTION_MS`.
+New tokens can be refreshed from a revoked login, so a cluster with an issuer keeps the record for
+`LOGIN_RETENTION_MS`.
 
 Revocations and suspensions are in calendar time. A revocation cannot be later than the write of its record,
 so a later time comes from a fast clock, and the time of the write replaces it.
@@ -13,7 +13,7 @@ so a later time comes from a fast clock, and the time of the write replaces it.
 Because every cell has a copy, the record also holds the time of the user's last erasure, which separates
 their messages from those of the next owner of the ID.
 
-It also lists the removed devices, which a hello can ask to keep out, and the logins of stolen ones.
+It also lists the removed devices, and the logins of those that were logged out or removed.
 
 A record that outlives its tokens leaves the index by write time, so that nothing rewrites or resends it:
 
@@ -51,8 +51,8 @@ LOGIN_RETENTION_MS = ERASURE_RETENTION_MS
 UNKNOWN_LOGIN_MS = 1
 """Stands for the login time of a device that has been registered, if its token has none."""
 DEVICES_MAX = 100
-"""Per record. Beyond it, the oldest device revocation is widened to the whole user, and the oldest removal or
-stolen login is forgotten."""
+"""Per record. Beyond it, the oldest revocation of a device or login is widened to the whole user, and the
+oldest removal is forgotten."""
 SWEEP_RECORDS_MAX = 500
 """Deleted by one command."""
 KEPT_INDEX = b"\x1c\x04"
@@ -148,14 +148,24 @@ def is_removed(state: StateReader, hello: ConnectDeviceCommand) -> bool:
     )
 
 
-def record_theft(space: UserSpace, user_id: str, device_id: str, device: Device | None) -> bool:
-    """Revokes the login of a registered or removed device, and returns whether that is known. It may not be,
-    so all of the user's tokens must also be refreshed."""
+def is_removed_since(state: StateReader, user_id: str, device_id: str, login_ms: int) -> bool:
+    """Returns whether a device was removed at or after a login."""
+    wanted, stored = digest(user_id, device_id), corrected(state, find(state, user_id))
+    return any(each.digest == wanted and login_ms <= each.time_ms for each in stored.removals)
+
+
+def revoke_login(
+    space: UserSpace, user_id: str, device_id: str, device: Device | None, spared_ms: int = 0
+) -> bool:
+    """Revokes the login of a registered or removed device, unless its time is `spared_ms`, and returns
+    whether there was one. The device may have other tokens, so the user's tokens must also be refreshed."""
     old, wanted = find(space.state, user_id), digest(user_id, device_id)
     logins_ms = [each.login_ms for each in old.removals if each.digest == wanted]
+    if device is not None:
+        logins_ms = [device.login_time.ToMilliseconds()]
     given = row_pb2.RevocationRow(revision=space.revision, refresh_time_ms=now_ms(space))
     given.keep_until_ms = now_ms(space) + LOGIN_RETENTION_MS
-    given.stolen_logins_ms.extend(filter(None, [device.login_time.ToMilliseconds()] if device else logins_ms))
+    given.stolen_logins_ms.extend([each for each in logins_ms if each not in (0, spared_ms)])
     _store(space, digest(user_id), _merged(space, old, given))
     return bool(given.stolen_logins_ms)
 
@@ -279,7 +289,8 @@ def record(space: UserSpace, user_id: str, times_ms: Mapping[str, int]) -> None:
     if max(times_ms.values()) <= _oldest_ms(space.state, space.clock_ms):
         return
     given = row_pb2.RevocationRow(revision=space.revision, user_time_ms=times_ms.get("", 0))
-    if row_pb2.AuthRow.FromString(auth).checks_login_time:
+    checks_logins = space.level >= features.REVOKED_LOGINS and has_issuers(space.state)
+    if checks_logins or row_pb2.AuthRow.FromString(auth).checks_login_time:
         given.keep_until_ms = now_ms(space) + LOGIN_RETENTION_MS
     for device_id, time_ms in times_ms.items():
         if device_id:
@@ -323,6 +334,9 @@ def _merged(
     oldest_ms, user_ms = _oldest_ms(space.state, space.clock_ms), max(old.user_time_ms, given.user_time_ms)
     if space.level >= features.LOGIN_TIME and (old.keep_until_ms or given.keep_until_ms):
         oldest_ms = max(0, oldest_ms - LOGIN_RETENTION_MS)
+    logins_ms = sorted({*old.stolen_logins_ms, *given.stolen_logins_ms})
+    if space.level >= features.REVOKED_LOGINS and len(logins_ms) > DEVICES_MAX:
+        user_ms = max(user_ms, logins_ms[-DEVICES_MAX - 1])
     merged: dict[bytes, int] = {}
     for each in (*old.devices, *given.devices):
         merged[each.digest] = max(each.time_ms, merged.get(each.digest, 0))
@@ -340,7 +354,7 @@ def _merged(
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)
     new.refresh_time_ms = max(old.refresh_time_ms, given.refresh_time_ms)
-    new.stolen_logins_ms.extend(sorted({*old.stolen_logins_ms, *given.stolen_logins_ms})[-DEVICES_MAX:])
+    new.stolen_logins_ms.extend(logins_ms[-DEVICES_MAX:])
     removals = sorted((*old.removals, *given.removals), key=attrgetter("time_ms", "create_ms", "digest"))
     last = {each.digest: each for each in removals}
     new.removals.extend([each for each in removals if last[each.digest] is each][-DEVICES_MAX:])

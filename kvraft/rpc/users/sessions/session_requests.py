@@ -14,11 +14,20 @@ from kvraft.rpc.core.pages import Page, last_id
 from kvraft.rpc.core.rules import check_count, invalid
 from kvraft.rpc.kv.lease_requests import check_lease_id
 from kvraft.rpc.validation.checks import check_user_id
+from kvraft.rpc.validation.edit_checks import check_timestamp
+from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import session_pb2
 
 WATCHED_USERS_MAX = 1_000
 PRESENCES_MAX = 100
 WATCHED_PRESENCES_MAX = 500
+
+
+@validator(session_pb2.RegisterDeviceRequest, session_pb2.RemoveDeviceRequest)
+def check_device_change(request: session_pb2.RegisterDeviceRequest | session_pb2.RemoveDeviceRequest) -> None:
+    """Checks a RegisterDevice or a RemoveDevice."""
+    check_fields(request)
+    check_timestamp("login_time", request.login_time)
 
 
 def check_presence(request: session_pb2.GetPresenceRequest) -> None:

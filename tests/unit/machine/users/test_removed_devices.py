@@ -25,10 +25,10 @@ def token(issue_ms, login_ms=0, dev=""):
     return SimpleNamespace(issue_ms=issue_ms, login_ms=login_ms, device_id=dev)
 
 
-def hello(store, user, registration_id=START_MS, device_id="phone", *, admits_later_tokens=False):
+def hello(store, user, registration_id=START_MS, device_id="phone"):
     request = ConnectDeviceCommand(**USER, device_id=device_id, lease_id=9, take_over=True)
     request.may_register = request.may_replace = True
-    add_login(request, user, registration_id, admits_later_tokens=admits_later_tokens)
+    add_login(request, user, registration_id)
     return store.run(connect_device=request)
 
 
@@ -60,39 +60,14 @@ def store():
         pytest.param(token(AFTER, BEFORE), START_MS, False, id="old login"),
         pytest.param(token(AFTER, BEFORE), 0, False, id="old login, empty storage"),
         pytest.param(token(AFTER, AFTER), START_MS, True, id="new login"),
-        pytest.param(token(AFTER, dev="phone"), START_MS, True, id="new token for this device"),
+        pytest.param(token(AFTER, dev="phone"), START_MS, False, id="refreshed token for this device"),
+        pytest.param(token(AFTER, dev="phone"), 0, True, id="new token for this device after a logout"),
     ],
 )
 def test_only_a_new_login_registers_a_removed_device(store, user, registration_id, is_accepted):
     assert hello(store, user, registration_id) == is_accepted
     assert ("phone" in device_ids(store)) == is_accepted
     assert store.run(set_push_token=PHONE | {"token": {"provider": "apns", "token": "t"}}) == is_accepted
-
-
-@pytest.mark.parametrize("registration_id", [0, START_MS])
-@pytest.mark.parametrize(
-    ("user", "is_accepted"),
-    [
-        pytest.param(token(BEFORE), False, id="old token"),
-        pytest.param(token(AFTER), True, id="new token"),
-        pytest.param(token(AFTER, BEFORE), False, id="old login"),
-        pytest.param(token(AFTER, AFTER), True, id="new login"),
-    ],
-)
-def test_by_default_a_new_token_without_a_login_time_is_a_login(store, user, registration_id, is_accepted):
-    assert hello(store, user, registration_id, admits_later_tokens=True) == is_accepted
-
-
-def test_by_default_an_erased_user_can_log_in_again_on_the_same_device():
-    store = Store()
-    store.now_ms = REMOVED_MS
-    assert store.run(erase_user=USER)
-    store.now_ms = AFTER
-    assert hello(store, token(AFTER), admits_later_tokens=True)
-
-
-def test_a_hello_without_the_option_registers_again(store):
-    assert hello(store, token(BEFORE), None)
 
 
 def test_a_removal_outlasts_the_tokens_and_a_logout_of_the_user(store):
@@ -157,15 +132,32 @@ def test_the_record_keeps_the_latest_removals(store):
 
 
 @pytest.mark.parametrize("is_removed", [False, True])
-def test_a_theft_revokes_the_latest_login_of_that_device_only(is_removed):
+def test_a_logout_revokes_the_latest_login_of_that_device_only(is_removed):
     store = Store()
     for device_id, login_ms in (("phone", 1_000), ("phone", 2_000), ("phone", 0), ("laptop", 3_000)):
-        assert hello(store, token(START_MS, login_ms), None, device_id)
+        assert hello(store, token(START_MS, login_ms), 0, device_id)
     assert find_device(find_user(store.state, "cynthia")[0], "phone").login_time.seconds == 2
     assert not is_removed or store.run(remove_device=PHONE)
-    revoked = store.apply(command_pb2.Command(user_data={"revoke_sessions": PHONE | {"stolen": True}}))
+    revoked = store.apply(command_pb2.Command(user_data={"revoke_sessions": PHONE}))
     assert revoked.result.response.login_unknown is False
     store.now_ms += calendar_time.RETENTION_MS + 1
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     record = revocations.find(store.state, "cynthia")
     assert (record.stolen_logins_ms, record.refresh_time_ms) == ([2_000], START_MS)
+
+
+def test_a_login_stays_revoked_when_later_logouts_push_it_out_of_the_record():
+    store = Store()
+    for login_ms in range(1_000, 1_000 + revocations.DEVICES_MAX + 1):
+        assert hello(store, token(START_MS, login_ms))
+        assert store.run(revoke_sessions=PHONE)
+    assert len(revocations.find(store.state, "cynthia").stolen_logins_ms) == revocations.DEVICES_MAX
+    assert store.cutoff_ms("laptop") == 1_000
+
+
+@pytest.mark.parametrize("logout", ["revoke_sessions", "remove_device"])
+def test_level_8_revokes_no_login_by_default(logout):
+    store = Store(features.REVOKED_LOGINS - 1)
+    assert hello(store, token(START_MS, 1_000))
+    assert store.run(**{logout: PHONE})
+    assert not revocations.find(store.state, "cynthia").refresh_time_ms

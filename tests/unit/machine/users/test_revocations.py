@@ -88,6 +88,7 @@ def test_unregistered_devices_stay_revoked_in_a_bounded_record() -> None:
 
 def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
     store = Store()
+    assert store.run(delete_issuer={"issuer": "login"})  # so no token can be refreshed
     for store.now_ms in (START_MS, START_MS + 5):
         store.run(revoke_sessions=PHONE)
     store.now_ms += calendar_time.RETENTION_MS
@@ -99,10 +100,9 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
 
 
 @pytest.mark.parametrize("logout", [{"remove_device": PHONE}, {"revoke_sessions": USER}])
-def test_a_record_outlives_refresh_tokens_if_an_issuer_has_a_login_time(logout: Any) -> None:
+def test_a_record_outlives_refresh_tokens(logout: Any) -> None:
     """The record is all that other cells know of a revocation."""
     store = Store()
-    assert store.run(update_issuer={"issuer": {"name": "login", "login_time_claim": "auth_time"}})
     assert store.run(update_role={"role": {"name": "unrelated"}})
     assert store.run(**logout)
     sweep = command_pb2.Command(expire={"term": TERM, "user_data": True})
@@ -148,7 +148,7 @@ def test_issuers_are_known_across_an_upgrade_until_the_last_is_deleted(level: in
     store = Store(level)
     store.level = features.LATEST
     assert revocations.has_issuers(store.state)
-    assert store.run(update_issuer={"issuer": {"name": "other"}})
+    assert store.run(update_issuer={"issuer": {"name": "other", "shared_users": True}})
     for name, is_one_left in (("login", True), ("other", False)):
         assert store.run(delete_issuer={"issuer": name})
         assert revocations.has_issuers(store.state) is is_one_left

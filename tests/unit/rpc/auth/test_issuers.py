@@ -109,10 +109,49 @@ def test_a_key_rotation_cannot_change_user_ids() -> None:
     asyncio.run(story())
 
 
-def test_the_issuers_of_a_released_program_keep_working_with_an_alarm() -> None:
+async def overlap_at_level_8(port: SecuredPort) -> None:
+    port.node.machine_level = features.ISSUER_DEFAULTS - 1
+    assert await register(port, as_released=True) == ""
+    port.node.machine_level = features.LATEST
+
+
+def test_a_generated_client_cannot_add_an_issuer_that_shares_users_by_accident() -> None:
     async def story() -> None:
         async with secured_port() as port:
-            assert await register(port, as_released=True) == ""
+            assert await register(port, as_released=True) == "ISSUER_CONFLICT"
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("updates", "rate"),
+    [
+        pytest.param([(0, False)], 100, id="new"),
+        pytest.param([(7, False), (0, False)], 7, id="kept"),
+        pytest.param([(0, True), (0, False)], 0, id="unlimited"),
+    ],
+)
+def test_an_issuer_has_a_rate_limit_unless_it_is_cleared(updates: list[tuple[int, bool]], rate: int) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            for given, clears in updates:
+                issuer = {
+                    **ISSUER_SETTINGS,
+                    "name": PARTNER,
+                    "shared_users": True,
+                    "operations_per_second": given,
+                }
+                await port.ask("admin", auth_pb2.UpdateIssuerRequest(issuer=issuer, clear_rate_limit=clears))
+            me = await port.ask(signed(iss=PARTNER), auth_pb2.WhoAmIRequest())
+            assert me.operations_per_second == rate
+
+    asyncio.run(story())
+
+
+def test_stored_issuers_that_share_users_keep_working_with_an_alarm() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            await overlap_at_level_8(port)
             assert await register(port, operations_per_second=50) == ""
             assert await refusal(port, signed(iss=PARTNER)) == ""
             (message,) = overlaps(port)
@@ -134,7 +173,7 @@ def test_a_script_rotates_the_keys_of_two_overlapping_issuers(as_released: bool)
 
     async def story() -> None:
         async with secured_port() as port:
-            port.node.do(update_issuer={"issuer": {**ISSUER_SETTINGS, "name": PARTNER}})
+            await overlap_at_level_8(port)
             await rotate(port)
             assert len(overlaps(port)) == 1
             assert await register(port, shared_users=True) == ""
@@ -153,7 +192,7 @@ async def remove(port: SecuredPort, *names: str) -> None:
 def test_a_removed_issuer_returns_beside_the_one_with_which_it_shared_users(settings: dict[str, Any]) -> None:
     async def story() -> None:
         async with secured_port() as port:
-            assert await register(port, as_released=True) == ""
+            await overlap_at_level_8(port)
             for names in ([PARTNER], [PARTNER], [ISSUER], [ISSUER, PARTNER]):
                 await remove(port, *names)
                 assert await refusal(port, signed(iss=names[0])) == "CREDENTIALS_INVALID"
@@ -307,21 +346,19 @@ def test_revocation_refuses_a_refreshed_token_but_not_a_new_login(logout: dict[s
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(("as_released", "claim"), [(True, ""), (False, ""), (False, "iat")])
-def test_an_issuer_of_a_released_program_is_judged_by_iat(as_released: bool, claim: str) -> None:
-    """The manual of 0.4.0 promises that a token issued after a revocation is valid."""
-
+@pytest.mark.parametrize(
+    ("claim", "auth_time", "reason"),
+    [("", NOW_S, "SESSION_REVOKED"), ("", "not a time", ""), ("iat", NOW_S, "")],
+)
+def test_a_revocation_goes_by_auth_time_unless_the_issuer_opts_out(
+    claim: str, auth_time: object, reason: str
+) -> None:
     async def story() -> None:
         async with secured_port() as port:
-            assert (
-                await register(port, as_released=as_released, shared_users=True, login_time_claim=claim) == ""
-            )
-            assert await register(port, shared_users=True) == ""
+            assert await register(port, shared_users=True, login_time_claim=claim) == ""
             port.node.do(revoke_sessions={"user_id": "ann"})
             wait(port, 1)
-            assert await refusal(port, issued(port, auth_time=NOW_S)) == ""
-            assert await register(port, shared_users=True, login_time_claim="auth_time") == ""
-            assert await refusal(port, issued(port, auth_time=NOW_S)) == "SESSION_REVOKED"
+            assert await refusal(port, issued(port, auth_time=auth_time)) == reason
 
     asyncio.run(story())
 

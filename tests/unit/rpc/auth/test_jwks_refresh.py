@@ -239,7 +239,8 @@ def test_the_keys_of_all_issuers_are_limited(provider: Provider) -> None:
         async with secured_port() as port:
             await port.ask("admin", provider.update(provider.body))
             for name in "ab":
-                port.node.do(update_issuer={"issuer": {"name": name, "jwks": key_set() + " " * 1_040_000}})
+                issuer = {"name": name, "user_id_prefix": f"{name}:", "jwks": key_set() + " " * 1_040_000}
+                port.node.do(update_issuer={"issuer": issuer})
             provider.body = key_set(*rsa_keys(100))
             assert (await port.ask("admin", provider.update(provider.body))).reason == "TOO_MANY_RIGHTS"
             await refresh(port)

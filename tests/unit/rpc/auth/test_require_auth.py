@@ -3,13 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 
+import grpc.aio
 import pytest
 from google.protobuf.message import Message
 
-from kvraft.v1 import admin_pb2, auth_pb2, cluster_pb2, kv_pb2, pipeline_pb2
+from kvraft.machine import features
+from kvraft.rpc.auth import open_nodes
+from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.v1 import admin_pb2, auth_pb2, cluster_pb2, kv_pb2, kv_pb2_grpc, pipeline_pb2
 from tests.unit.rpc.auth.test_end_users import signed
-from tests.unit.rpc.secured_port import secured_port
+from tests.unit.rpc.secured_port import SecuredPort, secured_port
 
 GET = kv_pb2.GetRequest(key=b"k")
 
@@ -46,5 +51,82 @@ def test_status_works_and_only_an_administrator_enables_auth() -> None:
                 assert (await port.ask(token, auth_pb2.EnableAuthRequest())).reason == "AUTH_DISABLED"
             await port.ask("admin", auth_pb2.EnableAuthRequest())
             assert isinstance(await port.ask("service", GET), kv_pb2.GetResponse)
+
+    asyncio.run(story())
+
+
+def open_beyond_loopback(
+    port: SecuredPort, *, verifies_certificates: bool = False, level: int = features.LATEST
+) -> None:
+    port.node.roster.configuration = replace(port.node.members, level=level)
+    port.port.authority.require_credentials(verifies_certificates=verifies_certificates)
+    port.node.do(disable_auth={})
+
+
+@pytest.mark.parametrize("verifies_certificates", [False, True])
+@pytest.mark.parametrize(
+    ("token", "reason"),
+    [
+        pytest.param("", "AUTH_DISABLED", id="anonymous caller of a gateway"),
+        pytest.param("unknown", "AUTH_DISABLED", id="unknown token"),
+        pytest.param(signed(), "AUTH_DISABLED", id="end user"),
+        pytest.param("service", "", id="principal"),
+    ],
+)
+def test_beyond_loopback_only_a_principals_token_counts(
+    token: str, reason: str, verifies_certificates: bool
+) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            open_beyond_loopback(port, verifies_certificates=verifies_certificates)
+            assert getattr(await port.ask(token, GET), "reason", "") == reason
+
+    asyncio.run(story())
+
+
+def test_beyond_loopback_a_direct_caller_without_credentials_is_refused() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            open_beyond_loopback(port)
+            with pytest.raises(grpc.aio.AioRpcError, match="require_auth = false"):
+                await kv_pb2_grpc.KvServiceStub(port.channel).Get(GET)
+
+    asyncio.run(story())
+
+
+def test_an_open_cluster_serves_with_an_alarm_until_it_is_finalized() -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            open_beyond_loopback(port, level=features.SERVED)
+            assert isinstance(await port.ask("", GET), kv_pb2.GetResponse)
+            alarms = AuthAlarms(port.node, port.port.authority).find()
+            (alarm,) = [each for each in alarms if each.kind == cluster_pb2.ALARM_KIND_AUTH_DISABLED]
+            assert "cannot be finalized" in alarm.message
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("node_id", [1, 3])
+def test_finalization_is_refused_while_any_member_is_open(node_id: int) -> None:
+    async def story() -> None:
+        async with secured_port() as port:
+            node = port.node
+            node.told.feature_level_max = features.LATEST
+            node.do(disable_auth={})
+            status = node.told
+            if node_id != node.node_id:
+                (record,) = (each for each in node.members.records if each.node_id == node_id)
+                address = node.cells.endpoint.address_book.addresses_of(record).peer_address
+                status = node.peer_statuses[address] = cluster_pb2.StatusResponse()
+                status.header.member_id = node_id
+            status.advisory_alarms.append(open_nodes.alarm(node_id))
+            for dry_run in (True, False):
+                refusal = await port.ask("", cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run))
+                assert (refusal.reason, node.members.level) == ("CLUSTER_OPEN", features.SERVED)
+            for part in (f"node {node_id}", "kvctl auth enable", "require_auth = false", "gateways"):
+                assert part in refusal.metadata["message"]
+            node.do(enable_auth={})
+            await port.ask("admin", cluster_pb2.FinalizeUpgradeRequest())
+            assert node.members.level == features.LATEST
 
     asyncio.run(story())

@@ -1,0 +1,80 @@
+"""The nodes that serve anonymous clients beyond loopback only until their upgrade is finalized.
+
+Each of them raises an alarm under its own ID. Finalization is refused while any member has that alarm.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from contextlib import closing, suppress
+
+from kvraft.api import relay
+from kvraft.api.authorization import stays_open
+from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest
+from kvraft.machine.cells import directory
+from kvraft.machine.users.auth import rbac
+from kvraft.node.serving import Serving
+from kvraft.v1 import cluster_pb2
+
+STATUS_TIMEOUT_S = 2.0
+
+
+def alarm(node_id: int) -> cluster_pb2.Alarm:
+    """Returns the alarm of such a node."""
+    return cluster_pb2.Alarm(
+        kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED,
+        member_id=node_id,
+        message=f"auth is disabled, so every client that can connect to node {node_id} has full access, and "
+        f"the upgrade cannot be finalized; {Reason.CLUSTER_OPEN.advice}",
+    )
+
+
+async def check_finalization(node: Serving) -> None:
+    """Raises RequestError if finalizing would make a member of any cell refuse its clients. A member that is
+    down has none."""
+    if rbac.is_enabled(node.state) or not stays_open(node.members.level):
+        return
+    others = _other_members(node)
+    statuses = await asyncio.gather(*(_status_of(node, *each) for each in others))
+    found = {(node.cells.cell_id, node.node_id): node.status()} | {
+        (cell_id, status.header.member_id): status
+        for (cell_id, _), status in zip(others, statuses, strict=True)
+    }
+    names = [
+        f"node {node_id}" + (f" of cell {cell_id}" if node.cells.is_sharded else "")
+        for (cell_id, node_id), status in sorted(found.items())
+        if _has_alarm(status.advisory_alarms)
+    ]
+    if names:
+        raise RequestError.of(Reason.CLUSTER_OPEN, f"`require_auth` is not set on {', '.join(names)}")
+
+
+def _has_alarm(alarms: Iterable[cluster_pb2.Alarm]) -> bool:
+    return any(each.kind == cluster_pb2.ALARM_KIND_AUTH_DISABLED and each.member_id for each in alarms)
+
+
+def _other_members(node: Serving) -> list[tuple[int, str]]:
+    """Returns their cells and peer addresses."""
+    cells = node.cells
+    own = [
+        (cells.cell_id, cells.endpoint.address_book.addresses_of(each).peer_address)
+        for each in node.members.records
+        if each.node_id != node.node_id
+    ]
+    others = [cell for cell in directory.live_cells(cells.shard_map()) if cell.cell_id != cells.cell_id]
+    return own + [(cell.cell_id, each.peer_address) for cell in others for each in cell.members]
+
+
+async def _status_of(node: Serving, cell_id: int, peer_address: str) -> cluster_pb2.StatusResponse:
+    """Returns a member's status, which is empty if it does not respond."""
+    connection = f"node {node.node_id} of cell {node.cells.cell_id}"
+    opening = TunnelRequest.Opening(method=relay.STATUS, connection=connection, is_local=True)
+    first = TunnelRequest(opening=opening, request=b"", is_last=True)
+    with suppress(RequestError, TimeoutError):
+        async with asyncio.timeout(STATUS_TIMEOUT_S):
+            with closing(await node.cells.links.tunnel_to(cell_id, peer_address, first)) as tunnel:
+                return cluster_pb2.StatusResponse.FromString((await tunnel.read()).response)
+    return cluster_pb2.StatusResponse()
