@@ -6,10 +6,8 @@ import structlog
 
 from kvraft.api.addresses import AddressError, check_socket
 from kvraft.config.settings import ServerConfig
+from kvraft.storage.data_directory import ADMIN_SOCKET
 from kvraft.wire import servers
-
-NAME = "admin.sock"
-"""In the data directory, unless `local_socket` is set."""
 
 _log = structlog.get_logger(__name__)
 
@@ -20,7 +18,7 @@ def listen(server: servers.Server, config: ServerConfig) -> None:
     if config.local_socket is not None:
         servers.listen_locally(server, config.local_socket)
         return
-    path = config.data_dir.absolute() / NAME
+    path = config.data_dir.absolute() / ADMIN_SOCKET
     try:
         check_socket(path)
         servers.listen_locally(server, path)

@@ -37,6 +37,7 @@ MIGRATED_FORMATS = (2,)
 """The earlier formats that were released. `kvraft.migrations` converts them."""
 
 _CELL = "CELL"
+ADMIN_SOCKET = "admin.sock"
 _LOCK = "LOCK"
 _FORMAT = "FORMAT"
 _FORMAT_TEMPORARY = "FORMAT.tmp"
@@ -49,7 +50,7 @@ BACKUP_SCRATCH, ARCHIVE_SCRATCH = "rehearsal", "archive-rehearsal"
 _PARTS = ("log", "state")
 _OWNER_BYTES = 32
 """The size of LOCK. It is fixed, so that a new PID overwrites the old one without allocating space."""
-_FOREIGN_ALLOWED = {_LOCK, _FORMAT_TEMPORARY, "lost+found"}
+_FOREIGN_ALLOWED = {_LOCK, _FORMAT_TEMPORARY, ADMIN_SOCKET, "lost+found"}
 """The names that an empty file system or an interrupted first start may contain."""
 
 

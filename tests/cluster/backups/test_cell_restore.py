@@ -213,7 +213,7 @@ def test_a_cell_whose_disk_went_back_before_a_move_stops_serving_until_it_is_rec
             ann, bob = await users(cells, 0, 1)
             data, copy = cells[1].data_directory(1), tmp_path / "copy"
             await cells[1].kill(1)
-            shutil.copytree(data, copy)
+            shutil.copytree(data, copy, ignore=shutil.ignore_patterns("admin.sock"))
             cells[1].start(1)
             await cells.move(ann, 1)
             await cells[1].kill(1)

@@ -63,7 +63,7 @@ def own_disk(directory: Path, size_bytes: int) -> Iterator[None]:
     directory.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={size_bytes}", "tmpfs", directory], check=True)
     try:
-        shutil.copytree(moved, directory, dirs_exist_ok=True)
+        shutil.copytree(moved, directory, dirs_exist_ok=True, ignore=shutil.ignore_patterns("admin.sock"))
         yield
     finally:
         subprocess.run(["umount", "--lazy", directory], check=True)

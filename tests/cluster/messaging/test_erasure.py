@@ -23,10 +23,10 @@ FLAGS = ("--erasure-delay-ms", "0", "--flush-interval-ms", "100", "--segment-byt
 def holding(cluster: Cluster, node_id: int, what: bytes) -> list[str]:
     """The files of a node's data directory that hold these bytes."""
     found = []
-    for path in cluster.data_directory(node_id).rglob("*"):
+    for path in filter(Path.is_file, cluster.data_directory(node_id).rglob("*")):
         try:
             data = path.read_bytes()
-        except (FileNotFoundError, IsADirectoryError):
+        except FileNotFoundError:
             continue  # deleted meanwhile
         if what in data:
             found.append(str(path))

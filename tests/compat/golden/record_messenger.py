@@ -295,7 +295,8 @@ async def _record(m: Messenger, kind: str, kept: Path) -> None:
     facts: dict[str, Any] = {"time": int(max(map(m.time_s, m.ahead_s))) + 1, "digests": {}}
     shutil.copytree(m.cells.directory / "media", kept / "media")
     for cell_id, cluster in m.cells.clusters.items():
-        shutil.copytree(cluster.data_directory(1), kept / f"cell{cell_id}" / "node1")
+        socket = shutil.ignore_patterns("admin.sock")
+        shutil.copytree(cluster.data_directory(1), kept / f"cell{cell_id}" / "node1", ignore=socket)
 
     await _pass_time(m, facts["time"] + 2 * HOLD_S)
     await m.settle()

@@ -145,8 +145,8 @@ def test_migration_to_mtls_survives_a_cluster_kill(line: str, tmp_path: Path) ->
 
 def contents(directory: Path) -> dict[Path, bytes]:
     found = {}
-    for file in directory.rglob("*"):
-        with contextlib.suppress(IsADirectoryError, FileNotFoundError):
+    for file in filter(Path.is_file, directory.rglob("*")):
+        with contextlib.suppress(FileNotFoundError):
             found[file] = b"" if file.name == "LOCK" else file.read_bytes()
     return found
 

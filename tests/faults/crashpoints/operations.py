@@ -133,7 +133,8 @@ class Scene:
                 and len(state.name) == 8
                 and {file.name for file in state.iterdir()} == {"data.mdb", "lock.mdb", "history"}
                 and {file.suffix for file in (state / "history").iterdir()} <= {".blocks"}
-                and {file.name for file in self.log_directory.parent.iterdir()} - {"CRASHES", "SCANNED"}
+                and {file.name for file in self.log_directory.parent.iterdir()}
+                - {"CRASHES", "SCANNED", "admin.sock"}
                 == {"LOCK", "FORMAT", "log", "state"}
             )
 

@@ -16,7 +16,7 @@ _LINKS_MAX = 40
 """As in Linux."""
 _OWN_NAME = re.compile(
     r"(LOCK|FORMAT|CELL|MIGRATION|REMOVED|SCANNED|CRASHES|\w+_LOCATION|new)(\.tmp)?"
-    r"|log|state|media|restored|(archive-)?rehearsal|replaced(-.*)?"
+    r"|admin\.sock|log|state|media|restored|(archive-)?rehearsal|replaced(-.*)?"
 )
 """See `kvraft.storage.data_directory`."""
 
