@@ -36,7 +36,7 @@ class NodeSettings:
     """How long this node's proposed commands may take to apply (`kvraft.node.writes.window`)."""
     backlog_ms: int = 8_000
     """How long the cluster's own commands may wait for room in that window. A client's waits until its
-    deadline, but after this long, connections get equal shares."""
+    deadline, but after half of this, connections get equal shares."""
     queue_timeout_ms: int = 8_000
     """How long a client's command without a deadline may wait there; 0: without a limit."""
     turn_work_max: int = 3_000

@@ -6,6 +6,7 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
+from kvraft.machine import features
 from kvraft.node.disk_threads import IDLE_S
 from kvraft.server.delays import SLEEPS_S, delays_ms
 from kvraft.server.ops import readiness
@@ -42,6 +43,7 @@ def as_node(host: Host) -> SimpleNamespace:
         node_id=host.node_id,
         leader_id=host.replica.leader_id,
         refusal=None,
+        feature_level=features.SERVED,  # callers bypass admission, to produce the logs of every level
         cells=SimpleNamespace(identity=SimpleNamespace(refusal=None)),
         is_stopping=False,
     )

@@ -7,8 +7,8 @@ that was accepted earlier, and get a larger share.
 A command of a limited cohort (`overload`) is refused at once if it is expected to wait for over half of its
 time.
 
-For `FAIR_MS` after a refusal or a wait of `backlog_ms`, each connection has flows of its own, so that no
-client waits behind the flood of another.
+For `FAIR_MS` after a refusal or a wait of half of `backlog_ms`, each connection has flows of its own, so that
+no client reaches `queue_timeout_ms` behind the flood of another.
 """
 
 from __future__ import annotations
@@ -209,8 +209,9 @@ class Backlog:
     def tick(self, now_ms: int) -> None:
         """Updates `is_long`, and whether connections get equal shares."""
         oldest = next(iter(self._queued.values()), None)
-        self.is_long = oldest is not None and now_ms - oldest.accepted_ms >= self._queue_ms
-        if self.is_long:
+        waited_ms = 0 if oldest is None else now_ms - oldest.accepted_ms
+        self.is_long = waited_ms >= self._queue_ms
+        if 2 * waited_ms >= self._queue_ms:
             self._fair_until_ms = now_ms + FAIR_MS
         self._set_fair(is_fair=now_ms < self._fair_until_ms)
 

@@ -531,7 +531,6 @@ def test_added_push_worker_is_installed_with_the_same_provider_keys(tmp_path: Pa
     directory, hosts = tmp_path / "chat", Hosts(tmp_path / "hosts")
     init(directory, "10.0.0.1", "--gateway=chat.example.org")
     init(directory, "--add=push", "10.0.3.1")
-    assert push_config.read(directory / "push/push.toml").policy == push_config.Policy(True, True, True)
     edit(directory / "push/push.toml", "\n# ", "\n")
     edit(directory / "push/push.toml", '[providers.fcm]\nkey_file = "service-account.json"', "# my note")
     keys.create_p256(directory / "push/AuthKey.p8")

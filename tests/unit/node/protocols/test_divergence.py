@@ -109,7 +109,9 @@ def test_outvoted_leader_transfers_only_after_a_round_of_its_own_term() -> None:
         node_id=ONE,
         leads=True,
         settings=NodeSettings(),
-        raft=SimpleNamespace(term=Term(1), configuration=configuration, followers={}),
+        raft=SimpleNamespace(
+            term=Term(1), configuration=configuration, followers={}, keeps_up=lambda _: True
+        ),
         state=SimpleNamespace(applied=SimpleNamespace(index=AT, digest=1)),
         enqueue=told.append,
     )

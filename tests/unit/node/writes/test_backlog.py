@@ -235,7 +235,7 @@ def test_a_client_does_not_wait_for_all_of_another_clients_patient_burst() -> No
         node.submit(str(number), timeout_ms=500_000)
     node.submit("other", by="other")
     while "other" not in node.step():
-        assert node.now_ms < 9_000
+        assert node.now_ms < 5_000
     assert not node.errors
 
 
@@ -263,10 +263,10 @@ def test_refusals_for_memory_are_counted_and_show_an_overload() -> None:
     assert node.proposals.is_overloaded
 
 
-def test_a_long_wait_without_a_deadline_shows_an_overload() -> None:
+def test_a_long_wait_within_the_deadline_shows_an_overload() -> None:
     node = Node()
     for number in range(250):
-        node.submit(str(number))
+        node.submit(str(number), timeout_ms=500_000)
     while node.now_ms < 8_000:
         assert not node.proposals.is_overloaded
         node.step()
