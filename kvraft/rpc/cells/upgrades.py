@@ -30,29 +30,33 @@ _POLL_S = 0.1
 _FINALIZE = cluster_pb2.DESCRIPTOR.services_by_name["ClusterService"].methods_by_name["FinalizeUpgrade"]
 
 
-async def settled_plan(node: Serving, *, is_cluster_wide: bool) -> tuple[dict[int, int], int]:
+async def settled_plan(
+    node: Serving, *, is_cluster_wide: bool, is_dry_run: bool
+) -> tuple[dict[int, int], int]:
     """Returns the level of each cell or only of this one, and the highest level that any member supports.
     Raises RequestError.
 
     A leader records the versions of its connected members one by one. An objection is therefore final only
-    once it has stayed the same for `RECORDING_S`."""
+    once it has stayed the same for `RECORDING_S`. After an upgrade with downtime a member may still be
+    starting, so the caller then retries until its timeout. Each attempt costs an audit entry."""
     objection, final_s = "", 0.0
     while True:
         await node.fresh()
-        if levels.next_level(node.members) < node.status().feature_level_max:
-            # Otherwise the call would find nothing to do, and succeed at the old level.
-            raise RequestError.of(
-                Reason.MEMBERS_CHANGING, "the leader has not recorded this node's version yet"
-            )
         try:
+            if levels.next_level(node.members) < node.status().feature_level_max:
+                # Otherwise the call would find nothing to do, and succeed at the old level.
+                cause = "the leader has not recorded this node's version yet"
+                raise RequestError.of(Reason.MEMBERS_CHANGING, cause)
             return await plan(node.cells) if is_cluster_wide and node.cells.is_sharded else _plan_own(node)
         except RequestError as error:
-            if error.reason is not Reason.MEMBER_TOO_OLD:
+            if error.reason not in (Reason.MEMBER_TOO_OLD, Reason.MEMBERS_CHANGING):
                 raise
             if str(error) != objection:
                 objection, final_s = str(error), time.monotonic() + RECORDING_S + node.slack_s
             if time.monotonic() >= final_s:
-                raise
+                if is_dry_run or levels.is_served(node.members.level):
+                    raise
+                raise RequestError(Reason.MEMBERS_CHANGING, objection) from None
         await asyncio.sleep(_POLL_S)
 
 

@@ -231,7 +231,9 @@ class ClusterServicer:
         """Raises the feature level, in a sharded cluster cell by cell from cell 0. A failure after the first
         cell has an unknown outcome; the call can be repeated."""
         cells = self._node.cells
-        current, level = await upgrades.settled_plan(self._node, is_cluster_wide=not is_tunneled())
+        current, level = await upgrades.settled_plan(
+            self._node, is_cluster_wide=not is_tunneled(), is_dry_run=request.dry_run
+        )
         if not is_tunneled() and min(current.values()) < level:
             await open_nodes.check_finalization(self._node)
         behind = [] if request.dry_run else [cell_id for cell_id, each in current.items() if each < level]

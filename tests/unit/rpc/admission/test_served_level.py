@@ -105,3 +105,25 @@ def test_finalization_waits_while_the_leader_records_its_members(monkeypatch: py
 
     monkeypatch.setattr(upgrades, "RECORDING_S", 60)
     asyncio.run(story())
+
+
+def test_finalization_after_downtime_waits_for_a_member_until_its_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story() -> None:
+        async with one_node() as served, Client(served.endpoints) as client:
+            roster = served.node.roster
+            recorded = replace(roster.configuration, level=2)
+            *others, last = recorded.records
+            roster.configuration = replace(recorded, records=(*others, replace(last, build=Build())))
+            with pytest.raises(KvraftError) as refused:
+                await client.cluster.finalize_upgrade(dry_run=True)
+            assert refused.value.reason == "MEMBER_TOO_OLD"
+            async with Client(served.endpoints, timeout_s=2) as hasty:
+                with pytest.raises(KvraftError, match=r"\(not heard yet\).*upgrade or remove the member"):
+                    await hasty.cluster.finalize_upgrade()
+            asyncio.get_running_loop().call_later(1, setattr, roster, "configuration", recorded)
+            assert (await client.cluster.finalize_upgrade()).feature_level == features.LATEST
+
+    monkeypatch.setattr(upgrades, "RECORDING_S", 0.3)
+    asyncio.run(story())
