@@ -8,7 +8,19 @@ from collections.abc import Iterable, Mapping
 Breaks = Mapping[str, Mapping[str, str]]
 
 BREAKS: Breaks = {
-    "`defaults`": {"surface": r"^removed: defaults 0\.[89] "},
+    "`defaults`": {
+        "surface": r"^removed: defaults 0\.[89] ",
+        "transcripts": r"(?s)^upgrade.txt: kvctl upgrade status.*recommended",
+    },
+    "`FEATURE_LEVEL`": {"transcripts": r"\n- .* and the cluster is at 1;"},
+    "`badge_excludes_muted`": {"python": r"Push.lease: PARAMETER_CHANGED_DEFAULT badge_excludes_muted"},
+    "`per_conversation`": {"transcripts": r'(?s)kvctl push lease.*"unlisted": false.*"unlisted": true'},
+    "`login_time_claim`": {"transcripts": r"(?s)^auth.txt: kvctl issuer list.*auth_time"},
+    "`--keep-others`": {
+        "python": r"(Auth.update_(issuer|principal)|Changes.subscribe): PARAMETER_CHANGED_DEFAULT "
+    },
+    "`ttl_s`": {"transcripts": r"\n- 1 keys were attached to leases"},
+    "`kvctl user audit`": {"surface": r"^removed: command kvctl user audit\b"},
     "`--member`": {"surface": r" kvraft .* --member (VALUE|REPEATED)$|config members$|KVRAFT_MEMBERS$"},
 }
 """By words of a row in the changelog's table: for each check that finds the break, a regular expression that

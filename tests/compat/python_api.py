@@ -14,6 +14,9 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from kvraft.api import removed
+from kvraft.client.arguments import ignores_removed
+
 MODULES = ("client", "testing", "errors", "reasons", "limits")
 """`kvraft.v1` is generated, and checked by buf."""
 HANDLES = re.compile(
@@ -107,7 +110,17 @@ def _signature(function: Any) -> str:
         each.replace(annotation=each.empty, default=_default(each.default))
         for each in inspect.signature(function).parameters.values()
     ]
-    return str(inspect.Signature(parameters))
+    if _ignores_removed(function):
+        ignored = sorted(set(removed.PYTHON_KEYWORDS) - {each.name for each in parameters})
+        parameters += [
+            inspect.Parameter(each, inspect.Parameter.KEYWORD_ONLY, default=False) for each in ignored
+        ]
+    return str(inspect.Signature(sorted(parameters, key=lambda each: each.kind)))
+
+
+def _ignores_removed(function: Any) -> bool:
+    is_wrapper = function.__code__.co_qualname.startswith(f"{ignores_removed.__name__}.")
+    return is_wrapper or (hasattr(function, "__wrapped__") and _ignores_removed(function.__wrapped__))
 
 
 def _default(value: object) -> object:

@@ -16,7 +16,7 @@ def _breaks() -> list[str]:
     stubs = (FROZEN / "python.txt").read_text(), python_api.stub()
     old, new = (griffe.visit("kvraft", Path("kvraft.py"), each) for each in stubs)
     return [
-        f"{each.obj.path}: {each.kind.name} {(each.old_value or each.new_value).name}"
+        f"{each.obj.path}: {each.kind.name} {getattr(each.old_value or each.new_value, 'name', '')}"
         for each in griffe.find_breaking_changes(old, new)
     ]
 

@@ -54,7 +54,7 @@ def command_at(path: str) -> click.Command:
 def test_every_flag_is_parsed() -> None:
     refused = []
     for fact in released(r"command (\w+(?: (?!requires)[a-z][a-z-]*)*) (--?[\w-]+)( VALUE)?"):
-        command, words = command_at(fact[1]), [fact[2], *["1"] * bool(fact[3])]
+        command, words = command_at(fact[1]), [fact[2], *["1", "2", "3"] * bool(fact[3])]
         try:
             command.make_parser(click.Context(command)).parse_args(words)
         except click.UsageError as error:

@@ -14,10 +14,11 @@ from tests.compat.releases import LAST, Tree, unpack
 from tests.unit.cli.test_scripts import utc  # noqa: F401 - a fixture
 
 
+@pytest.mark.needs("releases")
 @pytest.mark.usefixtures("utc")
-def test_kvctl_matches_the_transcripts_of_the_last_release(last: Tree, tmp_path: Path) -> None:
+def test_kvctl_matches_the_transcripts_of_the_last_release(tmp_path: Path) -> None:
     unpack(LAST, tmp_path, transcripts.SCRIPTS)
-    found = transcripts.differences(tmp_path, transcripts.Comparison(LAST, last.level), tmp_path)
+    found = transcripts.differences(tmp_path, transcripts.Comparison(), tmp_path)
     assert problems("transcripts", (f"{name}\n{text}" for name, text in found.items())) == []
 
 
@@ -40,7 +41,7 @@ def test_kvctl_accepts_the_import_fields_of_the_last_release(last: Tree) -> None
     ],
 )
 def test_a_transcript_may_only_gain_fields(old: str, new: str, differs: bool) -> None:
-    changed = transcripts.Comparison("0.2.0", 1).changed(f"$ kvctl it\n{old}\n", f"$ kvctl it\n{new}\n")
+    changed = transcripts.Comparison().changed(f"$ kvctl it\n{old}\n", f"$ kvctl it\n{new}\n")
     assert list(changed) == (["kvctl it"] if differs else [])
 
 
@@ -48,5 +49,5 @@ def test_a_transcript_may_only_gain_fields(old: str, new: str, differs: bool) ->
 def test_a_transcript_that_was_rewritten_is_replayed(tmp_path: Path) -> None:
     (scripts := tmp_path / transcripts.SCRIPTS).mkdir(parents=True)
     (scripts / "keys.txt").write_text("$ kvctl put k v\nrevision 1\n$ kvctl get k\nother\n")
-    found = transcripts.differences(tmp_path, transcripts.Comparison("0.2.0", 1), tmp_path)
+    found = transcripts.differences(tmp_path, transcripts.Comparison(), tmp_path)
     assert found == {"keys.txt: kvctl get k": "- other\n+ v"}

@@ -19,13 +19,17 @@ from tests.compat.releases import Tree, stopped_since
 from tests.compat.upgrading import at_level, finalize, install_with_downtime, kvctl, select
 
 FILL = """
-import asyncio, runpy, sys
+import asyncio, functools, runpy, sys
 from pathlib import Path
+from kvraft.version import __version__
 from kvraft.client import Client, TlsFiles
 
 async def main(story, endpoints, ca, cert, key):
     tls = TlsFiles(ca_file=Path(ca), cert_file=Path(cert), key_file=Path(key))
     async with Client(endpoints, tls=tls, timeout_s=60) as client:
+        if __version__ == "0.5.0":  # it refuses a second issuer beside the one of the tests
+            auth = type(client.auth)
+            auth.update_issuer = functools.partialmethod(auth.update_issuer, shared_users=True)
         await runpy.run_path(story)["tell"](client)
         await client.messages.send("ann", to="bob", text="once", message_id="m0")
         await client.sessions.register_device("zoe", "phone")
@@ -54,6 +58,8 @@ async def assert_whole(cluster: Cluster, data: list[object], revoked: str) -> No
         assert (await service.messages.send("ann", to="bob", text="once", message_id="m0")).duplicate
         with pytest.raises(Unauthenticated):
             await zoe.messages.pull("zoe", "phone")
+    async with cluster.client(token=cluster.user_token("zoe")) as after_login:
+        await after_login.messages.pull("zoe", "phone")
 
 
 @pytest.mark.parametrize("old", stopped_since("0.2.0"))

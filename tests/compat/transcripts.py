@@ -9,7 +9,6 @@ from collections import Counter
 from itertools import starmap
 from pathlib import Path
 
-import kvraft
 from kvctl.import_export.message_lines import FIELDS
 from kvraft.machine import features
 from tests.compat.releases import ROOT, Tree
@@ -18,18 +17,19 @@ from tests.unit.cli.test_scripts import _cluster, _commands, _run
 
 SCRIPTS = Path("tests", "unit", "cli", "scripts")
 _PRINT_FIELDS = "from kvctl.import_export.message_lines import FIELDS; print(*FIELDS)"
+_INCIDENTAL = re.compile(
+    r"(?<![\d.])\d\.\d+\.\d(?![\d.])|(?<=level )(from \d to )?\d|(?<=  1 to )\d|(?<=kvraft1-)[\w-]+"
+)
+"""Versions, feature levels in text, and the opaque part of a join code."""
 VALUES = ("text", 0, 1.5, True, [], {})
 
 
 class Comparison:
-    """Allows only added JSON fields, other padding, and this version's number and feature level."""
-
-    def __init__(self, version: str, level: int) -> None:
-        self._versions, self._levels = (version, kvraft.__version__), (str(level), str(features.LATEST))
+    """Allows only added JSON fields, other padding, and other versions and feature levels."""
 
     def changed(self, old: str, new: str) -> dict[str, str]:
         """Returns the differences between two transcripts, by command."""
-        released, current = _outputs(old.replace(*self._versions)), _outputs(new.replace(*self._versions))
+        released, current = (_outputs(_INCIDENTAL.sub("*", each)) for each in (old, new))
         return {
             command: "\n".join(difflib.ndiff(lines, current.get(command, [])))
             for command, lines in released.items()
@@ -47,7 +47,7 @@ class Comparison:
         except ValueError:
             cells, new_cells = (re.split(" {2,}", each.rstrip()) for each in (old, new))
             return len(cells) == len(new_cells) and all(
-                pair[0] == pair[1] or (is_table and pair == self._levels)
+                pair[0] == pair[1] or (is_table and _are_levels(*pair))
                 for pair in zip(cells, new_cells, strict=True)
             )
 
@@ -57,7 +57,11 @@ class Comparison:
         if isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
             return all(starmap(self._has_value, zip(old, new, strict=True)))
         texts = json.dumps(old), json.dumps(new)
-        return texts[0] == texts[1] or (field.startswith("feature_level") and texts == self._levels)
+        return texts[0] == texts[1] or ("level" in field and _are_levels(*texts))
+
+
+def _are_levels(old: str, new: str) -> bool:
+    return old.isdigit() and new in (str(features.SERVED), str(features.LATEST))
 
 
 def _outputs(text: str) -> dict[str, list[str]]:

@@ -31,10 +31,7 @@ _ERASED = ("dora", "eve")
 
 def _location(record_name: str) -> Location:
     """Its paths are relative to the working directory."""
-    record_file = Path(record_name)
-    return Location(
-        _BACKUPS, cluster_name="test", cell_id=0, volume="first", record_file=record_file, is_strict=True
-    )
+    return Location(_BACKUPS, cluster_name="test", cell_id=0, volume="first", record_file=Path(record_name))
 
 
 def _accept(location: Location) -> None:

@@ -107,7 +107,16 @@ class Recorded:
                 if method == "Session.ListSessions":  # in slot order since 0.2.0
                     for response in (found, expected):
                         response["sessions"].sort(key=lambda session: session["epoch"])
-                assert_same(found, expected, f"{method} {request} ", VOLATILE | set(ignored))
+                later = set() if self.is_served else self._omit_finalization(method, found, expected)
+                assert_same(found, expected, f"{method} {request} ", VOLATILE | later | set(ignored))
+
+    def _omit_finalization(self, method: str, found: Any, expected: Any) -> set[str]:
+        """Removes its audit entries from a response. Returns the fields that have the current revision, which
+        those entries have advanced. The response to a repeated write keeps its revision."""
+        if method == "Admin.ListAuditEntries":
+            found["entries"] = [each for each in found["entries"] if each["subject"] != "FinalizeUpgrade"]
+        latest = self.answers["calls"][-1][2]["header"]["revision"]
+        return {"header", "sync_revision"} if expected.get("header", {}).get("revision") == latest else set()
 
 
 def assert_same(found: Any, expected: Any, path: str, ignored: frozenset[str] = VOLATILE) -> None:
