@@ -152,7 +152,7 @@ def check_owed(story: Story, withheld: Mapping[Device, set[str]]) -> None:
     given = {(each.device, each.message_id) for each in story.given}
     numbers = {(each.device, each.message_id, each.seq) for each in story.given}
     for sending in story.sendings.values():
-        if not sending.answers or not sending.is_plain:
+        if not sending.answers or not (sending.is_plain or _is_irreplaceable(story, sending)):
             continue
         answer = min(sending.answers, key=lambda each: each.duplicate)
         if answer.duplicate and sending.request.message.group_id:
@@ -168,6 +168,20 @@ def check_owed(story: Story, withheld: Mapping[Device, set[str]]) -> None:
             number = (user_id, result.device_id), sending.message_id, result.seq
             if result.seq and number[:2] in given and number not in numbers:
                 raise Violation(f"nobody was given {sending.message_id} as number {result.seq}: {answer}")
+
+
+def _is_irreplaceable(story: Story, sending: Sending) -> bool:
+    """From feature level 9, only a later message of the same sender can replace one with a collapse key."""
+    if not sending.request.collapse_key or sending.level < 9:
+        return False
+    message, revision = sending.request.message, sending.answers[0].header.revision
+    return not any(
+        other.request.collapse_key
+        and other.request.message.sender_id == message.sender_id
+        and other.request.message.user_id in ("", message.user_id or other.request.message.user_id)
+        and (not other.answers or other.answers[0].header.revision > revision)
+        for other in story.sendings.values()
+    )
 
 
 def check_missed(story: Story, withheld: Mapping[Device, set[str]]) -> None:

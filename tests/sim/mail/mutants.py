@@ -142,6 +142,7 @@ MAIL_MUTANTS: tuple[tuple[str, Callable[[Patch], None]], ...] = (
     ("a re-registered device reuses numbers", _feature_from("MONOTONIC_SEQUENCES", 3)),
     ("an end user collapses another's message", _feature_from("SENDER_COLLAPSE_KEYS", 3)),
     ("a blocked user adds the blocker to a group", _feature_from("BLOCKED_INVITATIONS", 3)),
+    ("a service collapses another sender's message", _feature_from("PRIVATE_COLLAPSE_KEYS", 10)),
     ("a device is not told what skips its full queue", _feature_from("MISSED_MESSAGES", 10)),
     (
         "an upgrade loses the legacy policy",
