@@ -29,6 +29,7 @@ GATEWAY = ("hook_confirm_outage", "keep_removed_out", "queue_by_timeout", "requi
 PUSH = ("defaults", "fast_recovery", "per_conversation")
 KVCTL = {
     "issuer set": ("keep_others",),
+    "msg nack": ("always_count",),
     "session revoke": ("stolen",),
 }
 """Flags, by command."""

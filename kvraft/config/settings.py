@@ -171,7 +171,6 @@ class ServerConfig:
             quota_bytes=self.media_quota_bytes,
             lifetime_ms=self.media_lifetime_ms,
             unattached_ms=self.media_unattached_ms,
-            expires_with_message=True,
             upload_timeout_ms=self.media_upload_timeout_ms,
             uploads_max=self.media_uploads_max,
             disk_reserve_bytes=self.disk_reserve_bytes,

@@ -23,7 +23,6 @@ class MediaSettings:
     quota_bytes: int = 1 << 30
     lifetime_ms: int = 0
     unattached_ms: int = DAY_MS
-    expires_with_message: bool = False
     upload_timeout_ms: int = 60_000
     uploads_max: int = 64
     disk_reserve_bytes: int = 0

@@ -150,9 +150,7 @@ def lease(settings: Settings, *, name: str, max_events: int, lease_s: float, wai
     kvctl change lease search --max 10 --duration 5 -o json
     """
     with connect(settings) as client:
-        leased = client.changes.lease(
-            name, max_events=max_events, lease_s=lease_s, wait_s=wait_s, silent_messages=True
-        )
+        leased = client.changes.lease(name, max_events=max_events, lease_s=lease_s, wait_s=wait_s)
     if settings.as_json:
         show_each(settings, leased.batches, {})
         return

@@ -27,6 +27,7 @@ from kvctl.printing.messages import show_delivery
 from kvctl.printing.output import Columns, print_note, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
+from kvraft.api import removed
 from kvraft.process import ignored_flags
 
 if TYPE_CHECKING:
@@ -178,7 +179,7 @@ def ack(
     metavar="TEXT",
     help="Failure reason to store if the message becomes a dead letter.",
 )
-@ignored_flags.accept(["always_count"])
+@ignored_flags.accept(removed.KVCTL["msg nack"])
 @_EPOCH
 @pass_settings
 def nack(

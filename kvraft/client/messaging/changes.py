@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from enum import StrEnum
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_LEASE_S_MAX
-from kvraft.client.arguments import check_number, checked
+from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.conversion import convert
 from kvraft.client.messaging import long_polls
 from kvraft.client.messaging.message import Message
@@ -269,6 +269,7 @@ class Changes:
         )
         return SubscriptionList(Header.of(response.header), statuses, tuple(response.unavailable_cell_ids))
 
+    @ignores_removed
     async def lease(
         self,
         name: str,
@@ -276,19 +277,16 @@ class Changes:
         max_events: int = 100,
         lease_s: float = 30.0,
         wait_s: float = 0.0,
-        silent_messages: bool = False,
     ) -> LeaseChangesResult:
         """Leases the oldest events (at most 1,000) for `lease_s` (1 s to 1 hour), waiting up to `wait_s` if
         there are none. No other worker receives events of the same partitions until they are acknowledged or
         the lease expires. Raises NotFound (SUBSCRIPTION_NOT_FOUND) or ValueError.
 
         If a response is lost, the call is retried, and the lost events return when their lease expires.
-        Without `silent_messages`, an empty event takes the place of each silent message.
         """
         check_number("lease_s", lease_s, 1, CHANGE_LEASE_S_MAX)
-        request = change_pb2.LeaseChangesRequest(
-            subscription=name, max_events=max_events, silent_messages=silent_messages
-        )
+        request = change_pb2.LeaseChangesRequest(subscription=name, max_events=max_events)
+        request.silent_messages = True  # for nodes of 0.9.0
         request.lease_duration.FromMilliseconds(round(lease_s * 1000))
         response = await long_polls.lease(
             self._failover, _LEASE, request, wait_s=wait_s, leased=lambda each: each.batches

@@ -216,6 +216,7 @@ class Connection(Handle):
     def _on_hello(self, hello: ConnectDeviceRequest.Hello) -> None:
         hello.DiscardUnknownFields()
         hello.ClearField("token")
+        hello.silent_messages = True  # for nodes of 0.9.0
         if hello.background and not hello.push_when_unreachable:
             raise invalid(_NO_BACKGROUND)
         if hello.split_frames and not self._transport.is_binary:

@@ -36,7 +36,6 @@ class AttachOrder:
     wants_confirmations: bool = True
     """Whether applied acknowledgements cause `AckConfirmed`."""
     wants_reactions: bool = False
-    wants_silent: bool = True
     own_writes: list[object] | None = None
     """The keys of the writes that a device's connection has carried (`rpc.devices.own_writes`)."""
     may_advance: bool = False

@@ -281,7 +281,6 @@ class Device:
             window_bytes=WINDOW_BYTES,
             wants_confirmations=False,
             wants_reactions=hello.ephemeral_read_receipts,
-            wants_silent=hello.silent_messages,
             own_writes=self.own_writes if hello.ephemeral_read_receipts else None,
             may_advance=hello.advance_cursor,
         )

@@ -87,6 +87,7 @@ def test_each_delayed_message_counts_its_failures(served: Served, monkeypatch: p
 def test_the_removed_flag_of_nack_is_ignored(served: Served) -> None:
     result = served.run("msg", "nack", "jobs", "worker", "3", "--always-count")
     assert result.exit_code == 0
+    assert "--always-count is ignored" in result.stderr
 
 
 def test_an_interrupted_command_is_not_acknowledged_even_if_it_exits_with_0(served: Served) -> None:

@@ -428,8 +428,9 @@ type ConnectDeviceRequest_Hello struct {
 	// Whether the gateway sends large frames as `part`s, which show progress on a slow network. Not for
 	// JSON frames.
 	SplitFrames bool `protobuf:"varint,14,opt,name=split_frames,json=splitFrames,proto3" json:"split_frames,omitempty"`
-	// Whether the device understands `Message.silent`. Otherwise it receives an empty event in place of
-	// each silent message.
+	// Ignored, because every device gets silent messages. The gateway sets it for nodes of 0.9.0.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/device.proto.
 	SilentMessages bool `protobuf:"varint,15,opt,name=silent_messages,json=silentMessages,proto3" json:"silent_messages,omitempty"`
 	// The `registration_id` of the connection that delivered `processed_through_seq`. If it is set and
 	// outdated, that number is ignored. A removed device gets DEVICE_NOT_FOUND until its token is from
@@ -588,6 +589,7 @@ func (x *ConnectDeviceRequest_Hello) GetSplitFrames() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/device.proto.
 func (x *ConnectDeviceRequest_Hello) GetSilentMessages() bool {
 	if x != nil {
 		return x.SilentMessages
@@ -998,7 +1000,7 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb3\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb7\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
@@ -1009,7 +1011,7 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xb2\x06\n" +
+	"background\x88\x01\x01\x1a\xb6\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1027,8 +1029,8 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
 	"background\x18\r \x01(\bR\n" +
 	"background\x12!\n" +
-	"\fsplit_frames\x18\x0e \x01(\bR\vsplitFrames\x12'\n" +
-	"\x0fsilent_messages\x18\x0f \x01(\bR\x0esilentMessages\x12'\n" +
+	"\fsplit_frames\x18\x0e \x01(\bR\vsplitFrames\x12+\n" +
+	"\x0fsilent_messages\x18\x0f \x01(\bB\x02\x18\x01R\x0esilentMessages\x12'\n" +
 	"\x0fregistration_id\x18\x10 \x01(\x04R\x0eregistrationId\x12'\n" +
 	"\x0freceipt_markers\x18\x11 \x01(\bR\x0ereceiptMarkers\x12#\n" +
 	"\rreceipt_times\x18\x12 \x01(\bR\freceiptTimes\x12%\n" +
