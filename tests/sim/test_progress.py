@@ -206,7 +206,9 @@ def test_the_own_work_of_a_saturated_leader_is_no_delay() -> None:
 
 
 def stalled_follower() -> None:
-    test_callers_leave_a_stalled_disk("follower")
+    test_callers_are_served_and_a_lasting_fault_is_named(
+        THREE, "stall_disk", "follower", "disk", "disk-stalled"
+    )
 
 
 MUTANTS = {

@@ -9,7 +9,8 @@ from collections import Counter
 
 import pytest
 
-from tests.sim.simulation import run
+from tests.sim.simulation import Simulation, run
+from tests.sim.timeline import SECOND_US
 
 SEEDS = (7, 8, 9, 10)
 """Two are runs of callers, one is of owners of leases, one of people who write to each other."""
@@ -37,14 +38,25 @@ def test_simulated_clusters_keep_their_invariants() -> None:
 
 
 @pytest.mark.acceptance
-@pytest.mark.parametrize(
-    ("seed", "event"), [(68, "clock set before a leader's first reading"), (952954725, "message not yet due")]
-)
-def test_the_checks_accept_the_documented_effects_of_wrong_clocks(seed: int, event: str) -> None:
-    """If a change moves a run away from its event, choose another seed that reports it."""
-    result = run(seed)
-    assert result.failure is None, f"make sim SEED={seed}: {result.failure!r}"
-    assert result.events[event]
+def test_the_checks_accept_a_clock_that_is_set_before_a_leaders_first_reading() -> None:
+    """If a change moves the run away from its event, choose another seed that reports it."""
+    result = run(68)
+    assert result.failure is None, f"make sim SEED=68: {result.failure!r}"
+    assert result.events["clock set before a leader's first reading"]
+
+
+@pytest.mark.acceptance
+def test_the_checks_accept_messages_that_are_not_due_after_the_clocks_are_set_back() -> None:
+    simulation = Simulation(25, duration_s=40)
+
+    def set_back() -> None:
+        for host in simulation.world.hosts.values():
+            host.clock.wall_ahead_ms -= 100_000
+
+    for step in range(7):
+        simulation.timeline.after(30 * SECOND_US + step * SECOND_US // 2, set_back)
+    simulation.run()
+    assert simulation.report.events["message not yet due"]
 
 
 @pytest.mark.acceptance
