@@ -91,6 +91,15 @@ class Cell:
             time.sleep(POLL_S)
         return status
 
+    def has_auth(self, *, is_new: bool) -> bool:
+        """Returns whether auth is enabled. A new cell gets the time to apply its initial auth."""
+        end_s = time.monotonic() + (_ELECTION_S if is_new else 0)
+        while (status := self.leader()) is None or not status["is_auth_enabled"]:
+            if time.monotonic() >= end_s:
+                return False
+            time.sleep(POLL_S)
+        return True
+
     def idle(self, leader: Status | None) -> list[Plan]:
         """Returns the nodes that are known not to serve, given the result of `leader_after_election`."""
         leaderless = self._leaderless if leader is None else []

@@ -52,6 +52,11 @@ class Plan:
         """A unit may have started or stopped since the inspection. Raises MachineError."""
         self.state = self.call(service.state, self.target.kind.unit)
 
+    def forget(self, path: str) -> None:
+        """Drops a file that has been deleted from the directory and from the machine."""
+        del self.target.files[path], self.digests[path]
+        self.found.pop(path, None)
+
     @property
     def writes(self) -> list[str]:
         """The paths that are missing or differ."""

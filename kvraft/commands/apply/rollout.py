@@ -10,7 +10,10 @@ from kvraft.commands.apply.plan import Plan
 from kvraft.commands.apply.report import Report
 from kvraft.commands.apply.site import Site, changing
 from kvraft.commands.apply.targets import GATEWAY, NODE
+from kvraft.commands.init.deployment import INITIAL_AUTH
 from kvraft.tls.authority import edit_file
+
+_INITIAL_AUTH = f"{files.ETC}/{INITIAL_AUTH}"
 
 
 class Rollout:
@@ -32,6 +35,7 @@ class Rollout:
         """Updates the cells, and then the gateways and push workers."""
         for cell in self._site.cells:
             self._update_cell(cell)
+            self._delete_initial_auth(cell)
         clients = [each for each in self._site.plans if each.target.kind is not NODE]
         if len(clients) > 1 and any(each.needs_restart(self._build) for each in clients):
             clients.sort(key=readiness.is_client_ready)  # a bad change must not reach the last working one
@@ -71,6 +75,24 @@ class Rollout:
                     readiness.wait_until_dispensable(plan, cell, self._timeout_s)
                 self._update(plan)
             self._wait_for_node(plan, cell, None if restarts else leader)
+
+    def _delete_initial_auth(self, cell: Cell) -> None:
+        """Once it has been applied, the file could only bring revoked tokens back after an empty start."""
+        plans = [
+            each for each in cell.plans if each in self._site.plans and _INITIAL_AUTH in each.target.files
+        ]
+        is_new, is_dry_run = not any(each.has_data for each in cell.plans), self._report.is_dry_run
+        if not plans or not ((is_new and is_dry_run) or cell.has_auth(is_new=is_new)):
+            return
+        for plan in plans:
+            source = plan.target.files[_INITIAL_AUTH].source
+            with changing(plan.target):
+                if not is_dry_run:
+                    plan.call(files.remove, [_INITIAL_AUTH])
+                    source.unlink()
+                    plan.forget(_INITIAL_AUTH)
+                    self._record(plan, plan.fingerprint(self._build))
+                self._report.change(plan.target, "delete", f"the used {source} and {_INITIAL_AUTH}")
 
     def _wait_for_node(self, plan: Plan, cell: Cell, leader: Status | None = None) -> None:
         """The status of the `leader` saves a query, if it still applies to the node."""

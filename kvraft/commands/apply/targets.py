@@ -18,7 +18,16 @@ from kvraft.commands.apply.agent.files import ETC
 from kvraft.commands.apply.agent.service import UNITS
 from kvraft.commands.apply.wheels import Wheels
 from kvraft.commands.init.additions import Existing, read_toml, read_variables
-from kvraft.commands.init.deployment import BACKUP_KEY, HOOK_SECRET, HOST, NEW, POLICY, Node, destination_of
+from kvraft.commands.init.deployment import (
+    BACKUP_KEY,
+    HOOK_SECRET,
+    HOST,
+    INITIAL_AUTH,
+    NEW,
+    POLICY,
+    Node,
+    destination_of,
+)
 from kvraft.commands.init.unit_storage import allow_storage
 from kvraft.tls import validation
 
@@ -209,7 +218,7 @@ def _sources(kind: Kind, directory: Path) -> dict[str, Path]:
             if not file.is_dir() and name not in _NOT_FOR_PUSH
         }
     if kind is NODE:
-        private, optional = f"{ETC}/tls", ["initial-auth.json", BACKUP_KEY, "media.env"]
+        private, optional = f"{ETC}/tls", [INITIAL_AUTH, BACKUP_KEY, "media.env"]
     else:
         private, optional = GATEWAY_TLS, [POLICY]
     names = [kind.config, str(kind.environment), *(each for each in optional if (directory / each).exists())]

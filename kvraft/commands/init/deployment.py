@@ -16,6 +16,7 @@ BACKUP_KEY = "backup.key"
 HOOK_SECRET = "hook.secret"  # noqa: S105 - a file name
 HOST = "host"
 """The file with the SSH destination of a process. A node needs none, because it has an address."""
+INITIAL_AUTH = "initial-auth.json"
 NEW = "new"
 """The file that lets a node start without data and without a leader. Its first start removes it."""
 POLICY = "policy.toml"

@@ -18,6 +18,7 @@ from kvraft.commands.init.deployment import (
     ETC,
     HOOK_SECRET,
     HOST,
+    INITIAL_AUTH,
     NEW,
     POLICY,
     Deployment,
@@ -33,7 +34,6 @@ from kvraft.config.settings import environment_variable
 from kvraft.push.keys import create_p256
 from kvraft.tls.authority import NODE_FILES, Authorities
 
-_INITIAL_AUTH = "initial-auth.json"
 _CREDENTIALS = Path("/run/credentials/kvraft-gateway.service")
 """Where the gateway's unit copies its PEM files."""
 _SEE = "# Written by `kvraft init`. `kvraft {} --help` lists all settings.\n"
@@ -85,7 +85,7 @@ def write(deployment: Deployment, secrets: Secrets) -> None:
         _write(directory / BACKUP_KEY, secrets.backup_key)
         copies = {
             BACKUP_KEY: secrets.backup_key,
-            _INITIAL_AUTH: f"{json.dumps(secrets.initial_auth, indent=2)}\n".encode(),
+            INITIAL_AUTH: f"{json.dumps(secrets.initial_auth, indent=2)}\n".encode(),
         }
         for node in deployment.nodes:
             write_node(authorities, node, settings, copies, founders=deployment.nodes)
@@ -139,7 +139,7 @@ def write_node(
     own = {
         "node_id": None if invitation else node.id,
         "join": invitation,
-        "initial_auth_file": home / _INITIAL_AUTH if _INITIAL_AUTH in copies else None,
+        "initial_auth_file": home / INITIAL_AUTH if INITIAL_AUTH in copies else None,
         "client_address": address.listen if is_wildcard else None,
         "peer_address": address.peer.listen if is_wildcard else None,
         "ops_address": node.metrics.listen_http if node.metrics_port else None,

@@ -34,6 +34,7 @@ class Status(TypedDict):
     feature_level: int
     feature_level_max: int
     """The highest level that the node's version supports."""
+    is_auth_enabled: bool
     members: list[Member]
     alarms: list[str]
 
@@ -63,6 +64,7 @@ def query(socket: str) -> Status:
         applied_index=status.applied_index,
         feature_level=status.feature_level,
         feature_level_max=status.feature_level_max,
+        is_auth_enabled=bool(status.auth_enabled),
         members=members,
         alarms=[each.message for each in status.alarms],
     )

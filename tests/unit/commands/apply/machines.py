@@ -57,6 +57,7 @@ class Network:
         self.unreachable: set[str] = set()
         self.members, self.fenced, self.leader_id = {1, 2, 3}, set[int](), 1
         self.feature_level = features.LATEST - 1
+        self.is_auth_enabled = True
         self.starts: list[str] = []
         """The hosts on which a unit was started."""
         self.fewest_healthy = len(self.members)
@@ -106,6 +107,7 @@ class Network:
             applied_index=10 if node_id in healthy else 0,
             feature_level=self.feature_level,
             feature_level_max=features.LATEST if self.version_of(node_id) == __version__ else features.SERVED,
+            is_auth_enabled=self.is_auth_enabled and node_id in healthy,
             members=[
                 Member(id=each, is_voter=True, is_joining=False, is_healthy=each in known)
                 for each in sorted(self.members)
