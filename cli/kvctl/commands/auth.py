@@ -15,7 +15,7 @@ from kvctl.settings import Command, Settings, pass_settings
 if TYPE_CHECKING:
     from kvraft.client import Grant
 
-_DISABLED = "auth is disabled: every client has full access, unless require_auth is set"
+_DISABLED = "auth is disabled: every client that a node admits has full access"
 
 
 @click.group(cls=CommandGroup)
@@ -84,7 +84,7 @@ def enable(settings: Settings) -> None:
 def disable(settings: Settings) -> None:
     """Disable authentication and RBAC.
 
-    Every client that can connect gets full access. Roles, principals and tokens are preserved.
+    Every client that `require_auth` admits gets full access. Roles, principals and tokens are preserved.
 
     \b
     kvctl auth disable

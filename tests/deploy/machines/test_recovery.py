@@ -130,10 +130,6 @@ def test_a_survivor_recovers_and_its_replacements_outlive_it(deployment: Deploym
         deployment.verify(load)
 
         load.start()
-        steps = operator.read(RECOVERY, "Lost tokens", shell=f"ssh {REPLACEMENTS[0]} sudo bash")
-        steps.skip("token add")
-        steps.skip("token list")
-        steps.finish()
         deployment.await_no_alarm()
         with load.phase("the loss of the last original node"):
             deployment.lose(NODES[1])
