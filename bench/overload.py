@@ -86,7 +86,7 @@ def _round(setting: _Setting, directory: Path, client: str, load: str) -> dict[s
     with ExitStack() as stack:
         nodes = stack.enter_context(kvraft_cluster.cells(directory, sizes, certificates, setting.program))
         auth, endpoints = LocalAuth(directory, certificates), endpoints_of(nodes.cells[0])
-        auth.provision(endpoints, timeout_s=START_S)
+        auth.provision(endpoints, timeout_s=START_S, user_rate=0)  # it would prevent the overload
         group_id = ""
         if is_remote:
             operation, group_id = "group", asyncio.run(_set_up_remote_group(endpoints, auth, senders))

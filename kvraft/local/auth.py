@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from kvraft.client import Grant, KvraftError, NotFound, SyncClient
+from kvraft.client import KEEP, Grant, Keep, KvraftError, NotFound, SyncClient
 from kvraft.local import issuer
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.private_files import write_private
@@ -39,9 +39,9 @@ class LocalAuth:
         """The token of the principal `chat-service`."""
         return self.service_token_file.read_text()
 
-    def provision(self, endpoints: str, *, timeout_s: float) -> None:
+    def provision(self, endpoints: str, *, timeout_s: float, user_rate: int | Keep = KEEP) -> None:
         """Creates whatever is missing and enables RBAC. Existing roles, principals and valid tokens are kept.
-        Raises KvraftError, OSError."""
+        `user_rate` is the rate limit of a new issuer. Raises KvraftError, OSError."""
         with SyncClient(endpoints, tls=self.admin_tls, timeout_s=timeout_s) as client:
             state = client.auth.get()
             if all(role.name != SERVICE_ROLE for role in state.roles):
@@ -60,7 +60,9 @@ class LocalAuth:
                         with suppress(NotFound):  # it has expired
                             client.auth.delete_token(token.token_id)
             if all((known.name, known.jwks) != (issuer.NAME, self.issuer.jwks) for known in state.issuers):
-                client.auth.update_issuer(issuer.NAME, self.issuer.jwks, audience=issuer.AUDIENCE)
+                client.auth.update_issuer(
+                    issuer.NAME, self.issuer.jwks, audience=issuer.AUDIENCE, operations_per_second=user_rate
+                )
             if not state.enabled:
                 client.auth.enable()
 

@@ -149,7 +149,6 @@ def test_two_keycloak_realms_work_and_a_refresh_cannot_undo_a_revocation(tmp_pat
 
             async def register(realm: Realm, *flags: str) -> None:
                 recipe = [f"--jwks-url={realm.jwks_url}", "--audience-claim=azp", f"--audience={CLIENT}"]
-                recipe.append("--login-time-claim=auth_time")
                 recipe += ["--require-claim=typ=Bearer", "--require-claim=auth_time=*"]
                 recipe.append("--subject-claim=preferred_username")  # so that both realms sign 1042
                 await run("kvctl", *kvctl, "issuer", "set", realm.issuer, *recipe, *flags)

@@ -121,9 +121,10 @@ def front(
     tls: ssl.SSLContext | None = None,
     log: Path | None = None,
     open_files: int | None = None,
+    host: str = "127.0.0.1",
 ) -> Iterator[Front]:
     (port,) = free_ports(1)
-    command = [sys.executable, "-m", "kvraft", command, f"--listen=127.0.0.1:{port}", *flags]
+    command = [sys.executable, "-m", "kvraft", command, f"--listen={host}:{port}", *flags]
     if open_files is not None:
         command = ["sh", "-c", f'ulimit -n {open_files} && exec "$@"', "sh", *command]
     with nullcontext() if log is None else log.open("w") as stderr:

@@ -111,9 +111,10 @@ class Cluster:
         return self
 
     async def provision(self) -> None:
-        """Enables RBAC if the cluster is secured, and replaces the tokens that a restore has dropped."""
+        """Enables RBAC if the cluster is secured, and replaces the tokens that a restore has dropped. End
+        users have no rate limit, which would hide the effect of their floods on the nodes."""
         if self.auth is not None:
-            await asyncio.to_thread(self.auth.provision, self.endpoints, timeout_s=PATIENCE_S)
+            await asyncio.to_thread(self.auth.provision, self.endpoints, timeout_s=PATIENCE_S, user_rate=0)
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         await self._end(error)

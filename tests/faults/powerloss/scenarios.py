@@ -258,7 +258,9 @@ def _assert_complete(events: list[Event], data_directory: Path) -> None:
     rebuilt = disk.image(Chosen())
     top = data_directory.parent
     found = {
-        str(path.relative_to(top)): None if path.is_dir() else path.read_bytes() for path in top.rglob("*")
+        str(path.relative_to(top)): None if path.is_dir() else path.read_bytes()
+        for path in top.rglob("*")
+        if not path.is_socket()
     }
     assert rebuilt.keys() == found.keys(), (sorted(rebuilt), sorted(found))
     for path, contents in found.items():

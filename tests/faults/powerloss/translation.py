@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 
+from kvraft.storage.data_directory import ADMIN_SOCKET
 from tests.faults.powerloss.disk import Image
 from tests.faults.powerloss.events import (
     ROOT,
@@ -164,6 +165,8 @@ class _Translator:
                 self.events.append(self._link(call.began, call.ended, path, is_directory=True))
             case "truncate":
                 self._resize(call, self._inodes[path], call.numbers[-1])
+            case "unlink" | "unlinkat" if path.name == ADMIN_SOCKET:
+                pass  # it has no contents, and its creation is not traced
             case "unlink" | "unlinkat" | "rmdir":
                 del self._inodes[path]
                 self.events.append(
