@@ -21,6 +21,7 @@ from typing import Any
 
 from bench.node import DEVICE, Node
 from kvraft.api.digest import MASK, row_hash
+from kvraft.machine import features
 from kvraft.machine.machine import Machine
 from kvraft.machine.users import due
 from kvraft.machine.users.core import keys, timers
@@ -128,7 +129,7 @@ def _converse(node: Node, peer_ids: Sequence[str]) -> None:
 def expire(node: Node, *, days: int) -> None:
     """Advances the time, and runs the background work that is then due."""
     node.now_ms += days * _DAY_MS
-    while due.exists(node.state, node.now_ms):
+    while due.exists(node.state, node.now_ms, features.LATEST):
         node.set_up(expire={"term": node.term, "user_data": True})
         node.now_ms += 1_000
     node.state.flush_now()

@@ -86,7 +86,7 @@ groups:
 
       # A less urgent [alarm](#alarms) has lasted for 5 minutes. `kvctl alarm list` gives the remedy.
       - alert: KvraftWarning
-        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed|cell-leader-unreachable|overloaded"}) == 1
+        expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|history-quota|issuers-overlap|archive-stalled|job-failed|cell-leader-unreachable|overloaded"}) == 1
         for: 5m
         labels: {severity: warning}
         annotations:

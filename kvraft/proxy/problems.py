@@ -87,6 +87,7 @@ _OF_REASONS = {
         (
             "ANSWER_TOO_LARGE",
             "GROUP_FULL",
+            "HISTORY_FULL",
             "TOO_MANY_BLOCKED",
             "TOO_MANY_CONTACTS",
             "TOO_MANY_DEVICES",

@@ -989,7 +989,7 @@ class MarkReadResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., read_revision: _Optional[int] = ..., unread_count: _Optional[int] = ...) -> None: ...
 
 class ImportHistoryRequest(_message.Message):
-    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id", "update", "prevent_eviction", "validate_only", "deleted_message_ids", "list_after_revision", "update_views", "follows_conflict", "keep_user_reactions")
+    __slots__ = ("user_id", "peer_id", "group_id", "messages", "read_times", "request_id", "update", "prevent_eviction", "validate_only", "deleted_message_ids", "list_after_revision", "update_views", "follows_conflict", "keep_user_reactions", "allow_eviction")
     class Item(_message.Message):
         __slots__ = ("message", "reply_to_message_id", "reactions")
         MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -1027,6 +1027,7 @@ class ImportHistoryRequest(_message.Message):
     UPDATE_VIEWS_FIELD_NUMBER: _ClassVar[int]
     FOLLOWS_CONFLICT_FIELD_NUMBER: _ClassVar[int]
     KEEP_USER_REACTIONS_FIELD_NUMBER: _ClassVar[int]
+    ALLOW_EVICTION_FIELD_NUMBER: _ClassVar[int]
     user_id: str
     peer_id: str
     group_id: str
@@ -1041,10 +1042,11 @@ class ImportHistoryRequest(_message.Message):
     update_views: bool
     follows_conflict: bool
     keep_user_reactions: bool
-    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., validate_only: _Optional[bool] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., list_after_revision: _Optional[int] = ..., update_views: _Optional[bool] = ..., follows_conflict: _Optional[bool] = ..., keep_user_reactions: _Optional[bool] = ...) -> None: ...
+    allow_eviction: bool
+    def __init__(self, user_id: _Optional[str] = ..., peer_id: _Optional[str] = ..., group_id: _Optional[str] = ..., messages: _Optional[_Iterable[_Union[ImportHistoryRequest.Item, _Mapping]]] = ..., read_times: _Optional[_Iterable[_Union[ImportHistoryRequest.ReadTime, _Mapping]]] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., update: _Optional[bool] = ..., prevent_eviction: _Optional[bool] = ..., validate_only: _Optional[bool] = ..., deleted_message_ids: _Optional[_Iterable[str]] = ..., list_after_revision: _Optional[int] = ..., update_views: _Optional[bool] = ..., follows_conflict: _Optional[bool] = ..., keep_user_reactions: _Optional[bool] = ..., allow_eviction: _Optional[bool] = ...) -> None: ...
 
 class ImportHistoryResponse(_message.Message):
-    __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted", "outcomes", "is_sharded", "limits", "listed_message_ids", "next_revision")
+    __slots__ = ("header", "imported", "out_of_order_message_ids", "unlinked_replies", "evicted", "outcomes", "is_sharded", "limits", "listed_message_ids", "next_revision", "inexact_read_user_ids")
     class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         OUTCOME_UNSPECIFIED: _ClassVar[ImportHistoryResponse.Outcome]
@@ -1098,6 +1100,7 @@ class ImportHistoryResponse(_message.Message):
     LIMITS_FIELD_NUMBER: _ClassVar[int]
     LISTED_MESSAGE_IDS_FIELD_NUMBER: _ClassVar[int]
     NEXT_REVISION_FIELD_NUMBER: _ClassVar[int]
+    INEXACT_READ_USER_IDS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     imported: int
     out_of_order_message_ids: _containers.RepeatedScalarFieldContainer[str]
@@ -1108,7 +1111,8 @@ class ImportHistoryResponse(_message.Message):
     limits: _containers.RepeatedCompositeFieldContainer[ImportHistoryResponse.Limit]
     listed_message_ids: _containers.RepeatedScalarFieldContainer[str]
     next_revision: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., imported: _Optional[int] = ..., out_of_order_message_ids: _Optional[_Iterable[str]] = ..., unlinked_replies: _Optional[int] = ..., evicted: _Optional[int] = ..., outcomes: _Optional[_Iterable[_Union[ImportHistoryResponse.Outcome, str]]] = ..., is_sharded: _Optional[bool] = ..., limits: _Optional[_Iterable[_Union[ImportHistoryResponse.Limit, _Mapping]]] = ..., listed_message_ids: _Optional[_Iterable[str]] = ..., next_revision: _Optional[int] = ...) -> None: ...
+    inexact_read_user_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., imported: _Optional[int] = ..., out_of_order_message_ids: _Optional[_Iterable[str]] = ..., unlinked_replies: _Optional[int] = ..., evicted: _Optional[int] = ..., outcomes: _Optional[_Iterable[_Union[ImportHistoryResponse.Outcome, str]]] = ..., is_sharded: _Optional[bool] = ..., limits: _Optional[_Iterable[_Union[ImportHistoryResponse.Limit, _Mapping]]] = ..., listed_message_ids: _Optional[_Iterable[str]] = ..., next_revision: _Optional[int] = ..., inexact_read_user_ids: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ClearConversationRequest(_message.Message):
     __slots__ = ("user_id", "peer_id", "group_id", "through_revision", "device_id", "request_id")

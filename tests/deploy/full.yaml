@@ -772,7 +772,7 @@ spec:
         runbook: docs/operating/monitoring.md#kvraftalarm
         summary: '{{ $labels.job }}: alarm {{ $labels.kind }} on node {{ $labels.member
           }}.'
-      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|issuers-overlap|archive-stalled|job-failed|cell-leader-unreachable|overloaded"})
+      expr: max by (job, kind, member) (kvraft_alarm{kind=~"space-low|clock-skew|peer-refused|certificate-expiring|client-certificate-expiring|tls-misconfigured|erasure-overdue|media-store-unusable|history-quota|issuers-overlap|archive-stalled|job-failed|cell-leader-unreachable|overloaded"})
         == 1
       for: 5m
       labels:

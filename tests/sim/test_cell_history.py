@@ -115,7 +115,9 @@ async def test_a_lower_quota_reaches_every_cell_and_moves_with_a_shard(chat: Cha
 
     await chat.send(ANN, BOB, "hello")
     await flood("abcdef")
-    await chat.site.apply(0, update_quotas={"quotas": {"user_history_bytes": 256 << 10}})
+    await chat.site.apply(
+        0, update_quotas={"quotas": {"user_history_bytes": 256 << 10}, "evict_history": True}
+    )
     await asyncio.sleep(5)
     assert await chat.history(BOB, CY) == await chat.history(CY, BOB) == list("cdef")
     await chat.site.move(BOB, 0)

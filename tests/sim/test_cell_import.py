@@ -21,17 +21,19 @@ async def test_the_peers_message_limit_is_reported(chat: Chat) -> None:
         1, update_user_settings=settings | {"update_mask": {"paths": ["history_retention"]}}
     )
     assert (await load(chat, ANN, BOB, range(1, 5))).evicted == 0
-    assert (await load(chat, ANN, BOB, range(5, 9))).evicted == 3
+    assert (await load(chat, ANN, BOB, range(5, 9), allow_eviction=True)).evicted == 3
     assert await chat.history(BOB, ANN) == ["m4", "m5", "m6", "m7", "m8"]
 
 
 @chatting
 async def test_the_peers_quota_is_reported(chat: Chat) -> None:
     quotas, mask = {"user_history_bytes": 1 << 20}, {"paths": ["user_history_bytes"]}
-    await chat.client.write(admin_pb2.UpdateQuotasRequest(quotas=quotas, update_mask=mask))
+    await chat.client.write(
+        admin_pb2.UpdateQuotasRequest(quotas=quotas, update_mask=mask, evict_history=True)
+    )
     await chat.drain()
     assert (await load(chat, ANN, BOB, range(1, 11), 60_000)).evicted == 0
-    assert (await load(chat, CY, BOB, range(1, 11), 60_000)).evicted > 0
+    assert (await load(chat, CY, BOB, range(1, 11), 60_000, allow_eviction=True)).evicted > 0
     assert len(await chat.history(CY, BOB)) == 10 > len(await chat.history(BOB, CY))
 
 
@@ -48,10 +50,10 @@ async def test_the_peers_limit_is_checked_before_anything_is_evicted(chat: Chat)
     await chat.site.apply(
         1, update_user_settings=settings | {"update_mask": {"paths": ["history_retention"]}}
     )
-    await load(chat, ANN, BOB, range(1, 5), prevent_eviction=True)
+    await load(chat, ANN, BOB, range(1, 5))
     limits = (await load(chat, ANN, BOB, range(5, 9), validate_only=True)).limits
     assert [(each.is_peer, each.free) for each in limits if each.needed > each.free] == [(True, 1)]
-    assert await load(chat, ANN, BOB, range(5, 9), prevent_eviction=True) == "IMPORT_REFUSED"
+    assert await load(chat, ANN, BOB, range(5, 9)) == "IMPORT_REFUSED"
     assert await chat.history(BOB, ANN) == await chat.history(ANN, BOB) == ["m1", "m2", "m3", "m4"]
 
 

@@ -148,6 +148,7 @@ async def own_deletions_with_a_slow_courier(team: Team) -> None:
 
 
 async def retention_by_age(team: Team) -> None:
+    await team.do("update_quotas", history_retention={"max_age": {"seconds": 366 * 86_400}})
     team.site.world.epoch_ms += 400 * 86_400_000
     await asyncio.sleep(5)
     await team.expect(3, NOT_FOUND)
@@ -166,7 +167,7 @@ async def quota(team: Team) -> None:
     await team.do(
         "update_quotas",
         quotas={"group_history_bytes": 100_000},
-        update_mask={"paths": ["group_history_bytes"]},
+        evict_history=True,
     )
     await team.post(2, size_bytes=60_000)
     await team.expect(4, (None, 1))

@@ -172,7 +172,7 @@ def run(seed: int, steps: int = 400) -> HistoryStore:
 )
 def test_views_follow_the_model_and_leave_no_rows(seed: int) -> None:
     store = run(seed)
-    store.settle(367 * DAY_MS)
+    store.outlast_retention()
     store.settle(8 * DAY_MS)
     owners = *map(keys.user_key, USERS), history_rows.group_log(GROUP).owner
     prefixes = tuple(owner + tag for owner in owners for tag in (b"a", b"h", b"t", b"ub", b"ur"))

@@ -87,7 +87,7 @@ async def test_a_changed_group_takes_one_fetch(chat: Chat) -> None:
 async def test_members_are_notified_that_messages_have_displaced_others(chat: Chat) -> None:
     await chat.create_team()
     quota = {"group_history_bytes": 100_000}
-    await chat.site.apply(0, update_quotas={"quotas": quota, "update_mask": {"paths": list(quota)}})
+    await chat.site.apply(0, update_quotas={"quotas": quota, "evict_history": True})
     devices = Connected(chat)
     for size_bytes, notified in ((1, []), (60_000, [ANN, BOB, CY])):
         for number in range(3):
@@ -124,6 +124,7 @@ async def test_changes_without_a_delivery_notify_and_chatting_does_not(chat: Cha
     assert await notifies(remove_group_members={"group_id": "team", "user_ids": [CY]})
     assert await notifies(update_user_settings={"user_id": BOB, "settings": limit})
     assert await notifies(send_message=chat.request(ANN, BOB, "displacing"))
+    await chat.site.apply(0, update_quotas={"history_retention": {"max_age": {"seconds": 366 * 86_400}}})
     chat.site.world.epoch_ms += 400 * DAY_MS
     assert await notifies(register_device={"user_id": CY, "device_id": "web"})
 

@@ -99,6 +99,7 @@ async def test_a_new_conversation_has_removed_nothing_before_its_first_message(c
 @chatting
 async def test_a_device_learns_what_a_pending_copy_has_evicted(chat: Chat) -> None:
     device = await member(chat, ANN)
+    await chat.site.apply(0, update_quotas={"evict_history": True})
     await asyncio.sleep(2)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sizes, "quota_of", lambda *_: 4_096)  # the RPC would refuse such a small one

@@ -1,4 +1,4 @@
-"""The options that limit the history of a user or a group."""
+"""The options that limit the history of a user or a group, or set the cluster's default."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DAY_S = 86_400
 
 @dataclass(frozen=True, slots=True)
 class RetentionChange:
-    """The limits given on the command line. None keeps a limit, and 0 restores its default."""
+    """The limits given on the command line. None keeps a limit, and 0 unsets it."""
 
     max_age_s: float | None
     max_messages: int | None
@@ -45,14 +45,14 @@ def retention_options(command: Callable[..., None]) -> Callable[..., None]:
         "max_age_s",
         type=Seconds(at_most=limits.HISTORY_AGE_MS_MAX // 1000),
         metavar="SECONDS",
-        help="Delete history that is older than this (0: the default of 366 days).",
+        help="Delete history that is older than this (0: unset).",
     )
     @click.option(
         "--history-max-messages",
         "max_messages",
         type=click.IntRange(0, limits.HISTORY_MESSAGES_MAX),
         metavar="N",
-        help="Keep at most this many messages per conversation (0: the default of 100,000).",
+        help="Keep at most this many messages per conversation (0: unset).",
     )
     @wraps(command)
     def with_retention(
@@ -69,7 +69,12 @@ def retention_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def describe(retention: Retention) -> str:
-    """Returns the effective limits, such as "366 days, 100,000 messages"."""
-    age_s = retention.max_age_s or limits.HISTORY_AGE_MS_DEFAULT / 1000
-    age = f"{age_s:,.10g} s" if age_s % _DAY_S or age_s == _DAY_S else f"{age_s / _DAY_S:,.0f} days"
-    return f"{age}, {retention.max_messages or limits.HISTORY_MESSAGES_DEFAULT:,} messages"
+    """Returns the limits that are set, such as "7 days, 500 messages"."""
+    parts = []
+    if age_s := retention.max_age_s:
+        parts.append(
+            f"{age_s:,.10g} s" if age_s % _DAY_S or age_s == _DAY_S else f"{age_s / _DAY_S:,.0f} days"
+        )
+    if retention.max_messages:
+        parts.append(f"{retention.max_messages:,} messages")
+    return ", ".join(parts) or "the cluster's default"

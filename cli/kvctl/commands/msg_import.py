@@ -40,8 +40,7 @@ def _zone(name: str) -> tzinfo:
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="With --history: only check FILE, and name each bad line. With --update or --no-evict, also compare "
-    "it with the cluster's messages and limits.",
+    help="With --history: change nothing, but compare FILE with the cluster's messages and limits.",
 )
 @click.option(
     "--update",
@@ -54,9 +53,11 @@ def _zone(name: str) -> tzinfo:
     help="With --update: in each conversation of FILE, delete the imported messages that FILE lacks.",
 )
 @click.option(
-    "--no-evict",
-    is_flag=True,
-    help="With --history: refuse a conversation that exceeds a quota or max_messages, instead of evicting.",
+    "--no-evict/--evict",
+    "no_evict",
+    default=True,
+    help="With --history: stop a conversation at max_messages or at a quota that evicts (the default), or "
+    "delete its oldest messages.",
 )
 @click.option(
     "--time-zone",
@@ -128,9 +129,8 @@ def import_(
     again. Ctrl-C waits for messages in flight.
 
     With --history, FILE has the conversations of another system, in any order, and each line needs a time.
-    A second run adds what is missing, and names each message that differs from its line. A refused or
-    incomplete conversation gives exit code 10. So does a differing one, with --no-evict or if the nodes have
-    strict_import.
+    A second run adds what is missing, and names each message that differs from its line. A refused,
+    incomplete or differing conversation gives exit code 10.
 
     \b
     {"id":"m1","from":"alice","to":"bob","type":"TEXT","text":"hello"}
@@ -140,7 +140,7 @@ def import_(
     kvctl msg import messages.jsonl.gz
     zcat old/*.gz | kvctl msg import - --name old --bad-lines skip
     kvctl msg import --history chat.jsonl --dry-run
-    kvctl msg import --history chat.jsonl --update --no-evict
+    kvctl msg import --history chat.jsonl --update
     """
     _check_options(history=history)
     if history:
@@ -183,7 +183,8 @@ def _check_options(*, history: bool) -> None:
     for option in _ONLY_SENDS if history else _ONLY_HISTORY:
         if source_of(option) is click.core.ParameterSource.COMMANDLINE:
             problem = "cannot be used with" if history else "needs"
-            raise click.UsageError(f"--{option.replace('_', '-')} {problem} --history")
+            name = "--no-evict/--evict" if option == "no_evict" else f"--{option.replace('_', '-')}"
+            raise click.UsageError(f"{name} {problem} --history")
 
 
 def _fingerprint(file: str) -> bytes:

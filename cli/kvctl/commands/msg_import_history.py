@@ -30,16 +30,13 @@ def import_history(
     """Checks the whole file, and then imports it."""
     if options.prune and not options.update:
         raise click.UsageError("--prune needs --update")
-    uses_cluster = not options.dry_run or options.update or options.no_evict
     try:
         with closing(Spool()) as spool:
             bad = _read(spool, file, zone, ignored_fields)
             for number, cause in spool.undefined() if options.dry_run else ():
                 warn(f"line {number:,}: {cause} in this file")
             _check_bad_lines(bad, options)
-            counts, is_strict = (
-                run_async(_import(settings, options, spool)) if uses_cluster else (Counts(), True)
-            )
+            counts = run_async(_import(settings, options, spool))
     except sqlite3.OperationalError as error:
         raise OSError(f"cannot sort the input: {error}; set TMPDIR to a directory with more space") from error
     if not spool.messages:
@@ -47,16 +44,12 @@ def import_history(
     counts.skipped += bad
     result = counts.summary()
     if options.dry_run:
-        result = f"dry run: {result}" if uses_cluster else "dry run"
+        result = f"dry run: {result}"
     summary = f"{spool.messages:,} messages, {counts.skipped:,} lines skipped; {result}"
     show(settings, {"messages": spool.messages, **asdict(counts)}, summary)
-    if not uses_cluster:
-        print_note("kvctl: only the file was checked; add --no-evict to check the cluster's limits too")
     if counts.unlinked_replies:
         warn(f"{counts.unlinked_replies:,} replies name no imported message, and are plain messages")
-    if counts.outdated and not is_strict:
-        warn(f"messages that need --update: {counts.outdated:,}; with strict_import, this gives exit code 10")
-    if problems := counts.problems(is_strict=is_strict):
+    if problems := counts.problems():
         raise Failure(
             f"the import {'would be' if options.dry_run else 'is'} incomplete ({'; '.join(problems)})",
             exit_code=ExitCode.PARTIAL,
@@ -91,8 +84,7 @@ def _read(spool: Spool, file: str, zone: tzinfo | None, ignored_fields: tuple[st
     return bad
 
 
-async def _import(settings: Settings, options: Options, spool: Spool) -> tuple[Counts, bool]:
-    """Returns the results, and `HistoryImporter.is_strict`."""
+async def _import(settings: Settings, options: Options, spool: Spool) -> Counts:
     async with connect_async(settings) as client:
         importer = HistoryImporter(client, spool, options, print_note)
 
@@ -102,4 +94,4 @@ async def _import(settings: Settings, options: Options, spool: Spool) -> tuple[C
         async with polled_bar(
             "comparing" if options.dry_run else "importing", lambda: spool.messages, so_far
         ):
-            return await importer.run(), importer.is_strict
+            return await importer.run()

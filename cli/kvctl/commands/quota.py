@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
-from dataclasses import asdict
+from dataclasses import asdict, astuple
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from kvctl.arguments.retention import RetentionChange, describe, retention_options
 from kvctl.arguments.units import SIZE, Duration, duration_text
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
@@ -19,7 +21,7 @@ from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN
 from kvraft.api.units import size_text
 
 if TYPE_CHECKING:
-    from kvraft.client import Quotas, QuotasResult, UpdateQuotasResult
+    from kvraft.client import Quotas, QuotasResult, Retention, UpdateQuotasResult
 
 _NAMES = {
     "queue_share_percent": "queue-share",
@@ -34,12 +36,11 @@ _NAMES = {
 def quota() -> None:
     """Manage the quotas on queues, history and writes.
 
-    Quotas limit what users can store for one another. A new cluster has the defaults; one that was upgraded
-    from feature level 2 has none until you set them.
+    Quotas limit what users can store for one another. A new cluster has the defaults.
 
     \b
     kvctl quota show
-    kvctl quota set --user-history 256MiB
+    kvctl quota set --user-history 4GiB
     """
 
 
@@ -76,7 +77,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     type=SIZE,
     callback=_size,
     metavar="SIZE",
-    help="Direct history per user, such as 64MiB (0: no limit).",
+    help="Direct history per user, such as 4GiB (0: no limit).",
 )
 @click.option(
     "--group-history",
@@ -84,7 +85,7 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     type=SIZE,
     callback=_size,
     metavar="SIZE",
-    help="History per group, such as 64MiB (0: no limit).",
+    help="History per group, such as 4GiB (0: no limit).",
 )
 @click.option(
     "--user-daily",
@@ -95,62 +96,94 @@ def _size(_context: click.Context, _option: click.Parameter, size: int | None) -
     help="Daily write limit per end user, excluding files, such as 256MiB (0: no limit).",
 )
 @click.option(
+    "--evict-history/--no-evict-history",
+    default=None,
+    help="At a history quota, delete the oldest messages instead of refusing new ones.",
+)
+@retention_options
+@click.option(
     "--evict-reactions/--no-evict-reactions",
     default=None,
     help="When a group's reactions fill an eighth of its history quota, remove the oldest instead of "
-    "refusing new ones. A new cluster does; --defaults does not change it.",
+    "refusing new ones.",
 )
 @click.option(
     "--absent-after",
     "absent_after_s",
     type=Duration(at_most=ABSENT_AFTER_MS_MAX / 1_000, may_be_off=True),
     help="Inactivity after which the queue of a device that synchronizes omits what history can supply, such "
-    "as 7d, or off. --defaults does not change it.",
+    "as 7d, or off.",
 )
-@click.option("--defaults", is_flag=True, help="Set the omitted quotas to their defaults.")
 @click.option(
-    "--yes", is_flag=True, help="Lower a history quota, or set --absent-after below 1d, without confirmation."
+    "--defaults",
+    is_flag=True,
+    help="Set the omitted quotas, but not the policies, to their defaults.",
 )
+@click.option("--yes", is_flag=True, help="Make a change that can delete data without confirmation.")
 @pass_settings
-def set_(settings: Settings, /, *, defaults: bool, yes: bool, **options: float | None) -> None:
-    """Change the cluster's quotas.
+def set_(
+    settings: Settings,
+    /,
+    *,
+    retention: RetentionChange | None,
+    defaults: bool,
+    yes: bool,
+    **options: float | None,
+) -> None:
+    """Change the cluster's quotas and its default retention.
 
-    Omitted quotas are unchanged, unless --defaults is given. Enabling or lowering a history quota
-    permanently deletes the entries that exceed it, so it requires confirmation.
+    Omitted quotas are unchanged, unless --defaults is given. The retention applies to the users and groups
+    that have set none. A lower history quota, --evict-history, a shorter retention and --absent-after below
+    1d require confirmation.
 
     \b
     kvctl quota set --defaults --yes
-    kvctl quota set --queue-share 10 --group-history 1GiB
+    kvctl quota set --queue-share 10 --group-history 4GiB
+    kvctl quota set --history-max-age 31622400 --yes
     """
     changes: dict[str, Any] = {name: value for name, value in options.items() if value is not None}
-    if not changes and not defaults:
+    if not (changes or retention or defaults):
         raise click.UsageError("nothing to update; specify a quota or --defaults")
     with connect(settings) as client:
         found = client.admin.quotas()
         if defaults:
             changes = asdict(found.defaults) | changes
-        if not yes:
-            _confirm(found.quotas, changes)
+        if retention is not None:
+            changes["history_retention"] = retention.applied_to(lambda: found.history_retention)
+        if not (yes or all(map(confirm, _questions(found, changes)))):
+            raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
         updated = client.admin.update_quotas(**changes)
     show(settings, updated, _table(updated.quotas, found.defaults), *_policies(updated))
 
 
-def _confirm(current: Quotas, changes: dict[str, int]) -> None:
-    """Asks before a change that can delete data. Raises Failure."""
-    lowered = [
+def _questions(current: QuotasResult, changes: dict[str, Any]) -> Iterator[str]:
+    """Yields a question for each change that can delete data or refuse messages."""
+    lowered = " or ".join(
         f"{size_text(size)} per {name.partition('_')[0]}"
         for name, size in changes.items()
-        if name.endswith("_history_bytes") and size and not 0 < getattr(current, name) <= size
-    ]
-    if lowered and not confirm(f"Delete the history that exceeds {' or '.join(lowered)}?"):
-        raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
+        if name.endswith("_history_bytes") and size and not 0 < getattr(current.quotas, name) <= size
+    )
+    evicts = changes.get("evict_history", current.evict_history)
+    if evicts and (lowered or not current.evict_history):
+        yield f"Delete the history that exceeds {lowered or 'a quota'}?"
+    elif lowered:
+        yield f"Refuse messages for the history that exceeds {lowered}?"
+    if _is_shorter(retention := changes.get("history_retention", current.history_retention), current):
+        yield f"Delete the history beyond {describe(retention)} of all who have set no retention?"
     if 0 < (after_s := changes.get("absent_after_s", 0)) < 86_400:  # a number without a unit means seconds
-        question = f"Prune the queues of devices that are away for only {duration_text(after_s)}?"
-        if not confirm(question):
-            raise Failure("nothing was changed", exit_code=ExitCode.USAGE, reason="NOT_CONFIRMED")
+        yield f"Prune the queues of devices that are away for only {duration_text(after_s)}?"
+
+
+def _is_shorter(retention: Retention, current: QuotasResult) -> bool:
+    pairs = zip(astuple(retention), astuple(current.history_retention), strict=True)
+    return any((new or math.inf) < (old or math.inf) for new, old in pairs)
 
 
 def _policies(result: QuotasResult | UpdateQuotasResult) -> Iterator[str]:
+    if result.history_retention.max_age_s or result.history_retention.max_messages:
+        yield f"the default retention of history is {describe(result.history_retention)}"
+    if result.evict_history:
+        yield "at a quota, the oldest history makes room for new messages"
     if result.evict_reactions:
         yield "a group's oldest reactions make room for new ones"
     if result.absent_after_s:

@@ -42,13 +42,13 @@ class FormerIds:
     ) -> None:
         self._spool, self._write, self._get_group = spool, write, get_group
 
-    async def adopt_groups(self, *, is_update: bool) -> None:
-        """Renames the groups that exist under their digests or, for an update, were deleted under them."""
+    async def adopt_groups(self) -> None:
+        """Renames the groups that exist under their digests, or were deleted under them."""
         for group_id in self._spool.group_ids(_may_have_been_hashed):
             former_id = digest(group_id)
             if next(self._spool.lines(former_id), None) is not None:
                 continue  # the file has that ID too
-            if await self._exists(former_id) or (is_update and await self._was_deleted(group_id)):
+            if await self._exists(former_id) or await self._was_deleted(group_id):
                 self._spool.rewrite(group_id, partial(with_ids, conversation=former_id, message_ids={}))
 
     async def _exists(self, group_id: str) -> bool:
@@ -72,23 +72,18 @@ class FormerIds:
             return error.reason == "IMPORT_REFUSED"
         return False
 
-    async def adopt_messages(self, *, can_compare: bool) -> bool:
-        """Renames the messages that were imported under their digests. Unless the cluster `can_compare`, it
-        assumes that they were imported with this version of Python. Returns whether it had to."""
+    async def adopt_messages(self) -> None:
+        """Renames the messages that were imported under their digests."""
         by_conversation = defaultdict[str, list[str]](list)
         for conversation, message_id in self._spool.message_ids(_may_have_been_hashed):
             if not self._spool.has_message(conversation, digest(message_id)):
                 by_conversation[conversation].append(message_id)
         for conversation, message_ids in by_conversation.items():
-            if can_compare:
-                hashed = await self._imported_as_digests(conversation, message_ids)
-            else:
-                hashed = [each for each in message_ids if not each.isprintable()]
+            hashed = await self._imported_as_digests(conversation, message_ids)
             if digests := {each: digest(each) for each in hashed}:
                 self._spool.rewrite(
                     conversation, partial(with_ids, conversation=conversation, message_ids=digests)
                 )
-        return bool(by_conversation) and not can_compare
 
     async def _imported_as_digests(self, conversation: str, message_ids: list[str]) -> list[str]:
         found: list[bool] = []

@@ -13,8 +13,6 @@ from typing import Any, TypeVar
 
 from google.protobuf.message import Message
 
-from kvctl.exit_codes import ExitCode
-from kvctl.failure import Failure
 from kvctl.import_export.history_batches import Batch, batches, empty_request
 from kvctl.import_export.history_former_ids import FormerIds
 from kvctl.import_export.history_order import Turn, Turns
@@ -29,7 +27,6 @@ from kvraft.v1.message_pb2 import ImportHistoryRequest, ImportHistoryResponse
 
 T = TypeVar("T")
 _Response = ImportHistoryResponse
-_LEVEL, _COMPARING_LEVEL = 7, 8
 _TRANSIENT = (errors.Unavailable, errors.DeadlineExceeded, errors.OutcomeUnknown, errors.ResourceExhausted)
 _OF_CONVERSATION = (
     "IMPORT_REFUSED",
@@ -54,7 +51,7 @@ class Options:
     dry_run: bool = False
     update: bool = False
     prune: bool = False
-    no_evict: bool = False
+    no_evict: bool = True
     skips_bad_lines: bool = False
     concurrency: int
     """It bounds the messages in flight, so that live traffic waits little."""
@@ -88,18 +85,15 @@ class HistoryImporter:
         self._incomplete: set[str] = set()
         self._written: set[str] = set()
         """The conversations that this run has changed."""
-        self._unverified: set[int] = set()
-        """The numbers of the lines that are known to be skipped or to differ, without being a problem."""
-        self._is_sharded = self._has_compared_only_ids = False
-        self.is_strict = True
-        """Whether a message that differs from its line is a problem, and users' reactions stay. 0.8.0
-        documented that such a message is skipped, and that the file's reactions are set again."""
+        self._skipped_lines: set[int] = set()
+        """The numbers of the lines that were skipped."""
+        self._is_sharded = False
         self.done = 0
         """The messages that have an outcome."""
 
     async def run(self) -> Counts:
         """Raises KvraftError if the cluster refuses all imports, or stays unavailable."""
-        await self._adopt_former_ids(await self._check_cluster())
+        await self._adopt_former_ids()
         await self._for_each(self._spool.conversations(), self._import)
         if self._is_sharded and self._written:
             # An unchanged conversation can have lost messages to those of another.
@@ -108,33 +102,14 @@ class HistoryImporter:
         for limit, remedy in self._demand.exceeded():
             self._counts.exceeded_limits.append(limit)
             self._note(f"kvctl: too low: {limit}; use '{remedy}'")
-        if self._has_compared_only_ids:
-            self._note(
-                f"kvctl: below feature level {_COMPARING_LEVEL}, only the IDs of messages are compared"
-            )
         return self._counts
 
-    async def _check_cluster(self) -> int:
-        """Returns the feature level. An older node would call each request invalid, or ignore its options."""
-        has_new_options = self._options.update or self._options.no_evict
-        level = _COMPARING_LEVEL if has_new_options else _LEVEL
-        status = await self._call(self._client.cluster.status)
-        if 0 < status.feature_level < level:
-            message = f"the import needs feature level {level}; upgrade the nodes, and finalize"
-            raise Failure(message, exit_code=ExitCode.REFUSED, reason="FEATURE_LEVEL")
-        self.is_strict = has_new_options or status.recommended_settings.get("strict_import") == "set"
-        return status.feature_level
-
-    async def _adopt_former_ids(self, level: int) -> None:
+    async def _adopt_former_ids(self) -> None:
         former = FormerIds(
             self._spool, self._write, lambda group_id: self._call(partial(self._client.groups.get, group_id))
         )
-        await former.adopt_groups(is_update=self._options.update)
-        if await former.adopt_messages(can_compare=not 0 < level < _COMPARING_LEVEL):
-            self._note(
-                f"kvctl: below feature level {_COMPARING_LEVEL}, a message ID with a recent Unicode "
-                "character is recognized only by the Python version that has imported it"
-            )
+        await former.adopt_groups()
+        await former.adopt_messages()
 
     async def _for_each(
         self, conversations: Iterable[tuple[str, int]], step: Callable[[str, Turn], Awaitable[None]]
@@ -176,7 +151,7 @@ class HistoryImporter:
         self._is_freed.set()
 
     async def _import(self, conversation: str, turn: Turn) -> None:
-        options, charged = self._options, set[Scope]()
+        options, charged, inexact = self._options, set[Scope](), set[str]()
         if (line := self._spool.group_line(conversation)) is not None:
             group = ImportGroupRequest.FromString(line.encoded)
             group.update, group.validate_only = options.update, options.dry_run
@@ -193,6 +168,8 @@ class HistoryImporter:
                 await self._compare_peer(request, response)
             await self._count(conversation, batch, request, response)
             self._demand.add(request, response, charged)
+            inexact.update(response.inexact_read_user_ids)
+        self._report_read_lines(conversation, inexact)
         self._demand.forget_met(charged)
         # If IDs have changed, a message that the file seems to lack may be another line's only copy.
         if options.prune and conversation not in self._incomplete:
@@ -205,9 +182,11 @@ class HistoryImporter:
         returns. If that is skipped, its line is removed from the batch."""
         options, request = self._options, batch.request()
         request.update, request.validate_only = options.update, options.dry_run
+        request.follows_conflict = follows_conflict
+        request.allow_eviction = not (options.no_evict or options.dry_run)
+        # A cluster at feature level 8 needs these three.
         request.prevent_eviction = options.no_evict and not options.dry_run
-        request.update_views, request.follows_conflict = True, follows_conflict
-        request.keep_user_reactions = self.is_strict
+        request.update_views = request.keep_user_reactions = True
         try:
             return request, await self._write("import_history", request)
         except errors.NotFound as error:
@@ -232,7 +211,7 @@ class HistoryImporter:
                 self._note(f"kvctl: line {number:,}: cannot upload {line.path!r}")
                 raise
             self._note(f"kvctl: line {number:,}: skipped {line.path!r}: {error}")
-            self._unverified.add(number)
+            self._skipped_lines.add(number)
             self._counts.skipped += 1
             self.done += 1
             return False
@@ -258,7 +237,7 @@ class HistoryImporter:
         counts.unlinked_replies += response.unlinked_replies
         counts.evicted += response.evicted
         self._is_sharded |= response.is_sharded
-        for (number, line), outcome in zip(batch.lines, self._outcomes(batch, response), strict=True):
+        for (number, line), outcome in zip(batch.lines, response.outcomes, strict=True):
             # An earlier run may have skipped the file, and then imported later messages.
             may_be_skipped = line.path and options.skips_bad_lines and not options.dry_run
             if (
@@ -271,26 +250,18 @@ class HistoryImporter:
             counts.add(outcome)
             if outcome in PROBLEMS:
                 self._note(f"kvctl: line {number:,} {PROBLEMS[outcome]} (ID {line.key!r})")
-                if outcome == _Response.OUTCOME_OUTDATED and not self.is_strict:
-                    self._unverified.add(number)
-                else:
-                    self._incomplete.add(conversation)
+                self._incomplete.add(conversation)
             elif outcome in _WRITTEN and not options.dry_run:
                 self._written.add(conversation)
 
-    def _outcomes(self, batch: Batch, response: ImportHistoryResponse) -> list[ImportHistoryResponse.Outcome]:
-        """Returns the outcome of each line. Below feature level 8, only the numbers are right."""
-        if response.outcomes or not batch.lines:
-            return response.outcomes[:]
-        late = response.out_of_order_message_ids[:]
-        present = len(batch.lines) - len(late) - response.imported
-        self._has_compared_only_ids |= present > 0
-        others = iter(
-            [_Response.OUTCOME_PRESENT] * present + [_Response.OUTCOME_IMPORTED] * response.imported
-        )
-        return [
-            _Response.OUTCOME_OUT_OF_ORDER if line.key in late else next(others) for _, line in batch.lines
-        ]
+    def _report_read_lines(self, group_id: str, user_ids: set[str]) -> None:
+        """Names the `read` lines that the cluster could not place exactly."""
+        self._counts.inexact_read_lines += len(user_ids)
+        for user_id in sorted(user_ids):
+            self._note(
+                f"kvctl: the `read` line of {user_id!r} in group {group_id!r} may have left messages unread, "
+                "because too many membership events or deleted messages lie between the imported ones"
+            )
 
     async def _prune(self, conversation: str) -> None:
         """Deletes the imported messages that the file lacks. Either user of a direct conversation may be the
@@ -325,7 +296,7 @@ class HistoryImporter:
         """Compares a conversation again. The cell of a peer applies its part after the response, and may then
         drop messages or evict others. A cell may also have been restored meanwhile."""
         for batch in batches(self._spool, conversation):
-            batch.lines = [each for each in batch.lines if each[0] not in self._unverified]
+            batch.lines = [each for each in batch.lines if each[0] not in self._skipped_lines]
             request = batch.request()
             request.update = request.validate_only = True
             response = await self._write("import_history", request)

@@ -49,6 +49,7 @@ class Counts:
     deleted: int = 0
     unlinked_replies: int = 0
     evicted: int = 0
+    inexact_read_lines: int = 0
     refused: list[str] = field(default_factory=list)
     exceeded_limits: list[str] = field(default_factory=list)
 
@@ -62,15 +63,16 @@ class Counts:
         parts = [f"{self.imported:,} imported", f"{self.present:,} already present"]
         return ", ".join(parts + [f"{count:,} {what}" for what, count in rare.items() if count])
 
-    def problems(self, *, is_strict: bool = True) -> list[str]:
-        """Describes everything that makes the import incomplete, as a differing message does if strict."""
+    def problems(self) -> list[str]:
+        """Describes everything that makes the import incomplete."""
         found = {
             "refused conversations": len(self.refused),
-            "messages that need --update": self.outdated if is_strict else 0,
+            "messages that need --update": self.outdated,
             "IDs of other messages": self.conflicts,
             "missing messages": self.missing,
             "messages that were too old to be appended": self.out_of_order,
             "evictions by a quota or max_messages": self.evicted,
+            "inexact `read` lines": self.inexact_read_lines,
             "exceeded limits": len(self.exceeded_limits),
         }
         return [f"{what}: {count:,}" for what, count in found.items() if count]

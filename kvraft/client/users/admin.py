@@ -16,7 +16,7 @@ from typing import Any
 
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX
 from kvraft.client.arguments import check_number, checked
-from kvraft.client.cluster import QUOTAS
+from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert, members_by_number
 from kvraft.client.errors import KvraftError
@@ -26,7 +26,8 @@ from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.lookup import MessageLookup, UndeliveredMessages
 from kvraft.client.users.policy import POLICIES, LifetimePolicy, LifetimePolicyPreview, LifetimePolicyResult
-from kvraft.client.users.quotas import Quotas, QuotasResult, UpdateQuotasResult, UserStatus
+from kvraft.client.users.quotas import QuotasResult, UpdateQuotasResult, UserStatus, policies_of
+from kvraft.client.users.settings import Retention
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -37,6 +38,7 @@ _EXPORT = Method("/kvraft.v1.AdminService/ExportUser", admin_pb2.ExportUserRespo
 _ERASURE = Method("/kvraft.v1.AdminService/GetErasure", admin_pb2.GetErasureResponse.FromString)
 _FORCE = Method("/kvraft.v1.AdminService/ForceRewrite", admin_pb2.ForceRewriteResponse.FromString)
 _LEADER_S = 2.0
+_HISTORY_POLICY_LEVEL = 9
 _STATUS = Method("/kvraft.v1.AdminService/GetUserStatus", admin_pb2.GetUserStatusResponse.FromString)
 _LOOKUP = Method("/kvraft.v1.AdminService/LookupMessage", admin_pb2.LookupMessageResponse.FromString)
 _UNDELIVERED = Method(
@@ -371,7 +373,7 @@ class Admin:
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults."""
         response = await self._failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
-        return convert(QuotasResult, response, absent_after_s=response.absent_after.ToMilliseconds() / 1_000)
+        return convert(QuotasResult, response, **policies_of(response))
 
     async def update_quotas(
         self,
@@ -382,11 +384,15 @@ class Admin:
         user_daily_bytes: int | Keep = KEEP,
         evict_reactions: bool | Keep = KEEP,
         absent_after_s: float | Keep = KEEP,
+        evict_history: bool | Keep = KEEP,
+        history_retention: Retention | Keep = KEEP,
     ) -> UpdateQuotasResult:
         """Changes the given quotas; 0 disables one. The share is at most 100, and each other quota at least
-        1 MiB. Setting or lowering a history quota deletes the entries that exceed it. Raises ValueError.
+        1 MiB. Raises ValueError.
 
-        With `evict_reactions`, a group's oldest reactions make room for new ones.
+        With `evict_history`, the entries that exceed a history quota are deleted, and no message is refused.
+        With `evict_reactions`, a group's oldest reactions make room for new ones. `history_retention` applies
+        to the users and groups that have set none, and deletes the entries that exceed it.
 
         After `absent_after_s` of inactivity (1 s to 30 days; 0: never), the queue of a device that
         synchronizes omits what history can supply."""
@@ -407,11 +413,16 @@ class Admin:
             request.absent_after.FromMilliseconds(round(absent_after_s * 1_000))
         if evict_reactions is not KEEP:
             request.evict_reactions = evict_reactions
+        if evict_history is not KEEP:
+            request.evict_history = evict_history
+        if history_retention is not KEEP:
+            request.history_retention.CopyFrom(history_retention.to_message())
         if not request.ListFields():
             raise ValueError("the update of the quotas sets no fields")
+        if evict_history is not KEEP or history_retention is not KEEP:
+            await require_level(self._failover, _HISTORY_POLICY_LEVEL, "the policy for history needs")
         header, response = await write(self._pipeline, "update_quotas", request)
-        period_s = response.absent_after.ToMilliseconds() / 1_000
-        return UpdateQuotasResult(header, Quotas.of(response.quotas), response.evict_reactions, period_s)
+        return convert(UpdateQuotasResult, response, header=header, **policies_of(response))
 
     async def lifetime_policy(self) -> LifetimePolicyResult:
         """Returns the cluster's lifetime policy."""

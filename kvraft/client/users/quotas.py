@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
+from typing import Any
 
+from kvraft.api.limits import HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.client.conversion import convert
 from kvraft.client.results import Header
+from kvraft.client.users.settings import Retention
 from kvraft.v1 import admin_pb2
 
 
@@ -35,11 +38,15 @@ class QuotasResult:
     quotas: Quotas
     """The quotas in effect."""
     defaults: Quotas
-    """The quotas of a new cluster. An upgraded cluster has none until they are set."""
+    """The quotas of a new cluster."""
     evict_reactions: bool = False
     """Whether a group's oldest reactions make room for new ones."""
     absent_after_s: float = 0.0
     """The inactivity after which a device is absent; 0: never."""
+    evict_history: bool = False
+    """Whether the oldest history makes room at a quota. Otherwise, new messages are refused."""
+    history_retention: Retention = field(default_factory=Retention)
+    """The retention of users and groups that have set none. A limit that is None does not apply."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +58,20 @@ class UpdateQuotasResult:
     """Whether a group's oldest reactions make room for new ones."""
     absent_after_s: float = 0.0
     """The inactivity after which a device is absent; 0: never."""
+    evict_history: bool = False
+    """Whether the oldest history makes room at a quota. Otherwise, new messages are refused."""
+    history_retention: Retention = field(default_factory=Retention)
+    """The retention of users and groups that have set none. A limit that is None does not apply."""
+
+
+def policies_of(response: admin_pb2.GetQuotasResponse | admin_pb2.UpdateQuotasResponse) -> dict[str, Any]:
+    """Returns the fields of a result that need a conversion."""
+    evicts, retention = response.evict_history, Retention.of(response.history_retention)
+    if not response.HasField("history_retention"):  # feature level 8, at which both are fixed
+        evicts = True
+        retention = Retention(max_age_s=HISTORY_AGE_MS_DEFAULT / 1_000, max_messages=HISTORY_MESSAGES_DEFAULT)
+    period_s = response.absent_after.ToMilliseconds() / 1_000
+    return {"absent_after_s": period_s, "evict_history": evicts, "history_retention": retention}
 
 
 @dataclass(frozen=True, slots=True)

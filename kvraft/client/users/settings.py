@@ -41,9 +41,9 @@ class Retention:
     """Limits on the history of a conversation. The oldest entries are deleted when either is exceeded."""
 
     max_age_s: float | None = None
-    """Maximum age of an entry, from 1 s to 36,600 days. None selects the default of 366 days."""
+    """Maximum age of an entry, from 1 s to 36,600 days. None selects the cluster's default, if it has one."""
     max_messages: int | None = None
-    """Maximum number of entries, from 1 to 10,000,000. None selects the default of 100,000."""
+    """Maximum number of entries, from 1 to 10,000,000. None selects the cluster's default, if it has one."""
 
     @classmethod
     def of(cls, message: common_pb2.Retention) -> Retention:

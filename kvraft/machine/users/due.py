@@ -55,8 +55,8 @@ class _Missed:
     records: list[outcomes.Record] = field(default_factory=list)
 
 
-def exists(state: StateReader, clock_ms: int, level: int = 0) -> bool:
-    """Returns whether anything is due. The conversion of older rows counts only at its feature `level`."""
+def exists(state: StateReader, clock_ms: int, level: int) -> bool:
+    """Returns whether a command at this feature level would find anything due."""
     first = next(due_index.until(state, clock_ms), None)
     return (
         first is not None

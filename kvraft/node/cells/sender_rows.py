@@ -1,7 +1,7 @@
 """Prepares the direct sends that the leader of their sender's cell has accepted.
 
-Such a send needs only its sender's incarnation and this cell's revision, as `foreign_rows` would attach them.
-The sends of all users share one linearizable read.
+Such a send needs only this cell's revision, its sender's incarnation and, close to the quota, the size of
+their history, as `foreign_rows` would attach them. The sends of all users share one linearizable read.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from kvraft.api.protowire import Writer
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import fields, shards
 from kvraft.machine.users.core import outbox, user_incarnations
+from kvraft.machine.users.history import fullness, history_rows, sizes
 from kvraft.node.cells.frames import Frames
 from kvraft.node.cells.host import RoutingHost
 from kvraft.node.cells.local_node import LocalNode
@@ -59,5 +60,9 @@ class SenderRows:
         writer.integer(fields.Command_foreign_revision, self._node.revision)
         if (row := state.get(key)) is not None:
             writer.fields(Command(foreign_rows=[{"key": key, "value": row}]).SerializeToString())
+        log = history_rows.direct(part.sender_id, part.owner_id)
+        if fullness.is_nearly_full(state, self._host.feature_level, log):
+            key = sizes.usage_key(log.owner)
+            writer.fields(Command(foreign_rows=[{"key": key, "value": state.get(key)}]).SerializeToString())
         part.foreign = writer.take()
         return True

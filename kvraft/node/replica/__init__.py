@@ -10,4 +10,5 @@ expiry            proposes the expiry of leases and user data
 snapshot_offers   decides whether to accept a snapshot
 status            status reports
 alarms            active alarms and their start times
+history_alarm     the alarm about history that is close to its quota
 """

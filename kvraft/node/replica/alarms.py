@@ -38,6 +38,7 @@ ADVISORY = frozenset(
         cluster_pb2.ALARM_KIND_MEDIA_STORE_UNUSABLE,
         cluster_pb2.ALARM_KIND_ARCHIVE_STALLED,
         cluster_pb2.ALARM_KIND_ISSUERS_OVERLAP,
+        cluster_pb2.ALARM_KIND_HISTORY_QUOTA,
         cluster_pb2.ALARM_KIND_JOB_FAILED,
         cluster_pb2.ALARM_KIND_OVERLOADED,
     }
@@ -163,6 +164,8 @@ class Alarms:
                 "time; reduce the load, limit its source with `kvctl principal set "
                 "--operations-per-second`, or add a cell",
             )
+        level = replica.store.applied.configuration.level
+        yield from replica.applying.history_alarm.find(replica.state, level)
         yield from _faults(replica)
         if replica.leader_id is None:
             yield cluster_pb2.Alarm(

@@ -9,7 +9,7 @@ cdef object _COMMAND, _CONFIGURATION
 @cython.final
 cdef class Applying:
     cdef public object timer, on_cells_changed, on_committed
-    cdef readonly object dropped, evicted
+    cdef readonly object dropped, evicted, history_alarm
     cdef readonly int64_t applied_ms, committed_ms
     cdef readonly object _before, _entries, _replica, _revocations_before, _steps, _withheld_ms
     cdef readonly list _on_views

@@ -19,6 +19,7 @@ from kvraft.node.disk.maintenance import Maintenance
 from kvraft.node.health.fence import Fence
 from kvraft.node.membership.pending_changes import MembershipRequests
 from kvraft.node.protocols import levels
+from kvraft.node.replica.history_alarm import HistoryAlarm
 from kvraft.node.replica.turn_timer import TurnTimer
 from kvraft.node.watches.watching import WatchHub
 from kvraft.node.writes.entry_traces import EntryTraces
@@ -62,6 +63,7 @@ class Applying:
         self._on_views: list[tuple[Callable[[StateView], None], bool]] = []
         self.dropped = self.evicted = 0
         """The sums of these fields of `Touched` since the node started."""
+        self.history_alarm = HistoryAlarm()
         self._revocations_before = 0
         """`watches.revocations` when the state was last hidden."""
         self.committed_ms = 0
@@ -200,6 +202,8 @@ class Applying:
         replica.watches.revocations += machine.touched.revocations
         self.dropped += machine.touched.dropped
         self.evicted += machine.touched.evicted
+        if machine.touched.nearly_full:
+            self.history_alarm.watch(machine.touched.nearly_full)
         replica.store.history.record(machine.changes, machine.clock_ms)
         replica.watches.publish(machine.changes, machine.revision)
         replica.watches.presence.publish(machine.touched)

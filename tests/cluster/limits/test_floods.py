@@ -1,4 +1,4 @@
-"""One account floods a user through the gateway, in a new cluster with its default quotas."""
+"""One account floods a user through the gateway, in a new cluster with a smaller history quota."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
         ]
         for result in map(attacker.result, list(map(attacker.start, requests))):
             outcomes[result.reason if isinstance(result, DeviceError) else "accepted"] += 1
-        is_large = outcomes["accepted"] * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX
+        is_large = outcomes.total() * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX
         if time.monotonic() - started_s > (FLOOD_S if is_large else FLOOD_S_MAX):
             break
     return outcomes
@@ -62,6 +62,7 @@ def flood(attacker: Device, victim: str) -> Counter[str]:
 def test_flood_stays_within_the_quota_and_does_not_block_friends(tmp_path: Path, attackers_cell: int) -> None:
     with running(Cells(tmp_path, auth=True)) as site:
         site.run(site.cells.move_shards(0, 1, 64))
+        site.admin.admin.update_quotas(user_history_bytes=HISTORY_BYTES_MAX)
 
         def connect(user_id: str) -> Device:
             device = Device(site.gateway.address, site.cells[0].user_token(user_id, device_id="phone"))
@@ -79,7 +80,8 @@ def test_flood_stays_within_the_quota_and_does_not_block_friends(tmp_path: Path,
                 time.sleep(0.2)  # a person's pace
         outcomes = flooding.result()
         print(f"{outcomes}; {len(sent)} messages of the friend")
-        assert outcomes["accepted"] * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX, "the flood was too small"
+        assert outcomes.total() * PAYLOAD_BYTES_MAX > 2 * HISTORY_BYTES_MAX, "the flood was too small"
+        assert outcomes["HISTORY_FULL"]
         assert outcomes["QUEUE_FULL"]
         assert outcomes["accepted"] * PAYLOAD_BYTES_MAX <= DAILY_BYTES_MAX * len(site.cells.clusters)
 

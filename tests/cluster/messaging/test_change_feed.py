@@ -310,7 +310,7 @@ def test_a_search_returns_nothing_that_the_history_has_removed_without_an_event(
 
         await client.groups.update("aged", history_retention=Retention(max_age_s=1))
         await client.groups.update("counted", history_retention=Retention(max_messages=1))
-        await client.admin.update_quotas(group_history_bytes=1 << 20)
+        await client.admin.update_quotas(group_history_bytes=1 << 20, evict_history=True)
         for _ in range(20):
             await client.messages.send("ann", group="full", payload=bytes(65_000), keep_history=True)
         for user, peer in (("ann", "cy"), ("cy", "ann"), ("ann", "bob")):

@@ -325,7 +325,7 @@ def test_a_missing_message_is_explained(client: SyncClient, visitor: Visitor) ->
 
 def test_a_user_is_suspended_for_a_time(client: SyncClient, visitor: Visitor) -> None:
     client.sessions.register_device("lee", "phone")
-    assert "0 B <small>of 64 MiB" in visitor.go("/user?user=lee")
+    assert "0 B <small>of 1 GiB" in visitor.go("/user?user=lee")
     assert ("/do/suspend_user" in visitor.page, "/do/unsuspend_user" in visitor.page) == (True, False)
     url, start = "/do/suspend_user?user=lee", datetime.now(UTC)
     visitor.go(url)

@@ -708,6 +708,7 @@ async def _flood(c: Cast, sender: str, to: str, prefix: str) -> int:
 async def history_quotas(c: Cast) -> None:
     """Follows `introduce`, with a cast of its own. Long conversations are packed, and large ones evicted."""
     await _set_quotas(c, user_history_bytes=1 << 20, group_history_bytes=1 << 20)
+    await c.do("Admin.UpdateQuotas", evict_history=True)
     for number, to in itertools.product(range(70), (c.bob, c.team)):
         await c.send(c.ann, to, f"packed-{number}", {"payload": b64(f"line {number} " * 10)})
     await c.do("Group.CreateGroup", group={"group_id": c.club}, owner_id=c.amy, member_ids=[c.zoe])

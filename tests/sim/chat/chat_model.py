@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
@@ -138,6 +139,8 @@ class Model:
     def _limits(self, log):
         retention = self._retention.get(GROUP if log == GROUP else log[0])
         age_ms, count = (retention.max_age.ToMilliseconds(), retention.max_messages) if retention else (0, 0)
+        if self.level >= features.LASTING_HISTORY:
+            return age_ms or sys.maxsize, count or sys.maxsize
         return age_ms or HISTORY_AGE_MS_DEFAULT, count or HISTORY_MESSAGES_DEFAULT
 
     def _append(self, log, entry):

@@ -3,7 +3,7 @@
 I1  After a run without problems, every user has each line as given, unless a user has removed or changed it.
     That includes those who have joined in the app. With --prune, they have nothing else.
 I2  No run undoes what a user has done, or gives them text of someone whom they block.
-I3  With --no-evict, no message disappears, and a limit that the dry run has accepted refuses nothing.
+I3  Without --evict, no message disappears, and a limit that the dry run has accepted refuses nothing.
 I4  A dry run changes nothing.
 I5  Nobody has a message twice, and the rows are consistent.
 I6  Once the limits are raised, --update succeeds, unless something was evicted or came too late.
@@ -112,7 +112,9 @@ class Run:
     async def _set_limits(self, quota_bytes: int, messages_max: int) -> None:
         self._quota_bytes = quota_bytes
         quotas = {"user_history_bytes": quota_bytes, "group_history_bytes": quota_bytes}
-        await self._site.apply(0, update_quotas={"quotas": quotas, "update_mask": {"paths": list(quotas)}})
+        # Some of the runs without --evict also meet quotas that would evict.
+        evicts = self._may_evict or self._world.seed % 3 == 1
+        await self._site.apply(0, update_quotas={"quotas": quotas, "evict_history": evicts})
         settings = {"user_id": BOB, "settings": {"history_retention": {"max_messages": messages_max}}}
         mask = {"update_mask": {"paths": ["history_retention"]}}
         await self._site.apply(0, update_user_settings=settings | mask)
@@ -202,11 +204,7 @@ class Run:
         pipeline = library.connect(
             list(map(library.Endpoint, nodes)), self._chance, registers=world.seed % 2 == 0
         )
-
-        async def status() -> SimpleNamespace:
-            return SimpleNamespace(feature_level=world.level, recommended_settings={"strict_import": "set"})
-
-        client = SimpleNamespace(_pipeline=pipeline, cluster=SimpleNamespace(status=status))
+        client = SimpleNamespace(_pipeline=pipeline)
         try:
             with closing(self._source.export(shifted)) as spool, suppress(errors.KvraftError):
                 counts = await HistoryImporter(client, spool, options, self._notes.append).run()

@@ -50,9 +50,7 @@ class _Run:
     async def play(self, rounds: int) -> None:
         if self._chance.random() < 0.5:  # the RPC would refuse such small quotas
             quotas = {"user_history_bytes": 4_096, "group_history_bytes": 3_072}
-            await self._client.propose(
-                update_quotas={"quotas": quotas, "update_mask": {"paths": list(quotas)}}
-            )
+            await self._client.propose(update_quotas={"quotas": quotas, "evict_history": True})
         await self._faults.set_up()
         for user in USERS:
             await self._register(user)

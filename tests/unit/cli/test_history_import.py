@@ -139,7 +139,7 @@ BAD = {
 }
 
 
-def test_a_dry_run_names_each_bad_line_and_needs_no_cluster() -> None:
+def test_a_dry_run_names_each_bad_line_before_it_connects() -> None:
     text = text_of(line(0), *BAD.values(), line(20, to=None, group="g", reply_to="m0"))
     result = run_at("127.0.0.1:1", "msg", "import", "--history", "--dry-run", "-", stdin=text.encode())
     *reports, group, reply, _ = result.stderr.splitlines()

@@ -8,12 +8,13 @@ from typing import Any
 import pytest
 
 from kvraft.machine import features
+from kvraft.machine.users.messages import imported_views
 from tests.unit.cli.served import Served, run_at
 from tests.unit.cli.test_history_import import ids, line, load, node
 
 __all__ = ["node"]
 
-UPDATE = ("--update", "--prune", "--no-evict")
+UPDATE = ("--update", "--prune")
 
 
 def counts(node: Served, *lines: dict[str, Any], options: tuple[str, ...] = ()) -> dict[str, Any]:
@@ -38,7 +39,7 @@ def succeeds(node: Served, command: str) -> None:
 def test_an_edit_is_named_and_an_update_carries_over_edits_and_deletions(node: Served) -> None:
     load(node, line(1), line(2), line(3))
     changed = line(1, text="edited"), line(3), line(4)
-    plain = load(node, *changed, options=("--no-evict",))
+    plain = load(node, *changed)
     assert (plain.exit_code, json.loads(plain.stdout)["present"]) == (10, 1)
     assert "line 1 differs from the imported message" in plain.stderr
     expected = {"present": 2, "updated": 1, "deleted": 1, "exit": 0}
@@ -49,23 +50,11 @@ def test_an_edit_is_named_and_an_update_carries_over_edits_and_deletions(node: S
     assert counts(node, *changed) == {"present": 3, "exit": 0}
 
 
-@pytest.mark.parametrize(("state", "exit_code"), [("missing", 0), ("set", 10)])
-def test_an_edit_fails_a_plain_run_only_with_strict_import(node: Served, state: str, exit_code: int) -> None:
-    node.report_settings({"strict_import": state})
-    load(node, line(1), line(2))
-    plain = load(node, line(1, text="edited"), line(2))
-    assert (plain.exit_code, json.loads(plain.stdout)["outdated"]) == (exit_code, 1)
-    assert "line 1 differs from the imported message" in plain.stderr
-
-
 @pytest.mark.parametrize("group_id", [None, "g"])
-@pytest.mark.parametrize(
-    ("state", "values"), [("missing", {b"+": 2, b"new": 1}), ("set", {b"own": 1, b"new": 1})]
-)
-def test_a_plain_run_leaves_the_reactions_of_users_only_with_strict_import(
-    node: Served, group_id: str | None, state: str, values: dict[bytes, int]
-) -> None:
-    node.report_settings({"strict_import": state})
+@pytest.mark.parametrize("level", [8, features.LATEST])
+def test_a_plain_run_leaves_the_reactions_of_users(node: Served, group_id: str | None, level: int) -> None:
+    node.node.node.told.feature_level = node.node.node.machine_level = level
+    values = {b"own": 1, b"new": 1}
     to = {"to": None, "group": group_id} if group_id else {}
     group = [{"kind": "group", "group": group_id, "members": ["ann", "bob"]}] if group_id else []
     first = line(1, reactions={"ann": "+", "bob": "+"}, **to)
@@ -158,15 +147,15 @@ def test_the_refusal_for_a_test_message_has_a_remedy_that_loses_nothing(node: Se
 def test_a_quota_is_checked_over_all_conversations_and_can_be_raised(node: Served) -> None:
     succeeds(node, "quota set --user-history 1MiB --yes")
     large = [line(each, to="bob" if each % 2 else "cy", text="x" * 50_000) for each in range(24)]
-    dry = load(node, *large, options=("--dry-run", "--no-evict"))
+    dry = load(node, *large, options=("--dry-run",))
     assert (dry.exit_code, dry.stderr.count("too low")) == (10, 1)
     assert node.run("settings", "show", "ann").exit_code == 1
     assert "history bytes of user ann" in dry.stderr
-    refused = counts(node, *large, options=("--no-evict",))
+    refused = counts(node, *large)
     assert (refused["exit"], "evicted" in refused, "refused" in refused) == (10, False, True)
     succeeds(node, "quota set --user-history 2MiB --yes")
-    assert load(node, *large, options=("--dry-run", "--no-evict")).exit_code == 0
-    assert load(node, *large, options=("--no-evict",)).exit_code == 0
+    assert load(node, *large, options=("--dry-run",)).exit_code == 0
+    assert load(node, *large).exit_code == 0
     assert (len(ids(node, "ann", peer="bob")), len(ids(node, "ann", peer="cy"))) == (12, 12)
 
 
@@ -174,9 +163,9 @@ def test_a_limit_can_be_set_before_its_user_is_imported_and_an_eviction_stays_re
     assert node.run("settings", "set", "bob", "--history-max-messages=2").exit_code == 1
     succeeds(node, "settings set bob --create --history-max-messages 2")
     lines = line(1), line(2), line(3)
-    dry = load(node, *lines, options=("--dry-run", "--no-evict"))
+    dry = load(node, *lines, options=("--dry-run",))
     assert "max_messages of user bob, with ann: the import needs 3, and 2 are free" in dry.stderr
-    assert counts(node, *lines) == {"imported": 3, "evicted": 1, "exit": 10}
+    assert counts(node, *lines, options=("--evict",)) == {"imported": 3, "evicted": 1, "exit": 10}
     succeeds(node, "settings set bob --create --history-max-messages 10")
     assert counts(node, *lines) == {"present": 2, "missing": 1, "exit": 10}
 
@@ -218,14 +207,43 @@ def test_conversations_are_listed_by_their_last_message(node: Served) -> None:
     assert listed == ["cy", "g", "bob"]
 
 
-def test_before_the_upgrade_is_finalized_kvctl_says_what_it_cannot_do(node: Served) -> None:
-    node.node.node.told.feature_level = node.node.node.machine_level = features.COMPARED_IMPORTS - 1
-    load(node, line(1))
-    again = load(node, line(1), line(2))
-    assert (again.exit_code, "only the IDs of messages are compared" in again.stderr) == (0, True)
-    assert "needs feature level 8" in load(node, line(1), options=("--update",)).stderr
+def test_a_plain_run_does_not_bring_back_a_deleted_group(node: Served) -> None:
+    lines = {"kind": "group", "group": "g", "members": ["ann", "bob"]}, line(1, to=None, group="g")
+    load(node, *lines)
+    with node.client() as client:
+        client.groups.delete("g")
+    assert counts(node, *lines) == {"refused": ["group g"], "exit": 10}
 
 
-@pytest.mark.parametrize("options", ["--update", "--no-evict", "--history --prune"])
+@pytest.mark.parametrize("level", [8, features.LATEST])
+def test_a_plain_run_stops_at_a_limit(node: Served, level: int) -> None:
+    node.node.node.told.feature_level = node.node.node.machine_level = level
+    succeeds(node, "settings set bob --create --history-max-messages 2")
+    assert counts(node, line(1), line(2), line(3)) == {"refused": ["ann and bob"], "exit": 10}
+
+
+def test_evict_does_not_pass_a_quota_that_refuses(node: Served) -> None:
+    succeeds(node, "quota set --user-history 1MiB --yes")
+    found = counts(node, *(line(each, text="x" * 50_000) for each in range(24)), options=("--evict",))
+    assert found["refused"] == ["ann and bob"]
+    assert len(ids(node, "bob", peer="ann")) == found.get("imported", 0)
+
+
+def test_a_read_line_that_cannot_be_placed_is_named(node: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(imported_views, "READ_RECEIPT_MESSAGES_MAX", 1)
+    monkeypatch.setattr(imported_views, "_SKIPPED_MAX", 2)
+    group = {"kind": "group", "group": "g", "members": ["ann", "bob"]}
+    first, *others = (line(each, to=None, group="g") for each in (1, 2, 3))
+    read = {"kind": "read", "user": "bob", "group": "g", "time": others[0]["time"]}
+    load(node, group, first, read | {"time": line(0)["time"]})
+    for number in range(20):
+        succeeds(node, f"msg send ann --group g test --id test{number} --keep-history")
+        succeeds(node, f"msg delete ann --group g test{number}")
+    result = load(node, first, *others, read)
+    assert result.exit_code == 10
+    assert "the `read` line of 'bob' in group 'g'" in result.stderr
+
+
+@pytest.mark.parametrize("options", ["--update", "--no-evict", "--evict", "--history --prune"])
 def test_an_option_without_its_prerequisite_is_refused(options: str) -> None:
     assert run_at("127.0.0.1:1", "msg", "import", "-", *options.split(), stdin=b"").exit_code == 2

@@ -87,11 +87,3 @@ def test_a_renamed_line_has_the_file_of_the_earlier_run(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"content")
     renamed = history_lines.with_ids(parsed(NEW, NEW), hashed(NEW), {NEW: hashed(NEW)})
     assert renamed == parsed(hashed(NEW), hashed(NEW))
-
-
-def test_before_the_upgrade_is_finalized_a_message_has_the_id_that_this_python_gave_it(node: Served) -> None:
-    node.node.node.told.feature_level = node.node.node.machine_level = 7
-    load(node, line(1, id=hashed(UNASSIGNED)))
-    result = load(node, line(1, id=UNASSIGNED))
-    assert (result.exit_code, ids(node, "bob", peer="ann")) == (0, [hashed(UNASSIGNED)])
-    assert "only by the Python version" in result.stderr

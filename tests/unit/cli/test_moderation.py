@@ -64,17 +64,17 @@ def test_suspended_user_cannot_send_until_unsuspended(run: Run) -> None:
 def test_quotas_are_set_and_shown(run: Run) -> None:
     assert run("quota set --queue-share 0 --user-history 0 --group-history 0").splitlines()[1:] == [
         "queue-share none 25%",
-        "user-history none 64 MiB",
-        "group-history none 64 MiB",
+        "user-history none 1 GiB",
+        "group-history none 1 GiB",
         "user-daily none 256 MiB",
     ]
     assert "history 0 B (no quota)" in run("user status bob")
     assert "at least 1 MiB" in run("quota set --user-history 64", 2)
-    assert "exceeds 64 MiB per user or 64 MiB per group" in run("quota set --defaults", 2, b"n\n")
+    assert "exceeds 1 GiB per user or 1 GiB per group" in run("quota set --defaults", 2, b"n\n")
     assert "user-history none" in run("quota show")
 
     run("quota set --defaults --group-history 1GiB --yes")
-    run("quota set --user-history 128MiB")  # a higher quota deletes nothing
+    run("quota set --user-history 2GiB")  # a higher quota needs no confirmation
     run("quota set --user-history 100MiB", 0, b"y\n")
     assert json.loads(run("quota get -o json"))["quotas"] == {
         "queue_share_percent": 25,
@@ -85,6 +85,26 @@ def test_quotas_are_set_and_shown(run: Run) -> None:
     assert "history 0 B of 100 MiB" in run("user status bob")
 
 
+def test_eviction_of_history_needs_confirmation(run: Run) -> None:
+    assert "Delete the history" in run("quota set --evict-history", 2, b"n\n")
+    assert "oldest history makes room" in run("quota set --evict-history --yes")
+    assert "oldest history" not in run("quota set --no-evict-history")
+
+
+def test_only_a_shorter_default_retention_needs_confirmation(run: Run) -> None:
+    assert "beyond 500 messages" in run("quota set --history-max-messages 500", 2, b"n\n")
+    run("quota set --history-max-messages 500 --history-max-age 172800 --yes")
+    assert "history is 2 days, 900 messages" in run("quota set --history-max-messages 900")
+    assert "retention" not in run("quota set --history-max-messages 0 --history-max-age 0")
+
+
+@pytest.mark.parametrize("option", ["--no-evict-history", "--history-max-messages 0"])
+def test_the_history_policy_needs_a_finalized_cluster(served: Served, run: Run, option: str) -> None:
+    served.node.node.told.feature_level = served.node.node.machine_level = 8
+    assert "feature level 9" in run(f"quota set {option}", 1)
+    assert "history is 366 days, 100,000 messages" in run("quota show")
+
+
 def test_reaction_eviction_is_configurable(served: Served, run: Run) -> None:
     def evicts() -> bool:
         return json.loads(run("quota show -o json"))["evict_reactions"]
@@ -92,7 +112,7 @@ def test_reaction_eviction_is_configurable(served: Served, run: Run) -> None:
     run("quota set --defaults --yes")
     assert not evicts()
     assert "oldest reactions make room" in run("quota set --evict-reactions")
-    assert "group-history 64 MiB" in run("quota set --queue-share 10")
+    assert "group-history 1 GiB" in run("quota set --queue-share 10")
     assert evicts()
     assert "oldest reactions" not in run("quota set --no-evict-reactions")
     assert not evicts()

@@ -5324,6 +5324,8 @@ type ImportHistoryRequest struct {
 	// ID of the group, which must exist.
 	GroupId string `protobuf:"bytes,3,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	// Up to 100 messages, oldest first, with at most 1,000 reactions and 1 MiB in all.
+	// In a group, those that were imported before are shown to the members who have joined since: to all until
+	// the group has a message that was not imported, and then to those whom the last ImportGroup listed.
 	Messages []*ImportHistoryRequest_Item `protobuf:"bytes,4,rep,name=messages,proto3" json:"messages,omitempty"`
 	// How far participants have read; at most 1,000. Repeat them in each request: a participant who is not
 	// listed has read all of its new messages. A read marker never moves back.
@@ -5338,9 +5340,9 @@ type ImportHistoryRequest struct {
 	// If a message has a known ID and is later than all imported ones, the request is refused, so that the
 	// message can still be added under another ID. `validate_only` reports it as a conflict instead.
 	Update bool `protobuf:"varint,7,opt,name=update,proto3" json:"update,omitempty"`
-	// If the request would exceed `max_messages` or a quota, returns FAILED_PRECONDITION with reason
-	// IMPORT_REFUSED instead of evicting. A peer's cell checks again when the messages arrive, and drops them
-	// if they no longer fit; see `is_sharded`.
+	// Overrides `allow_eviction`, and selects the default behavior at feature level 8.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	PreventEviction bool `protobuf:"varint,8,opt,name=prevent_eviction,json=preventEviction,proto3" json:"prevent_eviction,omitempty"`
 	// Changes nothing, and returns the outcomes that the request would have, with its `limits`. The group and
 	// the files need not exist yet, and either user can be `user_id`.
@@ -5350,18 +5352,24 @@ type ImportHistoryRequest struct {
 	// If set, the response lists imported messages after this revision, from the history of the group or of
 	// `user_id`. Begin with 0. It needs `validate_only`.
 	ListAfterRevision *uint64 `protobuf:"varint,11,opt,name=list_after_revision,json=listAfterRevision,proto3,oneof" json:"list_after_revision,omitempty"`
-	// Applies `read_times` even if the conversation has a message that was not imported. In a group, it also
-	// shows the request's messages to the members who joined after their import: to all until the group has
-	// such a message, and then to those whom the last ImportGroup listed. `update` includes this.
+	// Always in effect from feature level 9.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	UpdateViews bool `protobuf:"varint,12,opt,name=update_views,json=updateViews,proto3" json:"update_views,omitempty"`
 	// Whether a message of this run was a conflict or, with `update`, out of order, and none has been present or
 	// added since. The request is refused if its first new message has the time of the last imported one and
 	// follows such a message, here or in the request itself, because it is probably that one under another ID.
 	FollowsConflict bool `protobuf:"varint,13,opt,name=follows_conflict,json=followsConflict,proto3" json:"follows_conflict,omitempty"`
-	// Leaves the reactions that users have changed or removed since an earlier import. `update` includes this.
+	// Always in effect from feature level 9.
+	//
+	// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 	KeepUserReactions bool `protobuf:"varint,14,opt,name=keep_user_reactions,json=keepUserReactions,proto3" json:"keep_user_reactions,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Deletes the oldest messages at `max_messages`, and at a quota with `evict_history`. By default, such a
+	// request returns FAILED_PRECONDITION with reason IMPORT_REFUSED. A peer's cell checks again when the
+	// messages arrive, and drops them if they would evict others; see `is_sharded`.
+	AllowEviction bool `protobuf:"varint,15,opt,name=allow_eviction,json=allowEviction,proto3" json:"allow_eviction,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ImportHistoryRequest) Reset() {
@@ -5443,6 +5451,7 @@ func (x *ImportHistoryRequest) GetUpdate() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *ImportHistoryRequest) GetPreventEviction() bool {
 	if x != nil {
 		return x.PreventEviction
@@ -5471,6 +5480,7 @@ func (x *ImportHistoryRequest) GetListAfterRevision() uint64 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *ImportHistoryRequest) GetUpdateViews() bool {
 	if x != nil {
 		return x.UpdateViews
@@ -5485,9 +5495,17 @@ func (x *ImportHistoryRequest) GetFollowsConflict() bool {
 	return false
 }
 
+// Deprecated: Marked as deprecated in kvraft/v1/message.proto.
 func (x *ImportHistoryRequest) GetKeepUserReactions() bool {
 	if x != nil {
 		return x.KeepUserReactions
+	}
+	return false
+}
+
+func (x *ImportHistoryRequest) GetAllowEviction() bool {
+	if x != nil {
+		return x.AllowEviction
 	}
 	return false
 }
@@ -5516,9 +5534,12 @@ type ImportHistoryResponse struct {
 	// With `list_after_revision`: the next imported messages that nobody has edited or deleted.
 	ListedMessageIds []string `protobuf:"bytes,9,rep,name=listed_message_ids,json=listedMessageIds,proto3" json:"listed_message_ids,omitempty"`
 	// The `list_after_revision` for the next page, or 0 after the last one.
-	NextRevision  uint64 `protobuf:"varint,10,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NextRevision uint64 `protobuf:"varint,10,opt,name=next_revision,json=nextRevision,proto3" json:"next_revision,omitempty"`
+	// The members of a group whose read marker may be earlier than their entry in `read_times`, because 10,000
+	// membership events or deleted messages lie between the imported ones.
+	InexactReadUserIds []string `protobuf:"bytes,11,rep,name=inexact_read_user_ids,json=inexactReadUserIds,proto3" json:"inexact_read_user_ids,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ImportHistoryResponse) Reset() {
@@ -5619,6 +5640,13 @@ func (x *ImportHistoryResponse) GetNextRevision() uint64 {
 		return x.NextRevision
 	}
 	return 0
+}
+
+func (x *ImportHistoryResponse) GetInexactReadUserIds() []string {
+	if x != nil {
+		return x.InexactReadUserIds
+	}
+	return nil
 }
 
 // Request for ClearConversation.
@@ -9593,8 +9621,8 @@ type ImportHistoryRequest_Item struct {
 	Message *Message `protobuf:"bytes,1,opt,name=message,proto3" json:"message,omitempty"`
 	// ID of the earlier imported message that it replies to, if any.
 	ReplyToMessageId string `protobuf:"bytes,2,opt,name=reply_to_message_id,json=replyToMessageId,proto3" json:"reply_to_message_id,omitempty"`
-	// The reactions to it. They are also set if the message has been imported before. With `update` or
-	// `keep_user_reactions`, only their differences from the previous import are applied.
+	// The reactions to it. If the message has been imported before, only their differences from that import
+	// are applied, so those that users have changed or removed stay as they are.
 	Reactions     []*ImportHistoryRequest_Reaction `protobuf:"bytes,3,rep,name=reactions,proto3" json:"reactions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -10372,7 +10400,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xc4\a\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xf7\a\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
@@ -10382,15 +10410,16 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeR\treadTimes\x123\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
-	"\x06update\x18\a \x01(\bR\x06update\x12)\n" +
-	"\x10prevent_eviction\x18\b \x01(\bR\x0fpreventEviction\x12#\n" +
+	"\x06update\x18\a \x01(\bR\x06update\x12-\n" +
+	"\x10prevent_eviction\x18\b \x01(\bB\x02\x18\x01R\x0fpreventEviction\x12#\n" +
 	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\x12.\n" +
 	"\x13deleted_message_ids\x18\n" +
 	" \x03(\tR\x11deletedMessageIds\x123\n" +
-	"\x13list_after_revision\x18\v \x01(\x04H\x00R\x11listAfterRevision\x88\x01\x01\x12!\n" +
-	"\fupdate_views\x18\f \x01(\bR\vupdateViews\x12)\n" +
-	"\x10follows_conflict\x18\r \x01(\bR\x0ffollowsConflict\x12.\n" +
-	"\x13keep_user_reactions\x18\x0e \x01(\bR\x11keepUserReactions\x1a\xab\x01\n" +
+	"\x13list_after_revision\x18\v \x01(\x04H\x00R\x11listAfterRevision\x88\x01\x01\x12%\n" +
+	"\fupdate_views\x18\f \x01(\bB\x02\x18\x01R\vupdateViews\x12)\n" +
+	"\x10follows_conflict\x18\r \x01(\bR\x0ffollowsConflict\x122\n" +
+	"\x13keep_user_reactions\x18\x0e \x01(\bB\x02\x18\x01R\x11keepUserReactions\x12%\n" +
+	"\x0eallow_eviction\x18\x0f \x01(\bR\rallowEviction\x1a\xab\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
 	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +
@@ -10401,7 +10430,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bReadTime\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04timeB\x16\n" +
-	"\x14_list_after_revision\"\xbd\a\n" +
+	"\x14_list_after_revision\"\xf0\a\n" +
 	"\x15ImportHistoryResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
 	"\bimported\x18\x02 \x01(\rR\bimported\x126\n" +
@@ -10414,7 +10443,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06limits\x18\b \x03(\v2&.kvraft.v1.ImportHistoryResponse.LimitR\x06limits\x12,\n" +
 	"\x12listed_message_ids\x18\t \x03(\tR\x10listedMessageIds\x12#\n" +
 	"\rnext_revision\x18\n" +
-	" \x01(\x04R\fnextRevision\x1a\x82\x02\n" +
+	" \x01(\x04R\fnextRevision\x121\n" +
+	"\x15inexact_read_user_ids\x18\v \x03(\tR\x12inexactReadUserIds\x1a\x82\x02\n" +
 	"\x05Limit\x12?\n" +
 	"\x04kind\x18\x01 \x01(\x0e2+.kvraft.v1.ImportHistoryResponse.Limit.KindR\x04kind\x12\x17\n" +
 	"\ais_peer\x18\x02 \x01(\bR\x06isPeer\x12\x12\n" +

@@ -165,7 +165,7 @@ def _new_entry(space: UserSpace, effect: Effect, queue_count: int) -> EntryRow:
     is_shared = message.group_id or (message.content_type == CONTENT_TYPE_RECEIPT and not effect.is_delayed)
     times = Times(order.due_ms, order.expire_ms) if order.due_ms or order.expire_ms else DEFAULT_TIMES
     if order.is_kept:
-        age_ms = retention.max_age_ms(space.state, message.sender_id)
+        age_ms = retention.max_age_ms(space, message.sender_id)
         expire_ms = retention.queue_expiry(times.expire_ms, effect.clock_ms, age_ms)
         if expire_ms != times.expire_ms and not policy.is_legacy(space):
             times = Times(times.due_ms, expire_ms)

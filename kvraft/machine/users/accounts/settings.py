@@ -14,7 +14,7 @@ from kvraft.machine.users.core import keys, pending_effects
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import history_rows, retention
+from kvraft.machine.users.history import history_rows, retention, retention_limits
 from kvraft.machine.users.queues import queues
 from kvraft.v1 import settings_pb2
 
@@ -34,7 +34,7 @@ def update(space: UserSpace, request: settings_pb2.UpdateUserSettingsRequest) ->
     if row == previous:
         return settings_pb2.UpdateUserSettingsResponse(settings=user.settings)
     # The timers of the conversations were set for the old limits, so each is woken.
-    if retention.of_user(row) != retention.of_user(previous):
+    if retention_limits.of_user(space, row) != retention_limits.of_user(space, previous):
         bounds = keys.of_user_range(request.user_id, history_rows.THREAD + history_rows.DIRECT)
         threads = islice(space.state.scan(*bounds), work.UNPAUSED_QUEUES_MAX + 1)
         pending = pending_effects.of_user(space.state, request.user_id)

@@ -64,7 +64,7 @@ def sent(space: UserSpace, message: Outgoing, is_blocked: bool, queue_expire_ms:
     flags, expire_ms = HAS_CONTENT | (BLOCKED if is_blocked else 0), queue_expire_ms
     if message.keep_history:
         flags |= HAS_HISTORY
-        expire_ms = space.clock_ms + retention.max_age_ms(space.state, message.user_id, message.group_id)
+        expire_ms = space.clock_ms + retention.max_age_ms(space, message.user_id, message.group_id)
     expire_ms = _first_expiry(space, expire_ms, message.disappear_ms)
     revision = space.revision
     entry = Entry(0, revision, revision, space.clock_ms, expire_ms, CHANGE_KIND_SEND, flags, message.encoded)
@@ -88,7 +88,7 @@ def changed(space: UserSpace, event: Message, queue_expire_ms: int, accept_ms: i
         name = entry.message_revision, sender_id, event.event.edited.message_id
         if (stored := revisions.sent_entry(space.state, log, *name)) is not None:
             entry.flags |= HAS_HISTORY
-            expire_ms = stored.accept_ms + retention.max_age_ms(space.state, user_id, group_id)
+            expire_ms = stored.accept_ms + retention.max_age_ms(space, user_id, group_id)
         entry.expire_ms = _first_expiry(space, expire_ms, event.disappear_time.ToMilliseconds())
     for each in filter(None, (sender_id, user_id)):
         if revocations.is_erased_since(space.state, each, accept_ms, entry.message_revision):
@@ -113,7 +113,7 @@ def reacted(
     body = event.SerializeToString(deterministic=True)
     entry = Entry(0, space.revision, target.revision, space.clock_ms, 0, CHANGE_KIND_REACTION, 0, body)
     if event.event.reacted.value:
-        expire_ms = target.accept_ms + retention.max_age_ms(space.state, user_id, group_id)
+        expire_ms = target.accept_ms + retention.max_age_ms(space, user_id, group_id)
         disappear_ms = Message.FromString(target.message).disappear_time.ToMilliseconds()
         entry.flags, entry.expire_ms = (
             HAS_CONTENT | HAS_HISTORY,

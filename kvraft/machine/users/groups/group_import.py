@@ -52,7 +52,7 @@ def import_group(space: UserSpace, request: ImportGroupRequest) -> Steps:
     if before is None:
         # A group without departures has lost its members in the restore of a cell.
         if (
-            request.update
+            (request.update or space.level >= features.SAFE_IMPORTS)
             and import_rows.has_any_record(state, log)
             and any(departures.of_group(state, group_id))
         ):

@@ -1,16 +1,19 @@
 """Keeps history within its quotas by removing the oldest entries.
 
-A group loses its own oldest entries. A user loses those of one conversation of the kind that exceeds its
-limit (`sizes`), so strangers never displace a contact conversation.
+By default, only a stranger conversation that grows evicts, and only from other stranger conversations
+(`sizes`). Other writes are refused instead (`fullness`).
+
+If the operator has chosen eviction, a group loses its own oldest entries. A user loses those of one
+conversation of the kind that exceeds its limit, so strangers never displace a contact conversation.
 """
 
 from __future__ import annotations
 
 from itertools import islice
 
-from kvraft.machine.users.core import timers
+from kvraft.machine.users.core import quotas, timers
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.history import entries, log_sweep, removals, sizes, threads
+from kvraft.machine.users.history import entries, fullness, log_sweep, removals, sizes, threads
 from kvraft.machine.users.history.history_rows import (
     BLOCK_BYTES,
     COUNTED,
@@ -34,7 +37,8 @@ def enforce(space: UserSpace, place: Place, has_grown: bool, is_delivered: bool 
         return
     noted = [place] if is_delivered else []
     log_sweep.note_write(space)
-    quota, work_max = sizes.quota_of(space.state, place), space.work + WORK_MAX
+    fullness.note_if_nearly_full(space, place)
+    quota, work_max = sizes.quota_of(space.state, space.level, place), space.work + WORK_MAX
     while quota and (victim := _victim(space, place, quota, has_grown)) is not None:
         log, previous = threads.load(space, victim)
         if space.work >= work_max:
@@ -60,6 +64,8 @@ def enforce(space: UserSpace, place: Place, has_grown: bool, is_delivered: bool 
 def _victim(space: UserSpace, place: Place, quota: int, has_grown: bool) -> Place | None:
     """Returns the log that must lose its oldest entries, or None if the owner is within the quota. A large
     conversation pays for its own growth; otherwise the largest of the exceeding kind does."""
+    if not quotas.history_policy(space.state, space.level).evicts_history:
+        return _other_stranger(space, place, quota) if has_grown and place.name else None
     is_contact = sizes.kind_to_evict(space.state, place.owner, quota) if place.name else False
     if is_contact is None:
         return None
@@ -72,6 +78,17 @@ def _victim(space: UserSpace, place: Place, quota: int, has_grown: bool) -> Plac
     is_new = has_grown and first == place and own.last_number == 1
     # Among equals, a new conversation replaces the previous newcomer, and the older ones stay.
     return others[0][1] if is_new and others and others[0][0] == size else first
+
+
+def _other_stranger(space: UserSpace, place: Place, quota: int) -> Place | None:
+    """Returns the stranger conversation that makes room for a direct one, if that is a stranger's too."""
+    strangers, contacts = sizes.usage(space.state, place.owner)
+    if not sizes.strangers_exceed(strangers * BLOCK_BYTES, contacts * BLOCK_BYTES, quota):
+        return None
+    own = decode_thread(space.get(place.thread()) or b"")
+    if own.is_contact or sizes.is_with_contact(space.state, place):
+        return None
+    return sizes.largest_other_stranger(space.state, place)[1]
 
 
 def _free_block(space: UserSpace, place: Place, log: Thread) -> bool:

@@ -5,7 +5,9 @@ from kvraft.machine.plain cimport Order
 from kvraft.machine.users.core cimport placement
 from kvraft.machine.users.core.effects cimport Effect
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport entries, journal, packing, recent, retention, sizes, unread
+from kvraft.machine.users.history cimport (
+    entries, journal, packing, recent, retention, retention_limits, sizes, unread
+)
 from kvraft.machine.users.history.history_rows cimport (
     Place, Thread, decode_thread, direct, encode_entry, group_log, group_view
 )

@@ -22,6 +22,7 @@ from kvraft.machine.users.history import (
     recent,
     removals,
     retention,
+    retention_limits,
     sizes,
     threads,
     unread,
@@ -69,7 +70,7 @@ def add_direct(space: UserSpace, user_id: str, peer_id: str, effect: Effect, is_
     if is_own and not thread.is_contact and space.level >= features.QUOTAS:
         sizes.mark_as_contact(space, place, thread)
         blocks = 0  # all of them are new to the contact conversations
-    number = _append(space, place, thread, retention.of_user(user), MESSAGE, effect)
+    number = _append(space, place, thread, retention_limits.of_user(space, user), MESSAGE, effect)
     if is_own:
         # Nothing before the user's own message is unread. Below feature level 3, a late one has also
         # renumbered the later entries.
@@ -93,7 +94,7 @@ def add_imported(
     """Like `add_direct` for each `import_rows.Imported`, with one write of the thread. Changes `effect`."""
     unread.catch_up(space, place.owner)
     row_key, user_id = place.thread(), keys.owner_of_row(place.owner)
-    previous, limits = space.get(row_key), retention.of_user(space.get(place.owner) or b"")
+    previous, limits = space.get(row_key), retention_limits.of_log(space, space.state, place)
     thread = _new_view(space, user_id, place) if previous is None else decode_thread(previous)
     if thread.floor_number and messages[0].revision <= thread.floor_revision():
         for each in messages:  # a live message has overtaken them, and was cleared or trimmed
@@ -144,7 +145,7 @@ def add_to_group(space: UserSpace, effect: Effect) -> None:
     previous = space.get(place.thread())
     log = Thread() if previous is None else decode_thread(previous)
     blocks = log.blocks()
-    order.log_number = _append(space, place, log, retention.of_group(space.state, group_id), kind, effect)
+    order.log_number = _append(space, place, log, retention_limits.of_group(space, group_id), kind, effect)
     order.log_floor_revision = log.floor_revision()
     if space.level >= features.UNREAD_COUNTS:
         is_lasting = kind == MESSAGE and not effect.message.disappear_ms

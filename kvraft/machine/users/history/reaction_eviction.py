@@ -39,7 +39,7 @@ def make_room(
     cursor = _Cursor() if previous is None else _Cursor(*_CURSOR.unpack(previous))
     removed, removals = list[tuple[int, str]](), 0
     for _ in range(STEPS_MAX):
-        if removals == REMOVALS_MAX or reaction_writes.fits(space.state, log, revision, user_id, value):
+        if removals == REMOVALS_MAX or reaction_writes.fits(space, log, revision, user_id, value):
             break
         space.looked_at += 2
         summary = rows.summary(space.state, log, cursor.revision)

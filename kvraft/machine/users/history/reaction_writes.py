@@ -33,7 +33,6 @@ from kvraft.machine.users.history.reaction_rows import (
     Summary,
 )
 from kvraft.machine.users.queues import queues
-from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import Reactions
 
 EVICTION_DELAY_MS = 60_000
@@ -45,11 +44,12 @@ _WITH_MESSAGE_MAX, _ROWS_AT_ONCE = 2, 200
 
 
 def fits(
-    state: StateReader, log: Place, revision: int, user_id: str, value: bytes, *, alone: bool = False
+    space: UserSpace, log: Place, revision: int, user_id: str, value: bytes, *, alone: bool = False
 ) -> bool:
     """Returns whether a reaction does not grow, or leaves a group's reactions within their limit. `alone`
     counts only those to its message."""
-    if not (quota := sizes.quota_of(state, log)):
+    state = space.state
+    if not (quota := sizes.quota_of(state, space.level, log)):
         return True
     growth = rows.size_of(user_id, value) - rows.size_of(
         user_id, rows.value_of(state, log, revision, user_id)
@@ -149,7 +149,7 @@ def _resize(space: UserSpace, place: Place, revision: int, size_change: int) -> 
     if size_change and log.is_sized(revision):
         sizes.add(space, place, log, size_change)
         due_ms = space.clock_ms + EVICTION_DELAY_MS
-        if due_ms < log.due_ms and log_sweep.needs_work(space.state, place, log):
+        if due_ms < log.due_ms and log_sweep.needs_work(space, place, log):
             threads.reschedule(space, place, log, due_ms)
         space.put(place.thread(), log.encode(), previous)
 

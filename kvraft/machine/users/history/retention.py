@@ -11,12 +11,10 @@ the group is in another cell, the timer asks for the floor by an effect, and the
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from itertools import islice
 
-from kvraft.api import binary
-from kvraft.api.limits import DAY_MS, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
-from kvraft.internal.v1 import cell_pb2, row_pb2
+from kvraft.api.limits import DAY_MS
+from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
@@ -31,6 +29,7 @@ from kvraft.machine.users.history import (
     journal,
     packing,
     removals,
+    retention_limits,
     sizes,
     threads,
 )
@@ -44,10 +43,9 @@ from kvraft.machine.users.history.history_rows import (
     Place,
     Thread,
 )
+from kvraft.machine.users.history.retention_limits import Limits
 from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
-from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import common_pb2, group_pb2
 
 VIEW_CHECK_MS = 7 * DAY_MS
 """How often a member's view is checked for whether the group's log still has any of its entries. Views poll,
@@ -56,40 +54,12 @@ that is gone."""
 _ROWS_AT_ONCE = 200
 """Bounds one step of a timer, which then fires again at once, so that other commands run in between."""
 
-Limits = tuple[int, int]
-"""Maximum age in milliseconds, and maximum number of entries."""
-_OF_USERS: dict[bytes, Limits] = {}
-"""A cache. Every send with history reads two user rows, which rarely change."""
 
-
-def of_user(user_row: bytes) -> Limits:
-    """Returns the limits in a user's row."""
-    if (known := _OF_USERS.get(user_row)) is not None:
-        return known
-    retention = row_pb2.UserRow.FromString(user_row).settings.history_retention
-    return binary.cached(_OF_USERS, user_row, _limits(retention))
-
-
-def of_group(state: StateReader, group_id: str) -> Limits:
-    """Returns the limits of a group, or the defaults if it has been deleted."""
-    return _of_group_row(state.get(keys.group_key(group_id)) or b"")
-
-
-@lru_cache(maxsize=1024)  # every send with history reads it twice, and it rarely changes
-def _of_group_row(row: bytes) -> Limits:
-    return _limits(group_pb2.Group.FromString(row).history_retention)
-
-
-def _limits(retention: common_pb2.Retention) -> Limits:
-    return (
-        retention.max_age.ToMilliseconds() or HISTORY_AGE_MS_DEFAULT,
-        retention.max_messages or HISTORY_MESSAGES_DEFAULT,
-    )
-
-
-def max_age_ms(state: StateReader, user_id: str, group_id: str = "") -> int:
+def max_age_ms(space: UserSpace, user_id: str, group_id: str = "") -> int:
     """Returns the maximum age of a group or, if `group_id` is empty, of a user."""
-    return (of_group(state, group_id) if group_id else of_user(state.get(keys.user_key(user_id)) or b""))[0]
+    if group_id:
+        return retention_limits.of_group(space, group_id)[0]
+    return retention_limits.of_user(space, space.get(keys.user_key(user_id)) or b"")[0]
 
 
 def queue_expiry(expire_ms: int, accept_ms: int, age_ms: int) -> int:
@@ -159,24 +129,17 @@ def _expire(space: UserSpace, row_key: bytes) -> None:
         threads.store_or_delete(space, place, thread, _check_view(space, place, thread), previous)
         return
     disappear_ms = removals.remove_disappeared(space, place, thread, _ROWS_AT_ONCE)
-    due_ms = trim(space, place, thread, _limits_of(space, place), _ROWS_AT_ONCE)
+    due_ms = trim(space, place, thread, retention_limits.of_log(space, space.state, place), _ROWS_AT_ONCE)
     if thread.encode() != previous:
         threads.note_removal(space, place)
     packing.adopt(space, place, thread)  # `log_sweep` skips timers that are due
-    has_quota = sizes.quota_of(space.state, place) > 0
+    has_quota = sizes.quota_of(space.state, space.level, place) > 0
     if due_ms and has_quota and thread.sized_from != COUNTED:
         sizes.count_older(space, place, thread)
         # Counting continues at once, because the quota ignores what is not counted.
         due_ms = due_ms if thread.sized_from == COUNTED else space.clock_ms
     threads.store_or_delete(space, place, thread, min(due_ms, disappear_ms or due_ms), previous)
     eviction.enforce(space, place, has_grown=False)
-
-
-def _limits_of(space: UserSpace, place: Place) -> Limits:
-    """Returns the limits of a log's owner. Only a direct conversation's log has a name."""
-    if place.name:
-        return of_user(space.get(place.owner) or b"")
-    return of_group(space.state, keys.owner_of_row(place.owner))
 
 
 def _check_view(space: UserSpace, place: Place, view: Thread) -> int:

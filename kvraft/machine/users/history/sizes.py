@@ -46,25 +46,40 @@ def history_bytes(state: StateReader, user_id: str) -> int:
 
 def usage(state: StateReader, owner: bytes) -> list[int]:
     """Returns the blocks of a user's stranger and contact conversations, in that order."""
-    return _decode_usage(state.get(binary.joined(owner, USAGE)))
+    return _decode_usage(state.get(usage_key(owner)))
+
+
+def usage_key(owner: bytes) -> bytes:
+    """Returns the key of the row that `usage` reads."""
+    return binary.joined(owner, USAGE)
 
 
 def _decode_usage(row: bytes | None) -> list[int]:
     return [0, 0] if row is None else [binary.number_at(row, 0), binary.number_at(row, 8)]
 
 
-def quota_of(state: StateReader, place: Place) -> int:
+def quota_of(state: StateReader, level: int, place: Place) -> int:
     """Returns the quota of a log's owner, or 0."""
-    limits = quotas.of(state)
+    limits = quotas.in_effect(state, level)
     return limits.user_history_bytes if place.name else limits.group_history_bytes
 
 
 def kind_to_evict(state: StateReader, owner: bytes, quota: int) -> bool | None:
     """Returns `Thread.is_contact` of the conversations that exceed a user's quota, or None if none do."""
     strangers, contacts = usage(state, owner)
-    if contacts * BLOCK_BYTES > quota - quota // STRANGERS_DIVISOR:
+    if contacts_exceed(contacts * BLOCK_BYTES, quota):
         return True
     return False if (strangers + contacts) * BLOCK_BYTES > quota else None
+
+
+def contacts_exceed(contact_bytes: int, quota: int) -> bool:
+    """Returns whether contact conversations exceed their part of a quota."""
+    return contact_bytes > quota - quota // STRANGERS_DIVISOR
+
+
+def strangers_exceed(stranger_bytes: int, contact_bytes: int, quota: int) -> bool:
+    """Returns whether stranger conversations exceed both their part of a quota and what contacts leave."""
+    return stranger_bytes > max(quota // STRANGERS_DIVISOR, quota - contact_bytes)
 
 
 def of_entry(state: StateReader, place: Place, entry: Entry) -> int:
@@ -97,11 +112,11 @@ def is_with_contact(state: StateReader, place: Place) -> bool:
 def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_contact: bool) -> None:
     """Updates the user's totals and index by size for a log that had `before` blocks. `is_contact` also makes
     it a contact conversation."""
-    row_key = binary.joined(place.owner, USAGE)
+    row_key = usage_key(place.owner)
     previous = space.get(row_key)
     blocks, totals = log.blocks(), _decode_usage(previous)
     totals[log.is_contact] -= before
-    if is_contact or _rank(blocks) != _rank(before):
+    if is_contact or rank(blocks) != rank(before):
         if before:
             space.delete(rank_key(place, log, before), keys.NO_ROW)
         log.is_contact = log.is_contact or is_contact or is_with_contact(space.state, place)
@@ -115,7 +130,7 @@ def _charge(space: UserSpace, place: Place, log: Thread, before: int, is_contact
         space.delete(row_key, previous)
 
 
-def _rank(blocks: int) -> int:
+def rank(blocks: int) -> int:
     """Rounds down by less than 25 %, so that the index rarely changes."""
     shift = 0
     while blocks >> shift >> _RANK_BITS > 0:
@@ -126,7 +141,7 @@ def _rank(blocks: int) -> int:
 def rank_key(place: Place, log: Thread, blocks: int) -> bytes:
     """Returns the key of a direct conversation in its user's index by size."""
     by_size = binary.numbered(
-        binary.joined(place.owner, RANKS), b"\1" if log.is_contact else b"\0", _rank(blocks)
+        binary.joined(place.owner, RANKS), b"\1" if log.is_contact else b"\0", rank(blocks)
     )
     return binary.numbered(by_size, b"", log.rank_revision, 8, place.name)
 
@@ -142,6 +157,14 @@ def largest(state: StateReader, owner: bytes, *, is_contact: bool) -> Iterator[t
     prefix = owner + RANKS + bytes((is_contact,))
     for row_key, _ in state.scan(prefix, prefix_end(prefix), reverse=True):
         yield ranked(owner, row_key)
+
+
+def largest_other_stranger(state: StateReader, place: Place) -> tuple[int, Place | None]:
+    """Returns the first stranger conversation in `largest` besides this one, or 0 and None."""
+    for blocks, other in largest(state, place.owner, is_contact=False):
+        if other != place:
+            return blocks, other
+    return 0, None
 
 
 def count_older(space: UserSpace, place: Place, log: Thread) -> None:

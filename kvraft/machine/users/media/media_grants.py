@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from kvraft.api import media_uris
-from kvraft.api.limits import MEDIA_REFERENCES_MAX
+from kvraft.api.limits import AHEAD_MS_MAX, HISTORY_AGE_MS_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaLinkRow, MediaRow, MediaShareRow
@@ -216,12 +216,14 @@ def _link(
     link.holders = len(set(grant.readers))  # the logs: a group's, or one for each side that has the message
     expire_ms = times.expire_ms
     if message.group_id and not policy.is_legacy(space):
-        age_ms = retention.max_age_ms(space.state, "", message.group_id)
+        age_ms = retention.max_age_ms(space, "", message.group_id)
         expire_ms = retention.queue_expiry(expire_ms, space.clock_ms, age_ms)
     link.queued_until_ms = expire_ms or space.clock_ms + DEFAULT_TTL_MS
     if not message.group_id and len(grant.readers) == 1:
         # A blocked sender must not see the file go earlier than that of a delivered message.
-        age_ms = retention.of_user(space.get(keys.user_key(message.user_id)) or b"")[0]
+        age_ms = retention.max_age_ms(space, message.user_id)
+        if age_ms == HISTORY_AGE_MS_MAX and space.level >= features.LASTING_HISTORY:
+            age_ms = AHEAD_MS_MAX  # nobody could free it, and by then the recipient may have cleared it
         link.keep_until_ms = space.clock_ms + age_ms
     return link
 

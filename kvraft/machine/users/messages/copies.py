@@ -114,7 +114,7 @@ def _edit_order(
     expire_ms = min([each for each in times if each > space.clock_ms], default=times[0])
     if not change.is_kept:
         return Order(expire_ms=expire_ms, collapse_key=key, is_expendable=change.accept_ms > 0)
-    end_ms = change.accept_ms + (change.max_age_ms or retention.max_age_ms(space.state, user_ids[0]))
+    end_ms = change.accept_ms + (change.max_age_ms or retention.max_age_ms(space, user_ids[0]))
     if end_ms > (expire_ms or space.clock_ms + DEFAULT_TTL_MS):
         return Order(expire_ms=expire_ms, collapse_key=key)
     return Order(expire_ms=end_ms, collapse_key=key, is_expendable=True) if end_ms > space.clock_ms else None

@@ -25,7 +25,7 @@ from kvraft.machine.users.core.registry import Steps, command, reading
 from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures
-from kvraft.machine.users.history import entries, history_rows, retention, revisions
+from kvraft.machine.users.history import entries, fullness, history_rows, retention, revisions, sizes
 from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import copies, deduplication, device_payloads, permissions
 from kvraft.machine.users.messages.deduplication import Lifetime, Role
@@ -79,7 +79,7 @@ def _reads(request: Request) -> Callable[[StateReader], object] | None:
     if request.group_id:
         return None
     log = history_rows.direct(request.sender_id, request.user_id)
-    rows = reading(log.owner, user_incarnations.key(request.sender_id))
+    rows = reading(log.owner, user_incarnations.key(request.sender_id), sizes.usage_key(log.owner))
     return lambda state: (rows(state), request.revision and entries.find(state, log, request.revision))
 
 
@@ -128,9 +128,16 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
     if space.level >= features.MESSAGE_LIFETIME:
         order.is_kept = target.lifetime.is_kept or any(_direct_entries(space, request, target.revision))
         if order.is_kept and request.group_id:
-            order.max_age_ms = retention.max_age_ms(space.state, "", request.group_id)
+            order.max_age_ms = retention.max_age_ms(space, "", request.group_id)
+    if order.is_kept and (refusal := _history_refusal(space, request)) is not None:
+        return refusal
     yield from _change(space, target, route, event, order)
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
+
+
+def _history_refusal(space: UserSpace, request: message_pb2.EditMessageRequest) -> Failed | None:
+    """The whole payload must fit, because a group may keep the earlier one."""
+    return fullness.refusal(space, request.sender_id, request.user_id, request.group_id, len(request.payload))
 
 
 def _direct_entries(space: UserSpace, request: Request, revision: int) -> Iterator[history_rows.Entry]:

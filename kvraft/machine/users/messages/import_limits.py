@@ -7,7 +7,8 @@ from typing import NamedTuple
 
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
-from kvraft.machine.users.history import import_rows, reaction_rows, reaction_writes, retention, sizes
+from kvraft.machine.users.core.space import UserSpace
+from kvraft.machine.users.history import import_rows, reaction_rows, reaction_writes, retention_limits, sizes
 from kvraft.machine.users.history.history_rows import BLOCK_BYTES, VERSION
 from kvraft.machine.users.history.import_rows import Mark
 from kvraft.machine.users.messages import import_updates, imported_copies
@@ -18,6 +19,8 @@ from kvraft.v1.message_pb2 import ImportHistoryResponse, Message
 Limit = ImportHistoryResponse.Limit
 _REPLY_BYTES, _FORWARD_BYTES = 12, 128
 """At most what `reply_to_revision` and the URI of a forwarded file add to a message."""
+HISTORY_QUOTAS = (Limit.KIND_USER_BYTES, Limit.KIND_GROUP_BYTES)
+"""The limits that evict only if the operator has chosen that."""
 _NAMES = {
     Limit.KIND_MESSAGES: "`max_messages`",
     Limit.KIND_USER_BYTES: "the history quota",
@@ -68,19 +71,18 @@ def _freed_by_edit(side: Side, stored: Message) -> int:
     return stored.ByteSize() if side.log.name else -len(side.log.key(VERSION, 0))
 
 
-def limits_of(side: Side, message_sizes: Sequence[int], growth: Growth) -> list[Limit]:
+def limits_of(space: UserSpace, side: Side, message_sizes: Sequence[int], growth: Growth) -> list[Limit]:
     """Returns the limits of a log toward which new messages of these sizes and a growth count."""
     state, log, thread = side.state, side.log, side.thread
-    if log.name:
-        _, messages_max = retention.of_user(state.get(log.owner) or b"")
-    else:
-        _, messages_max = retention.of_group(state, keys.owner_of_row(log.owner))
+    _, messages_max = retention_limits.of_log(space, state, log)
     messages = thread.last_number - thread.floor_number + thread.unnumbered - thread.vanished
-    found = [(Limit.KIND_MESSAGES, messages_max - messages, len(message_sizes))]
+    found = []
+    if messages_max != retention_limits.NO_COUNT:
+        found.append((Limit.KIND_MESSAGES, messages_max - messages, len(message_sizes)))
     needed = sum(message_sizes) + sizes.ENTRY_BYTES * len(message_sizes) + sum(growth)
     if message_sizes and not thread.last_number:
         needed += sizes.THREAD_BYTES
-    if (quota := sizes.quota_of(state, log)) and log.name:
+    if (quota := sizes.quota_of(state, space.level, log)) and log.name:
         # This is the lower of the two limits in `sizes.kind_to_evict`, so the conversation's kind, which the
         # import can change, does not matter.
         blocks = (quota - quota // sizes.STRANGERS_DIVISOR) // BLOCK_BYTES - sum(

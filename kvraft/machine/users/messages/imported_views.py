@@ -11,7 +11,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import blocks, devices
-from kvraft.machine.users.core import effects, group_rows, keys
+from kvraft.machine.users.core import effects, group_rows, keys, quotas
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
@@ -29,6 +29,7 @@ from kvraft.machine.users.history import (
     unread,
 )
 from kvraft.machine.users.history.history_rows import (
+    MESSAGE,
     SPAN,
     Place,
     Span,
@@ -60,10 +61,12 @@ def _read_positions(
     through: int,
     *,
     beyond_markers: bool = False,
+    inexact: set[str] | None = None,
 ) -> dict[str, Position]:
     """Returns how far each listed user has read. The search goes back from the log's end or, if the request
     only repeats messages, `through` its last one. Below level 8, it ignores an entry that is too far back.
-    `beyond_markers`: it may also ignore one that the user's shared marker has reached."""
+    `beyond_markers`: it may also ignore one that the user's shared marker has reached. `inexact` collects the
+    users whose position may be too early."""
     thread = decode_thread(space.get(log.thread()) or b"")
     positions = {each.user_id: (0, 0) for each in read_times}
     waiting = sorted((each.time.ToMicroseconds(), each.user_id) for each in read_times)
@@ -82,6 +85,8 @@ def _read_positions(
         for time_us, user_id in waiting:
             marker = int.from_bytes(space.get(log.marker(user_id)) or b"") if beyond_markers else 0
             positions[user_id] = search.last_until(time_us, max(thread.floor_revision(), marker))
+            if search.has_given_up and inexact is not None and space.level >= features.SAFE_IMPORTS:
+                inexact.add(user_id)
     return positions
 
 
@@ -93,6 +98,7 @@ class _TimeSearch:
         self._space, self._log, self._through = space, log, through
         self._following: dict[int, tuple[int, Position] | None] = {}
         """The result of `_first_after` for the revision of each entry that was passed."""
+        self.has_given_up = False
 
     def last_until(self, time_us: int, after: int) -> Position:
         """Returns the last imported entry up to a time, or zeros, by bisecting the revisions beyond `after`.
@@ -119,7 +125,10 @@ class _TimeSearch:
             if (message := Message.FromString(entry.message)).HasField("original_time"):
                 found = message.original_time.ToMicroseconds(), (entry.number, entry.revision)
                 break
+            if entry.kind == MESSAGE and self._space.level >= features.SAFE_IMPORTS:
+                break  # nothing is imported after a live message
             if len(self._following) + len(passed) >= _SKIPPED_MAX:
+                self.has_given_up = True
                 break
             passed.append(entry.revision)
         self._following.update(dict.fromkeys(passed, found))
@@ -199,7 +208,7 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
         added = [each for each in added if not record.revision_of(each.message_id)]
     # The command has checked the limits, but other messages may have arrived since. What is dropped here is
     # not recorded either, so the next import finds it missing.
-    if not (body.prevent_eviction and effect.is_delayed and _exceeds_limit(side, added, body)):
+    if not (body.prevent_eviction and effect.is_delayed and _exceeds_limit(space, side, added, body)):
         if added:
             _add_messages(space, side, added, effect, is_blocking)
         for edit in body.edits:
@@ -222,9 +231,12 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
         journal.add(space, log.owner, log.name, journal.RESET)
 
 
-def _exceeds_limit(side: Side, added: Sequence[Imported], body: DirectImport) -> bool:
+def _exceeds_limit(space: UserSpace, side: Side, added: Sequence[Imported], body: DirectImport) -> bool:
+    """Returns whether an import would evict. A quota that does not evict is exceeded instead."""
     growth = import_limits.growth_of(side, body.edits, body.reacted, is_update=body.update)
-    limits = import_limits.limits_of(side, [len(each.encoded) for each in added], growth)
+    limits = import_limits.limits_of(space, side, [len(each.encoded) for each in added], growth)
+    if not quotas.history_policy(space.state, space.level).evicts_history:
+        limits = [each for each in limits if each.kind not in import_limits.HISTORY_QUOTAS]
     return import_limits.refusal(side, limits) is not None
 
 
@@ -272,12 +284,17 @@ def _react(space: UserSpace, side: Side, effect: Effect, is_blocking: bool) -> N
         import_updates.evict_for_reactions(space, log)
 
 
-def send_to_group(
-    space: UserSpace, request: ImportHistoryRequest, added: Sequence[Entry], reacting: Set[str], through: int
+def send_to_group(  # noqa: PLR0917 - the state of one command
+    space: UserSpace,
+    request: ImportHistoryRequest,
+    added: Sequence[Entry],
+    reacting: Set[str],
+    through: int,
+    inexact: set[str],
 ) -> Iterator[int]:
     """Stores the read markers in a group's log, and sends each participant their part of the import."""
     group_id, log = request.group_id, history_rows.group_log(request.group_id)
-    positions = _read_positions(space, log, request.read_times, through, beyond_markers=True)
+    positions = _read_positions(space, log, request.read_times, through, beyond_markers=True, inexact=inexact)
     default = (added[-1].number, added[-1].revision) if added else (0, 0)
     member_ids, readers = group_rows.member_ids(space.state, group_id), defaultdict[Position, list[str]](list)
     for user_id in member_ids:
@@ -301,7 +318,7 @@ def send_to_group(
 
 
 def show_to_late_members(
-    space: UserSpace, request: ImportHistoryRequest, log: Place, plan: Plan
+    space: UserSpace, request: ImportHistoryRequest, log: Place, plan: Plan, inexact: set[str]
 ) -> Iterator[int]:
     """Sends the messages that a group's log already had to the members who may not see them."""
     if not plan.late_ids or (row := space.get(log.thread())) is None:
@@ -320,7 +337,7 @@ def show_to_late_members(
     ]
     if not shown:
         return
-    positions = _read_positions(space, log, request.read_times, shown[-1].revision)
+    positions = _read_positions(space, log, request.read_times, shown[-1].revision, inexact=inexact)
     readers = defaultdict[Position, list[str]](list)
     for user_id in plan.late_ids:
         readers[positions.get(user_id, (shown[-1].number, shown[-1].revision))].append(user_id)

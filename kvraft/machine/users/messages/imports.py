@@ -19,7 +19,7 @@ from kvraft.machine.plain import DEFAULT_TIMES, Order, Outgoing, Recipient, outg
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import group_rows, pending_effects, placement, user_incarnations
+from kvraft.machine.users.core import group_rows, pending_effects, placement, quotas, user_incarnations
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.space import UserSpace
@@ -29,7 +29,7 @@ from kvraft.machine.users.history import (
     import_rows,
     reaction_rows,
     reaction_writes,
-    retention,
+    retention_limits,
     sizes,
 )
 from kvraft.machine.users.history.history_rows import Place
@@ -103,6 +103,8 @@ def _work(state: StateReader, request: ImportHistoryRequest) -> int:
 )
 def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     """Adds the messages that are missing, and then the changes, reactions and read markers."""
+    if space.level >= features.SAFE_IMPORTS:
+        request = _with_safe_options(request)
     user_id, peer_id, group_id = request.user_id, request.peer_id, request.group_id
     has_options = request.update or request.prevent_eviction or request.validate_only
     if has_options and space.level < features.COMPARED_IMPORTS:
@@ -146,6 +148,15 @@ def import_history(space: UserSpace, request: ImportHistoryRequest) -> Steps:
     if group_id and updates_views:
         plan.late_ids = _late_members(space, request, sides[0], plan, is_live=in_use is not None)
     return (yield from _apply(space, request, plan, recorded, response, users))
+
+
+def _with_safe_options(given: ImportHistoryRequest) -> ImportHistoryRequest:
+    """Returns a copy of a request with the options that feature level 8 needs to undo and evict nothing."""
+    request = ImportHistoryRequest()
+    request.CopyFrom(given)
+    request.keep_user_reactions = request.update_views = True
+    request.prevent_eviction |= not (request.allow_eviction or request.validate_only)
+    return request
 
 
 def _live_refusal(
@@ -217,7 +228,8 @@ def _check_limits(
     response: ImportHistoryResponse,
 ) -> Failed | None:
     """Refuses a request that must not evict, and adds the limits to the response of a validation."""
-    if not (request.prevent_eviction or request.validate_only):
+    may_evict = quotas.history_policy(space.state, space.level).evicts_history
+    if may_evict and not (request.prevent_eviction or request.validate_only):
         return None
     new = [import_limits.size_of(each) for each in plan.new]
     for side in sides:
@@ -227,8 +239,11 @@ def _check_limits(
         lacking = [
             len(each.encoded) for each in plan.restored if not side.record.revision_of(each.message_id)
         ]
-        limits = import_limits.limits_of(side, new + lacking, growth)
-        if request.prevent_eviction and (refusal := import_limits.refusal(side, limits)) is not None:
+        limits = import_limits.limits_of(space, side, new + lacking, growth)
+        if request.allow_eviction and not request.prevent_eviction and space.level >= features.SAFE_IMPORTS:
+            limits = [each for each in limits if each.kind in import_limits.HISTORY_QUOTAS and not may_evict]
+        may_refuse = request.prevent_eviction or not request.validate_only
+        if may_refuse and (refusal := import_limits.refusal(side, limits)) is not None:
             return refusal
         if request.validate_only:
             for limit in limits:
@@ -277,8 +292,10 @@ def _apply(  # noqa: PLR0917 - the state of one command
         entries = yield from _add_to_group(space, sides[0].record, added, last_us)
         yield from _update_group(space, request, sides[0], plan)
         reacting = yield from _react_in_group(space, request, sides[0], plan.reacted, response)
-        yield from imported_views.send_to_group(space, request, entries, reacting, through)
-        yield from imported_views.show_to_late_members(space, request, sides[0].log, plan)
+        inexact: set[str] = set()
+        yield from imported_views.send_to_group(space, request, entries, reacting, through, inexact)
+        yield from imported_views.show_to_late_members(space, request, sides[0].log, plan, inexact)
+        response.inexact_read_user_ids.extend(sorted(inexact))
         former = sorted(set(users) - set(participants))
         yield from Route(space, group_id, former).send(Effect(space, "imported_user", True))
     else:
@@ -298,9 +315,10 @@ def _floor_numbers(space: UserSpace, logs: Sequence[Place]) -> int:
 def _peer_evicts(space: UserSpace, log: Place, added: Sequence[Imported]) -> int:
     """Returns at least how many messages a peer in another cell will lose when these arrive."""
     state, thread = space.foreign, history_rows.decode_thread(space.foreign.get(log.thread()) or b"")
-    room = retention.of_user(state.get(log.owner) or b"")[1] - (thread.last_number - thread.floor_number)
-    quota, size_bytes = sizes.quota_of(space.state, log), sum(len(each.encoded) for each in added)
-    is_full = quota and sizes.kind_to_evict(state, log.owner, quota - size_bytes) is not None
+    room = retention_limits.of_log(space, state, log)[1] - (thread.last_number - thread.floor_number)
+    quota, size_bytes = sizes.quota_of(state, space.level, log), sum(len(each.encoded) for each in added)
+    may_evict = quota and quotas.history_policy(state, space.level).evicts_history
+    is_full = may_evict and sizes.kind_to_evict(state, log.owner, quota - size_bytes) is not None
     return min(len(added), max(len(added) - room, int(is_full)))
 
 
@@ -385,7 +403,7 @@ def _react_in_group(
     log, reacting, refused = side.log, set(), defaultdict[int, dict[str, bytes]](dict)
     wanted = import_updates.reactions_to_set(space, log, side.record, items, request)
     for revision, user_id, value in wanted:
-        if not reaction_writes.fits(space.state, log, revision, user_id, value):
+        if not reaction_writes.fits(space, log, revision, user_id, value):
             response.evicted += 1
             refused[revision][user_id] = reaction_rows.value_of(space.state, log, revision, user_id)
         elif (

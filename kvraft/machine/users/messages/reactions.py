@@ -91,9 +91,9 @@ def _set_in_group(space: UserSpace, request: SetReactionRequest) -> SetReactionR
     entry = message_at(space.state, log, revision)
     if value and (entry is None or not is_visible):
         return _NOT_FOUND
-    if not reaction_writes.fits(space.state, log, revision, user_id, value):
-        may_evict = space.level >= features.REACTION_EVICTION and quotas.evicts_reactions(space.state)
-        if not (may_evict and reaction_writes.fits(space.state, log, revision, user_id, value, alone=True)):
+    if not reaction_writes.fits(space, log, revision, user_id, value):
+        may_evict = quotas.evicts_reactions(space.state, space.level)
+        if not (may_evict and reaction_writes.fits(space, log, revision, user_id, value, alone=True)):
             return Failed(Reason.TOO_MANY_REACTIONS)
         _evict(space, request, log)
     if entry is None:

@@ -6,7 +6,7 @@ from kvraft.machine.users.changes cimport recording
 from kvraft.machine.users.core cimport effects, placement
 from kvraft.machine.users.core.effects cimport Effect, Route
 from kvraft.machine.users.core.space cimport UserSpace
-from kvraft.machine.users.history cimport history, retention
+from kvraft.machine.users.history cimport fullness, history, retention
 from kvraft.machine.users.messages cimport disappearing, permissions
 from kvraft.machine.users.messages.deduplication cimport SendRecord
 from kvraft.machine.users.messages.recipients cimport recipients
@@ -18,6 +18,7 @@ cpdef send_plain(UserSpace space, Outgoing message)
 cdef _send_to_user(UserSpace space, Outgoing message, SendRecord record, Times times, collapse_key, payloads)
 @cython.locals(queue=OpenQueue, accepting=list, needing=list, full=list, result=SendResult)
 cdef SendResult _queue(UserSpace space, Outgoing message, Recipient to, Times times, collapse_key)
+cdef _history_refusal(UserSpace space, Outgoing message)
 cdef Times _limited_to_retention(UserSpace space, Outgoing message, Times times)
 cdef _prepare_for_sender(UserSpace space, Outgoing message)
 cdef bint _knows_sender(UserSpace space, Outgoing message) except -1

@@ -33,7 +33,7 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import Device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import schedules
-from kvraft.machine.users.history import delivery_markers, history, retention
+from kvraft.machine.users.history import delivery_markers, fullness, history, retention, sizes
 from kvraft.machine.users.media import media_grants
 from kvraft.machine.users.messages import device_payloads, disappearing, permissions
 from kvraft.machine.users.messages.deduplication import SendRecord
@@ -71,6 +71,8 @@ def _reads(request: message_pb2.SendMessageRequest) -> Callable[[StateReader], N
         state.get(user_incarnations.key(sender_id))
         if request.device_payloads:
             state.get(keys.user_key(sender_id))
+        if request.keep_history and not request.message.group_id:
+            sizes.usage(state, keys.user_key(sender_id))
         if request.directory_version:
             device_payloads.version_for(state, request.message)
         if file is not None:
@@ -187,6 +189,8 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
         return refused
     if isinstance(found, Failed):
         return found
+    if message.keep_history and (refused := _history_refusal(space, message)) is not None:
+        return refused
     (to,) = found
     queued_times = _limited_to_retention(space, message, times) if message.keep_history else times
     queued = delivery_markers.with_receipt_time(space, message) if message.silent else message
@@ -215,11 +219,16 @@ def _send_to_user(  # noqa: PLR0917 - compiled functions cannot have keyword-onl
     return result
 
 
+def _history_refusal(space: UserSpace, message: Outgoing) -> Failed | None:
+    """Returns the refusal of a message that exceeds a history quota. It does not depend on blocks."""
+    return fullness.refusal(space, message.sender_id, message.user_id, message.group_id, len(message.encoded))
+
+
 def _limited_to_retention(space: UserSpace, message: Outgoing, times: Times) -> Times:
     """Limits the expiry of a message with history to the `max_age` of its destination."""
     if space.level < features.MESSAGE_LIFETIME:
         return times
-    age_ms = retention.max_age_ms(space.state, message.user_id, message.group_id)
+    age_ms = retention.max_age_ms(space, message.user_id, message.group_id)
     expire_ms = retention.queue_expiry(times.expire_ms, space.clock_ms, age_ms)
     return (
         times if expire_ms == times.expire_ms or policy.is_legacy(space) else Times(times.due_ms, expire_ms)
@@ -377,6 +386,8 @@ def _send_to_group(
 ) -> Steps:
     """Queues a message for a group in steps: a large one has thousands of queues."""
     if (refused := permissions.refusal(space.state, message, space.clock_ms)) is not None:
+        return refused
+    if message.keep_history and (refused := _history_refusal(space, message)) is not None:
         return refused
     yield 0  # the list of members may take 60 uncached pages
     route = Route(space, message.group_id, group_rows.member_ids(space.state, message.group_id))

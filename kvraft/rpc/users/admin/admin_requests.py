@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_QUOTA_BYTES_MIN, NUMBER_MAX
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine import features
 from kvraft.machine.users.accounts import quota_updates
 from kvraft.rpc.core.rules import Write, check_most, invalid
+from kvraft.rpc.users.accounts.settings_requests import check_retention
+from kvraft.rpc.validation import feature_level
 from kvraft.rpc.validation.edit_checks import check_duration, check_mask, check_timestamp
 from kvraft.rpc.validation.field_rules import check_fields, check_of, validator
 from kvraft.v1 import admin_pb2
@@ -54,6 +57,9 @@ def check_suspend(request: admin_pb2.SuspendUserRequest) -> None:
 def check_update_quotas(request: admin_pb2.UpdateQuotasRequest) -> None:
     """Checks an UpdateQuotas."""
     check_mask("update_mask", request.update_mask, quota_updates.FIELDS)
+    if request.HasField("evict_history") or request.HasField("history_retention"):
+        feature_level.require(features.LASTING_HISTORY, "`evict_history` or `history_retention`")
+        check_retention("history_retention", request.history_retention)
     if request.absent_after.ListFields():
         check_duration("absent_after", request.absent_after, 1, ABSENT_AFTER_MS_MAX // 1_000)
     check_most("quotas.queue_share_percent", request.quotas.queue_share_percent, 100)

@@ -18,6 +18,7 @@ from functools import partial
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import shards
 from kvraft.machine.cells import erasure_notices
+from kvraft.machine.users.accounts import quota_updates
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import keys, policy, quotas, rewrites
@@ -183,7 +184,8 @@ class AdminServicer(UserService):
         check_fields(request)
         state = await self._fresh(request.consistency, request.min_revision)
         user_of(state, request.user_id)
-        response = admin_pb2.GetUserStatusResponse(header=self._header(), quotas=quotas.of(state))
+        limits = quotas.in_effect(state, self._node.feature_level)
+        response = admin_pb2.GetUserStatusResponse(header=self._header(), quotas=limits)
         response.history_bytes = sizes.history_bytes(state, request.user_id)
         if end_ms := revocations.suspension_end_ms(state, request.user_id, self._node.time_ms()):
             response.suspension_end_time.FromMilliseconds(end_ms)
@@ -221,13 +223,12 @@ class AdminServicer(UserService):
         self, _request: admin_pb2.GetQuotasRequest, _context: Context
     ) -> admin_pb2.GetQuotasResponse:
         await self._node.fresh()
+        state, level = self._node.state, self._node.feature_level
         response = admin_pb2.GetQuotasResponse(
-            header=self._header(),
-            quotas=quotas.of(self._node.state),
-            defaults=quotas.DEFAULTS,
-            evict_reactions=quotas.evicts_reactions(self._node.state),
+            header=self._header(), quotas=quotas.in_effect(state, level), defaults=quotas.DEFAULTS
         )
-        if period_ms := quotas.absent_after_ms(self._node.state):
+        quota_updates.describe_history_policy(state, level, response)
+        if period_ms := quotas.absent_after_ms(state):
             response.absent_after.FromMilliseconds(period_ms)
         return response
 

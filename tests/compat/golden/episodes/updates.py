@@ -73,10 +73,9 @@ async def _begin_limits(m: Messenger, c: Cast) -> None:
     )
     response = await _import(c, c.amy, items, "PRESENT IMPORTED IMPORTED", validate_only=True)
     assert {"kind": "KIND_MESSAGES", "is_peer": True, "free": "1", "needed": "2"} in response["limits"]
-    await c.refused(
-        "History.ImportHistory", user_id=c.ann, peer_id=c.amy, messages=items, prevent_eviction=True
-    )
-    assert_same(await _import(c, c.amy, items, "PRESENT IMPORTED IMPORTED"), {"evicted": 1}, "an eviction")
+    await c.refused("History.ImportHistory", user_id=c.ann, peer_id=c.amy, messages=items)
+    response = await _import(c, c.amy, items, "PRESENT IMPORTED IMPORTED", allow_eviction=True)
+    assert_same(response, {"evicted": 1}, "an eviction")
     await m.settle()
 
 

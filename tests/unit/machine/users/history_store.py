@@ -82,11 +82,17 @@ class HistoryStore(MessageStore):
         )
         self.do("update_conversation_settings", request)
 
-    def set_quota(self, size_bytes: int) -> None:
+    def set_quota(self, size_bytes: int, *, evicts: bool = False) -> None:
         quotas = {"user_history_bytes": size_bytes, "group_history_bytes": size_bytes}
-        self.do(
-            "update_quotas", admin_pb2.UpdateQuotasRequest(quotas=quotas, update_mask={"paths": list(quotas)})
-        )
+        request = admin_pb2.UpdateQuotasRequest(quotas=quotas, update_mask={"paths": list(quotas)})
+        request.evict_history = evicts
+        self.do("update_quotas", request)
+
+    def outlast_retention(self) -> None:
+        """Gives the cluster a default retention of a year, and lets more than that pass."""
+        retention = {"max_age": {"seconds": 366 * 86_400}}
+        self.do("update_quotas", admin_pb2.UpdateQuotasRequest(history_retention=retention))
+        self.settle(367 * 86_400_000)
 
     def settle(self, ms: int = 0) -> int:
         """Lets time pass, and processes all that is due. Returns the number of commands."""

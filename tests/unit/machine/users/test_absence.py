@@ -41,7 +41,7 @@ class Store(MessageStore):
 
     def wait(self, ms: int) -> None:
         self.now_ms += ms
-        while due.exists(self.state, self.now_ms):
+        while due.exists(self.state, self.now_ms, self.level):
             self.pass_time()
 
     def stay_away(self) -> None:

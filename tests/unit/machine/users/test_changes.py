@@ -376,7 +376,7 @@ def test_waiting_erasures_share_their_passes(monkeypatch: pytest.MonkeyPatch) ->
     feed.do("add_group_members", group_pb2.AddGroupMembersRequest(group_id="g", user_ids=["gone0"]))
     feed.send(payload=b"new owner", sender_id="gone0", group_id="g")
     passes = 0
-    while due.exists(feed.state, feed.now_ms):
+    while due.exists(feed.state, feed.now_ms, feed.level):
         feed.pass_time()
         passes += 1
     assert passes < 2 * 50 / 4

@@ -280,6 +280,8 @@ def test_read_receipts_collapse_and_respect_privacy(store) -> None:
 
 
 def test_expired_history_leaves_no_rows(store) -> None:
+    retention = {"max_age": {"seconds": 366 * 86_400}}
+    store.do("update_quotas", admin_pb2.UpdateQuotasRequest(history_retention=retention))
     store.create_group("ada", "bob")
     store.send(keep_history=True)
     revision = store.send(group_id="g", keep_history=True).header.revision

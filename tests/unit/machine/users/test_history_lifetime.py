@@ -8,7 +8,6 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.history import history_rows, removals, versions
 from kvraft.v1 import admin_pb2, group_pb2
 from tests.unit.machine.users.history_store import GROUP, HistoryStore, destination
-from tests.unit.machine.users.message_store import DAY_MS
 
 DEVICES = ("ada", "phone"), ("ada", "web"), ("bob", "phone"), ("bob", "tv"), ("cy", "phone")
 
@@ -59,7 +58,7 @@ def test_earlier_versions_are_deleted_with_their_entry(store, end) -> None:
     if end == "deletion":
         store.delete("ada", GROUP, "m")
     elif end == "age":
-        store.settle(367 * DAY_MS)
+        store.outlast_retention()
     elif end == "count":
         store.update_group(history_retention={"max_messages": 1})
         store.post("ada", GROUP, "next")
@@ -185,10 +184,12 @@ def test_the_removal_of_an_entry_with_a_file_is_reported_once(store, end, monkey
     revision = store.post("ada", "bob", "photo", 8_000, media={"uri": "https://example.com/a"})
     store.post("ada", "bob", "text")
     if end == "quota":
-        store.set_quota(4_096)
+        store.set_quota(4_096, evicts=True)
     elif end == "clearing":
         store.clear("bob", "ada")
     elif end == "erasure":
         store.do("erase_user", admin_pb2.EraseUserRequest(user_id="bob"))
-    store.settle(367 * DAY_MS if end == "age" else 60_000)
+    elif end == "age":
+        store.outlast_retention()
+    store.settle(60_000)
     assert [each for each in reported if each[0] == "bob"] == [("bob", revision, "https://example.com/a")]

@@ -1,4 +1,4 @@
-"""Byte quotas of history: who loses entries, and how changed quotas reach existing history."""
+"""Byte quotas of history that evict: who loses entries, and how changed quotas reach existing history."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def chat(store: HistoryStore, peer: str, count: int, size: int = LARGE) -> list[
 
 
 def test_flood_evicts_only_its_own_history(store) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     kept = chat(store, "ada", 9)  # more than half of the quota, and never answered
     flood = chat(store, "eve", 40)
     assert store.texts("bob", "ada") == kept
@@ -44,7 +44,7 @@ def test_flood_evicts_only_its_own_history(store) -> None:
 
 
 def test_new_conversation_evicts_the_history_of_an_earlier_flood(store) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     chat(store, "eve", 20)
     kept = chat(store, "ada", 3)
     chat(store, "eve", 20)
@@ -54,7 +54,7 @@ def test_new_conversation_evicts_the_history_of_an_earlier_flood(store) -> None:
 @pytest.mark.parametrize("size", [1, LARGE])
 @pytest.mark.parametrize("friend", ["answered", "contact", "contact later"])
 def test_many_strangers_evict_no_known_conversation(store, friend, size) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     contact = contact_pb2.UpdateContactRequest(user_id="bob", update={"contact": {"contact_id": "ada"}})
     if friend == "contact":
         store.do("update_contact", contact)
@@ -73,7 +73,7 @@ def test_many_strangers_evict_no_known_conversation(store, friend, size) -> None
 
 
 def test_history_quota_admits_a_new_sender_and_keeps_earlier_strangers(store) -> None:
-    store.set_quota(QUOTA // 8)
+    store.set_quota(QUOTA // 8, evicts=True)
     first = chat(store, "ada", 1, 1)
     for number in range(60):
         chat(store, f"stranger{number}", 1, 1)
@@ -81,7 +81,7 @@ def test_history_quota_admits_a_new_sender_and_keeps_earlier_strangers(store) ->
 
 
 def test_known_conversations_leave_space_for_a_first_message(store) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     store.post("bob", "ada", "hello")
     recent = chat(store, "ada", 80, 4_000)[-55:]
     assert chat(store, "cy", 2, 4_000) == store.texts("bob", "cy")
@@ -90,7 +90,7 @@ def test_known_conversations_leave_space_for_a_first_message(store) -> None:
 
 @pytest.mark.parametrize("to", ["bob", GROUP])
 def test_growth_by_edits_evicts_the_oldest_entries(store, to) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     store.create_group("ada", "bob", "cy")
     for number in range(20):
         store.post("ada", to, f"m{number}")
@@ -108,7 +108,7 @@ def test_growth_by_edits_evicts_the_oldest_entries(store, to) -> None:
 
 @pytest.mark.parametrize("to", ["bob", GROUP])
 def test_a_message_that_exceeds_the_quota_is_delivered_and_not_kept(store, to) -> None:
-    store.set_quota(LARGE)
+    store.set_quota(LARGE, evicts=True)
     store.create_group("ada", "bob")
     store.post("ada", to, "large", 2 * LARGE)
     assert (store.ids(), store.texts("bob", GROUP), store.texts("bob", "ada")) == (["large"], [], [])
@@ -131,25 +131,25 @@ def test_a_new_or_lower_quota_reaches_idle_history_in_steps(store, level, monkey
     store.level = 3
     store.settle()
     assert (store.texts("bob", "eve"), store.texts("bob", GROUP)) == (flood, posts)
-    store.set_quota(2 * QUOTA)
+    store.set_quota(2 * QUOTA, evicts=True)
     store.pass_time()
     flood += chat(store, "eve", 1)  # while it is being counted
     assert store.findings() == []
     assert store.settle() > 2
     assert (store.texts("bob", "cy"), store.texts("bob", "eve")) == (kept, flood[-25:])
     assert store.texts("bob", GROUP) == posts[-31:]
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     store.settle()
     assert (store.texts("bob", "cy"), store.texts("bob", "eve")) == (kept, flood[-9:])
     assert (store.texts("bob", GROUP), store.unread("bob", GROUP)) == (posts[-15:], 15)
 
 
 def test_a_quota_that_is_lifted_and_restored_applies_again(store) -> None:
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     store.settle()
-    store.set_quota(0)
+    store.set_quota(0, evicts=True)
     assert chat(store, "eve", 20) == store.texts("bob", "eve")
-    store.set_quota(QUOTA)
+    store.set_quota(QUOTA, evicts=True)
     store.settle()
     assert len(store.texts("bob", "eve")) == 15
 

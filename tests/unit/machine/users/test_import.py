@@ -35,8 +35,10 @@ def request_of(to: str, *items: dict, **read: int) -> message_pb2.ImportHistoryR
 class Store(HistoryStore):
     """Only ada and bob are registered. A direct conversation is ada's."""
 
-    def load(self, to: str, *items: dict, **read: int) -> Any:
-        user_data_command("import_history", request := request_of(to, *items, **read))
+    def load(self, to: str, *items: dict, evicts: bool = False, **read: int) -> Any:
+        request = request_of(to, *items, **read)
+        request.allow_eviction = evicts
+        user_data_command("import_history", request)
         return self.do("import_history", request)
 
     def load_group(self, *member_ids: str, **fields: Any) -> Any:
@@ -211,14 +213,15 @@ def test_a_later_run_advances_a_marker_far_from_the_end(store: Store, to: str) -
     assert ("ada", last_read.revision) in store.conversation("bob", target).markers()
 
 
-def test_a_group_of_the_application_keeps_its_members_and_a_deleted_one_starts_again(store: Store) -> None:
+def test_a_group_of_the_application_keeps_its_members_and_a_deleted_one_stays_deleted(store: Store) -> None:
     assert store.load(GROUP, *IN_GROUP) is Reason.GROUP_NOT_FOUND
     store.create_group("ada", "bob")
     assert store.load_group("cy") is Reason.IMPORT_REFUSED
     assert store.load(GROUP, *IN_GROUP).imported == 4
     store.do("delete_group", group_pb2.DeleteGroupRequest(group_id=GROUP))
     store.now_ms += 1
-    store.load_group("bob")
+    assert store.load_group("bob") is Reason.IMPORT_REFUSED
+    store.create_group("bob")
     assert store.load(GROUP, *IN_GROUP).imported == 4
     assert store.texts("bob", GROUP) == ["m1", "m2", "m3", "m4"]
 
@@ -258,18 +261,21 @@ def test_a_blocker_gets_nothing_of_the_blocked_user(store: Store) -> None:
     assert (store.texts("ada", "bob"), list(store.conversation("bob", "ada").markers())) == (["m1", "m2"], [])
 
 
-def test_limits_evict_the_oldest_messages_and_say_so(store: Store) -> None:
+def test_limits_evict_the_oldest_messages_only_on_request_and_say_so(store: Store) -> None:
     store.load_group("ada", "bob", history_retention={"max_messages": 3})
-    assert store.load(GROUP, *IN_GROUP, bob=0).evicted == 1
+    assert store.load(GROUP, *IN_GROUP, bob=0) is Reason.IMPORT_REFUSED
+    assert store.load(GROUP, *IN_GROUP, evicts=True, bob=0).evicted == 1
     assert (store.load(GROUP, *IN_GROUP).imported, store.texts("bob", GROUP)) == (0, ["m2", "m3", "m4"])
-    store.set_quota(1 << 20)
+    store.set_quota(1 << 20, evicts=True)
     large = [item(each, "ada", "bob", message={"payload": bytes(60_000)}) for each in range(1, 21)]
-    evicted = [store.load("bob", *part).evicted for part in (large[:10], large[10:])]
+    evicted = [store.load("bob", *part, evicts=True).evicted for part in (large[:10], large[10:])]
     assert evicted[0] == 0 < evicted[1]
     assert len(store.texts("ada", "bob")) < 18
 
 
 def test_retention_counts_from_the_import_and_leaves_no_record(store: Store) -> None:
+    retention = {"max_age": {"seconds": 366 * 86_400}}
+    store.do("update_quotas", admin_pb2.UpdateQuotasRequest(history_retention=retention))
     store.load_group("ada")
     for first in range(1, 301, 100):
         store.load(GROUP, *(item(each, "ada", GROUP) for each in range(first, first + 100)))

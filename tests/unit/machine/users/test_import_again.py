@@ -162,7 +162,7 @@ def test_a_plain_import_can_leave_a_removed_reaction_once_finalized(
     store.level = level
     store.run(to, first := item(1, "ada", to, reactions={"ada": b"+"}), item(2, "ada", to))
     store.react("ada", to, store.entries("ada", to)[0].revision, "")
-    store.run(to, first, item(2, "ada", to, reactions={"bob": b"!"}), keep_user_reactions=True)
+    store.run(to, first, item(2, "ada", to, reactions={"bob": b"!"}))
     assert store.totals("ada", to) == totals
 
 
@@ -172,7 +172,7 @@ def test_an_evicted_reaction_is_not_taken_for_a_removal_by_its_user(
     given = item(1, "ada", GROUP, reactions={"ada": b"+"}), item(2, "ada", GROUP)
     store.run(GROUP, *given)
     store.do("update_quotas", admin_pb2.UpdateQuotasRequest(evict_reactions=True))
-    store.set_quota(1 << 20)
+    store.set_quota(1 << 20, evicts=True)
     one_bytes = reaction_rows.SUMMARY_BYTES + reaction_rows.size_of("ada", b"+")
     with monkeypatch.context() as patch:
         patch.setattr(reaction_writes, "GROUP_DIVISOR", (1 << 20) // one_bytes)
@@ -196,10 +196,10 @@ def test_a_deleted_test_message_costs_no_history(store: Source, to: str, importe
 
 @in_both_kinds
 def test_an_evicted_message_is_missing(store: Source, to: str) -> None:
-    store.set_quota(1 << 20)
+    store.set_quota(1 << 20, evicts=True)
     large = lines(to, 20, bytes(60_000))
-    assert sum(store.run(to, *part).evicted for part in (large[:10], large[10:]))
-    store.set_quota(0)
+    assert sum(store.run(to, *part, allow_eviction=True).evicted for part in (large[:10], large[10:]))
+    store.set_quota(0, evicts=True)
     evicted = 20 - len(store.texts("ada", to))
     assert store.outcomes(to, *large[:10]) == ["missing"] * evicted + ["present"] * (10 - evicted)
 
@@ -207,29 +207,27 @@ def test_an_evicted_message_is_missing(store: Source, to: str) -> None:
 @in_both_kinds
 def test_an_eviction_for_reactions_is_reported(store: Source, to: str) -> None:
     store.run(to, *lines(to, 100))
-    store.set_quota(1 << 20)
+    store.set_quota(1 << 20, evicts=True)
     store.run(to, *(item(each, "ada", to, message={"payload": bytes(60_000)}) for each in range(101, 116)))
     number = 116
-    while not isinstance(
-        store.run(to, item(number, "ada", to, message=FILLER), prevent_eviction=True), Reason
-    ):
+    while not isinstance(store.run(to, item(number, "ada", to, message=FILLER)), Reason):
         number += 1
     reacted = lines(to, 100, reactions={"ada": b"+", "bob": b"+"})
-    assert store.run(to, *reacted, prevent_eviction=True) is Reason.IMPORT_REFUSED
-    assert store.run(to, *reacted).evicted
+    assert store.run(to, *reacted) is Reason.IMPORT_REFUSED
+    assert store.run(to, *reacted, allow_eviction=True).evicted
 
 
 @in_both_kinds
 def test_a_limit_can_be_checked_and_raised_before_anything_is_evicted(store: Source, to: str) -> None:
-    store.set_quota(1 << 20)
+    store.set_quota(1 << 20, evicts=True)
     large = lines(to, 20, bytes(60_000))
-    store.run(to, *large[:10], prevent_eviction=True)
+    store.run(to, *large[:10])
     rows = store.rows()
     assert any(each.needed > each.free for each in store.run(to, *large[10:], validate_only=True).limits)
-    assert store.run(to, *large[10:], prevent_eviction=True) is Reason.IMPORT_REFUSED
+    assert store.run(to, *large[10:]) is Reason.IMPORT_REFUSED
     assert store.rows() == rows
-    store.set_quota(2 << 20)
-    assert store.run(to, *large[10:], prevent_eviction=True).imported == 10
+    store.set_quota(2 << 20, evicts=True)
+    assert store.run(to, *large[10:]).imported == 10
     assert len(store.shown(to)) == 20
 
 

@@ -15,6 +15,7 @@ from kvraft.machine.users.history import conversations, entries, history_rows, i
 from kvraft.machine.users.messages import imported_views
 from kvraft.v1 import common_pb2
 from tests.unit.machine.users.history_store import GROUP
+from tests.unit.machine.users.message_store import DAY_MS
 from tests.unit.machine.users.test_import import item
 from tests.unit.machine.users.test_import_again import RELEASED_LEVEL, Source, in_both_kinds, lines
 
@@ -67,20 +68,23 @@ def test_a_late_member_gets_the_history_unless_the_group_is_live_and_the_source_
     if is_listed:
         store.update_group_line("ada", "bob", "dee")
     for part in (lines(GROUP, 4)[:2], lines(GROUP, 4)[2:]):
-        store.run(GROUP, *part, update_views=True)
+        store.run(GROUP, *part)
     imported = ["m1", "m2", "m3", "m4"] if is_listed or not is_live else []
     assert (store.said("dee"), store.unread("dee", GROUP)) == (imported + ["after"] * is_live, is_live)
     rows = store.rows()
-    store.run(GROUP, *lines(GROUP, 4), update_views=True)
+    store.run(GROUP, *lines(GROUP, 4))
     assert store.rows() == rows
 
 
-def test_a_request_of_the_released_api_shows_no_earlier_message(store: App) -> None:
-    store.begin()
+@pytest.mark.parametrize(("level", "shown"), [(8, ["m2"]), (features.LATEST, ["m1", "m2"])])
+def test_a_plain_request_shows_earlier_messages_to_a_new_member(
+    store: App, level: int, shown: list[str]
+) -> None:
+    store.begin(level)
     store.run(GROUP, *lines(GROUP, 1))
     store.join("dee")
     store.run(GROUP, *lines(GROUP, 2))
-    assert store.said("dee") == ["m2"]
+    assert store.said("dee") == shown
 
 
 @pytest.mark.parametrize("returns_in_app", [False, True])
@@ -218,7 +222,7 @@ def test_a_later_member_sees_the_edit_of_a_user(store: App) -> None:
     store.leave("bob")
     store.edit_imported(GROUP, 0, b"by ada")
     store.join("dee")
-    store.run(GROUP, *lines(GROUP, 2), update_views=True)
+    store.run(GROUP, *lines(GROUP, 2))
     assert (store.said("bob"), store.said("dee")) == (["m1", "m2"], ["by ada", "m2"])
     store.leave("dee")
     store.edit_imported(GROUP, 0, b"again")
@@ -236,9 +240,9 @@ def test_an_evicted_message_is_missing_even_if_its_sender_is_blocked_since(
     settings: dict[str, Any] = {"settings": {"history_retention": {"max_messages": 2}}}
     settings["update_mask"] = {"paths": ["history_retention"]}
     store.do("update_user_settings", common_pb2.UpdateUserSettingsRequest(user_id="bob", **settings))
-    store.run("bob", *lines("bob", 3))
+    store.run("bob", *lines("bob", 3), allow_eviction=True)
     store.block("bob", "ada")
-    store.run("bob", *lines("bob", 4))
+    store.run("bob", *lines("bob", 4), allow_eviction=True)
     store.level = features.LATEST
     assert store.outcomes("bob", *lines("bob", 4)) == ["missing", "present", "present", "changed_by_user"]
 
@@ -251,6 +255,26 @@ def test_read_state_is_found_behind_many_live_messages(store: App, to: str) -> N
         store.post("ada", to, f"live{number}")
     store.run(to, read_times=[{"user_id": "bob", "time": {"seconds": 1}}], update=True)
     assert store.unread("bob", of_bob(to)) == 1_001
+
+
+def test_read_state_is_exact_behind_more_live_messages_than_a_search_passes(
+    store: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(imported_views, "READ_RECEIPT_MESSAGES_MAX", 3)
+    monkeypatch.setattr(imported_views, "_SKIPPED_MAX", 12)
+    store.begin()
+    messages = lines(GROUP, 4)
+    store.load(GROUP, *messages[:2], bob=0)
+    for _ in range(2):
+        store.join("dee")
+        store.leave("dee")
+    store.load(GROUP, *messages[2:], bob=0)
+    for number in range(30):
+        store.post("ada", GROUP, f"live{number}")
+    store.settle(91 * DAY_MS)  # the import's record has expired
+    response = store.run(GROUP, read_times=[{"user_id": "bob", "time": {"seconds": 3}}], update=True)
+    assert store.unread("bob", GROUP) == 31
+    assert not response.inexact_read_user_ids
 
 
 @in_both_kinds
@@ -283,7 +307,7 @@ def test_the_search_for_read_state_is_bounded_for_all_readers_together(
     monkeypatch.setattr(imported_views, "_SKIPPED_MAX", skipped_max, raising=False)
     monkeypatch.setattr(imported_views, "entries", SimpleNamespace(scan=counted))
     read_times = [{"user_id": f"user{each}", "time": {"seconds": 1}} for each in range(20)]
-    store.run(GROUP, read_times=read_times, update_views=True)
+    store.run(GROUP, read_times=read_times)
     assert 0 < len(scanned) <= scanned_max
 
 

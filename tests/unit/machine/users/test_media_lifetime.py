@@ -11,7 +11,6 @@ from kvraft.api import media_uris
 from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users import due
-from kvraft.machine.users.core import keys
 from kvraft.machine.users.media import media_grants, media_rows
 from kvraft.v1 import admin_pb2, group_pb2, media_pb2, message_pb2, settings_pb2
 from tests.unit.machine.users.message_store import DAY_MS
@@ -28,7 +27,7 @@ class Store(MediaStore):
 
     def wait(self, ms: int = 0) -> None:
         self.pass_time(ms)
-        while due.exists(self.state, self.now_ms):
+        while due.exists(self.state, self.now_ms, self.level):
             self.pass_time()
 
     def retain(self, user_id: str, **retention: object) -> None:
@@ -172,6 +171,7 @@ def test_a_file_lasts_while_either_side_has_the_message(store: Store, first: str
 
 
 def test_a_message_to_oneself_has_one_side(store: Store) -> None:
+    store.retain("ada", max_age={"seconds": 366 * 86_400})
     store.send(user_id="ada", media=REF, keep_history=True)
     store.wait(366 * DAY_MS)
     assert store.is_gone()
@@ -266,7 +266,7 @@ def test_a_member_who_clears_a_group_loses_access_to_its_earlier_files(store: St
 def test_file_is_deleted_if_the_history_quota_evicts_its_message_at_once(store: Store, to: dict) -> None:
     store.create_group("ada", "bob")
     quotas = admin_pb2.Quotas(user_history_bytes=10_000, group_history_bytes=10_000)
-    store.state.put(keys.QUOTAS, quotas.SerializeToString(), store.state.get(keys.QUOTAS))
+    store.do("update_quotas", admin_pb2.UpdateQuotasRequest(quotas=quotas, evict_history=True))
     store.send(media=REF, keep_history=True, payload=bytes(60_000), **to)
     store.wait()
     assert store.readers_of(store.receive("bob")) == {"ada", "bob"}

@@ -374,10 +374,10 @@ class QueueMachine(RuleBasedStateMachine):
             self.store.pass_time()
             check_laws(self.store.state)
             for _ in range(200):
-                if not due.exists(self.store.state, self.store.now_ms):
+                if not due.exists(self.store.state, self.store.now_ms, self.store.level):
                     break
                 self.store.pass_time()
-        assert not due.exists(self.store.state, self.store.now_ms)
+        assert not due.exists(self.store.state, self.store.now_ms, self.store.level)
 
     # --- what must hold ---------------------------------------------------------------------------
 

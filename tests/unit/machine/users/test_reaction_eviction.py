@@ -30,7 +30,7 @@ LIMIT = 4_096
 class Group(Store):
     def __init__(self, messages: int, *, evicts: bool = True, others: int = 1) -> None:
         super().__init__(others)
-        self.set_quota(8 * LIMIT)
+        self.set_quota(8 * LIMIT, evicts=True)
         self.messages = [self.post("ada", GROUP, f"m{number}") for number in range(messages)]
         self.evict(evicts)
 
@@ -52,12 +52,12 @@ class Group(Store):
 
 
 @pytest.mark.parametrize(("levels", "expected"), [((5,), True), ((4,), False), ((4, 5), False)])
-def test_only_a_new_cluster_evicts_by_default(levels: tuple[int, ...], expected: bool) -> None:
+def test_below_level_9_only_a_new_cluster_evicts_by_default(levels: tuple[int, ...], expected: bool) -> None:
     store = UserStore()
     for previous, level in zip((0, *levels), levels, strict=False):
         store.machine.initialize(level, previous)
     store.do("update_quotas", admin_pb2.UpdateQuotasRequest(quotas=quotas.DEFAULTS))
-    assert quotas.evicts_reactions(store.state) == expected
+    assert quotas.evicts_reactions(store.state, levels[-1]) == expected
 
 
 def test_a_new_cell_of_an_upgraded_cluster_does_not_evict() -> None:
@@ -66,7 +66,7 @@ def test_a_new_cell_of_an_upgraded_cluster_does_not_evict() -> None:
     cell.machine.initialize(5)
     rows = [{"key": key, "value": row} for key, row in cluster.state.scan(*copies.AUTH_ROWS)]
     copies.copy_auth(UserSpace(KvSpace(cell.state, 100), cell.now_ms, Touched(), 5), RowsCommand(rows=rows))
-    assert not quotas.evicts_reactions(cell.state)
+    assert not quotas.evicts_reactions(cell.state, 5)
 
 
 def test_a_group_keeps_reacting_once_the_cluster_has_opted_in() -> None:
@@ -121,9 +121,9 @@ def test_reactions_to_one_message_are_capped_and_evicted_gradually() -> None:
 
 def test_an_excess_after_a_lower_quota_shrinks_in_bounded_steps() -> None:
     group = Group(20, others=30)
-    group.set_quota(32 * LIMIT)
+    group.set_quota(32 * LIMIT, evicts=True)
     assert all(group.accepts(number, user_id=each) for number in range(4) for each in group.others)
-    group.set_quota(8 * LIMIT)
+    group.set_quota(8 * LIMIT, evicts=True)
     sizes = [group.size()]
     for user_id in group.others[:15]:
         assert group.accepts(19, user_id=user_id)

@@ -303,14 +303,14 @@ def delete_group(store: Store, _: str) -> None:
 
 
 def displace(store: Store, to: str) -> None:
-    store.set_quota(8_000)
+    store.set_quota(8_000, evicts=True)
     store.post("ada", to, "large", 7_000)
 
 
 ENDS = {
     "deletion": lambda store, to: store.delete("ada", to, "hi"),
     "disappearance": lambda store, _: store.settle(DAY_MS),
-    "retention": lambda store, _: store.settle(400 * DAY_MS),
+    "retention": lambda store, _: store.outlast_retention(),
     "eviction": displace,
 }
 
@@ -397,7 +397,7 @@ def test_the_message_of_an_erased_author_keeps_only_the_reactions_of_others(stor
 
 
 def test_reactions_count_towards_the_quota(store: Store) -> None:
-    store.set_quota(8_192)
+    store.set_quota(8_192, evicts=True)
     messages = [store.post("ada", "bob", f"m{number}") for number in range(30)]
     used = sizes.history_bytes(store.state, "bob")
     for message in messages:
@@ -409,7 +409,7 @@ def test_reactions_count_towards_the_quota(store: Store) -> None:
 
 def test_reactions_evict_at_most_an_eighth_of_a_group(store: Store) -> None:
     store.state._check = lambda *_, **__: None
-    store.set_quota(16_384)
+    store.set_quota(16_384, evicts=True)
     store.update_group(admins_only=True)
     messages = [store.post("ada", GROUP, f"m{number}", 200) for number in range(60)]
     kept = messages[-len(store.entries("cy", GROUP)) :]

@@ -92,9 +92,9 @@ def test_a_record_is_swept_after_its_last_token_has_expired() -> None:
     for store.now_ms in (START_MS, START_MS + 5):
         store.run(revoke_sessions=PHONE)
     store.now_ms += calendar_time.RETENTION_MS
-    assert not due.exists(store.state, store.now_ms)
+    assert not due.exists(store.state, store.now_ms, level=0)
     store.now_ms += 1
-    assert due.exists(store.state, store.now_ms)
+    assert due.exists(store.state, store.now_ms, level=0)
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     assert not store.records()
 
@@ -122,7 +122,7 @@ def test_keeping_the_record_of_an_erasure_makes_no_call_authenticate_again() -> 
     store.now_ms += calendar_time.RETENTION_MS + 1
     store.apply(command_pb2.Command(expire={"term": TERM, "user_data": True}))
     assert store.records()
-    assert not due.exists(store.state, store.now_ms)
+    assert not due.exists(store.state, store.now_ms, level=0)
     assert not store.machine.touched.revocations
 
 

@@ -55,6 +55,7 @@ def test_conversations_of_level_2_are_counted_by_later_writes() -> None:
         expected += change
         assert (total(store), findings(store)) == (expected, [])
     assert unread.find(store.state, BOB) == (expected, b"")
+    store.do("update_quotas", admin_pb2.UpdateQuotasRequest(history_retention={"max_age": {"seconds": 1}}))
     store.pass_time(400 * DAY_MS)
     assert (unread.find(store.state, BOB), findings(store)) == ((0, b""), [])
 

@@ -13,6 +13,7 @@ from kvraft.node.disk.jobs import Jobs
 from kvraft.node.protocols.divergence import DigestAnswer, DigestComparison
 from kvraft.node.protocols.violations import PeerRefusals
 from kvraft.node.replica.alarms import Alarms
+from kvraft.node.replica.history_alarm import HistoryAlarm
 from kvraft.node.scan_results import ScanResults
 from kvraft.node.settings import NodeSettings
 from kvraft.raft.configuration import Configuration
@@ -37,6 +38,9 @@ class Asked:
             health=SimpleNamespace(faults=dict),
             proposals=SimpleNamespace(is_overloaded=False),
             refusals=PeerRefusals(),
+            applying=SimpleNamespace(history_alarm=HistoryAlarm()),
+            state=None,
+            store=SimpleNamespace(applied=SimpleNamespace(configuration=Configuration.of((OWN,)))),
             growth=SimpleNamespace(own=Fullness.ROOMY, voters=dict),
             maintenance=SimpleNamespace(
                 shortage="has 5 MB of free disk",
