@@ -7,8 +7,6 @@ Modules:
     reasons        the table of error reasons
     reason_rows    the columns of that table
     removed        the names of settings that no longer exist
-    recommended    the table of recommended settings
-    advice         the recommended settings that a configuration lacks
     upgrades       which clusters have a rolling upgrade
     shards         the shard of a user or group
     shard_ranges   sets of shards as text

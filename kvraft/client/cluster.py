@@ -263,8 +263,6 @@ class Status:
     overhead. Empty while the node counts the data of an earlier release."""
     auth_enabled: bool | None = None
     """Whether auth is enabled."""
-    recommended_settings: Mapping[str, str] = field(default_factory=dict, hash=False)
-    """The state of each recommended setting, by key: `set`, `missing` or `disabled`. Empty before 0.8.0."""
 
     @classmethod
     def of(cls, message: cluster_pb2.StatusResponse) -> Status:

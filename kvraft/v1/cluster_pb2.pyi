@@ -311,7 +311,7 @@ class Load(_message.Message):
     def __init__(self, operations: _Optional[int] = ..., calls_open: _Optional[int] = ..., command_counts: _Optional[_Iterable[int]] = ..., command_seconds_max: _Optional[_Iterable[float]] = ..., receivers: _Optional[int] = ..., watches: _Optional[int] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled", "bytes_by_kind", "auth_enabled", "advisory_alarms", "recommended_settings")
+    __slots__ = ("header", "version", "cluster_name", "role", "commit_index", "applied_index", "first_log_index", "last_log_index", "state_digest", "flushed_index", "state_bytes", "memory_table_bytes", "log_bytes", "uptime_ms", "members", "alarms", "feature_level", "feature_level_min", "feature_level_max", "state_file_bytes", "history_bytes", "compacted_bytes", "load", "transport", "compiled", "bytes_by_kind", "auth_enabled", "advisory_alarms")
     class BytesByKindEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -319,13 +319,6 @@ class StatusResponse(_message.Message):
         key: str
         value: int
         def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
-    class RecommendedSettingsEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: str
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     HEADER_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_NAME_FIELD_NUMBER: _ClassVar[int]
@@ -354,7 +347,6 @@ class StatusResponse(_message.Message):
     BYTES_BY_KIND_FIELD_NUMBER: _ClassVar[int]
     AUTH_ENABLED_FIELD_NUMBER: _ClassVar[int]
     ADVISORY_ALARMS_FIELD_NUMBER: _ClassVar[int]
-    RECOMMENDED_SETTINGS_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     version: str
     cluster_name: str
@@ -383,8 +375,7 @@ class StatusResponse(_message.Message):
     bytes_by_kind: _containers.ScalarMap[str, int]
     auth_enabled: bool
     advisory_alarms: _containers.RepeatedCompositeFieldContainer[Alarm]
-    recommended_settings: _containers.ScalarMap[str, str]
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ..., auth_enabled: _Optional[bool] = ..., advisory_alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., recommended_settings: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., version: _Optional[str] = ..., cluster_name: _Optional[str] = ..., role: _Optional[_Union[Role, str]] = ..., commit_index: _Optional[int] = ..., applied_index: _Optional[int] = ..., first_log_index: _Optional[int] = ..., last_log_index: _Optional[int] = ..., state_digest: _Optional[int] = ..., flushed_index: _Optional[int] = ..., state_bytes: _Optional[int] = ..., memory_table_bytes: _Optional[int] = ..., log_bytes: _Optional[int] = ..., uptime_ms: _Optional[int] = ..., members: _Optional[_Iterable[_Union[Member, _Mapping]]] = ..., alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ..., feature_level: _Optional[int] = ..., feature_level_min: _Optional[int] = ..., feature_level_max: _Optional[int] = ..., state_file_bytes: _Optional[int] = ..., history_bytes: _Optional[int] = ..., compacted_bytes: _Optional[int] = ..., load: _Optional[_Union[Load, _Mapping]] = ..., transport: _Optional[str] = ..., compiled: _Optional[bool] = ..., bytes_by_kind: _Optional[_Mapping[str, int]] = ..., auth_enabled: _Optional[bool] = ..., advisory_alarms: _Optional[_Iterable[_Union[Alarm, _Mapping]]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("id", "client_address", "peer_address", "learner", "match_index", "active", "standby", "labels", "incarnation", "version", "feature_level_min", "feature_level_max")

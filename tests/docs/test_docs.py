@@ -55,7 +55,6 @@ NOT_RUN = {
     "README.md: each has a test of its own",
     "README.md: tests/clients/chat/test_package.py does",
     "benchmarks.md: a benchmark",
-    "recommended-settings.md: tests/unit/config/test_defaults.py does",
     "rest.md: needs a browser",
     "chat.md: tests/clients/chat/test_package.py does",
     "console.md: tests/cluster/operations/test_console.py does",

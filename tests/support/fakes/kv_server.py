@@ -77,7 +77,6 @@ class FakeNode:
     """The first entry of its log that differs from the other nodes'; 0: none."""
     members: list[cluster_pb2.Member] = field(default_factory=list)
     """What its status lists, if not the default."""
-    recommended_settings: dict[str, str] = field(default_factory=dict)
     calls: list[tuple[str, object]] = field(default_factory=list)
     """(method, request) of everything that arrived."""
     failures: defaultdict[str, deque[Failure | None]] = field(default_factory=lambda: defaultdict(deque))
@@ -432,7 +431,6 @@ class _ClusterServicer(_Servicer, cluster_pb2_grpc.ClusterServiceServicer):
             ],
             alarms=self._node.alarms,
             advisory_alarms=self._node.advisory_alarms,
-            recommended_settings=self._node.recommended_settings,
         )
 
     def CompactState(self, request, context):

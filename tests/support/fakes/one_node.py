@@ -24,8 +24,6 @@ class OneNode:
         self.node = FakeNode()
         self.members = members
         """What the node tells of the addresses of all."""
-        self.recommended_settings: dict[str, str] = {}
-        """What the node reports at the addresses that are served from now on."""
         self.servers: list[grpc.aio.Server] = []
         self.addresses: list[str] = []
 

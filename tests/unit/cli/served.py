@@ -45,12 +45,6 @@ class Served:
     def client(self) -> SyncClient:
         return SyncClient(self.node.endpoints)
 
-    def report_settings(self, recommended_settings: dict[str, str]) -> None:
-        """Points kvctl at a new address, where the node reports these states."""
-        self.node.recommended_settings = recommended_settings
-        asyncio.run_coroutine_threadsafe(self.node.serve(), self.loop).result(PATIENCE_S)
-        self.environment["KVRAFT_ENDPOINTS"] = self.node.addresses[-1]
-
     def expire(self, *lease_ids: int) -> None:
         asyncio.run_coroutine_threadsafe(self.node.expire(*lease_ids), self.loop).result(PATIENCE_S)
 

@@ -593,7 +593,7 @@ type WhoAmIResponse struct {
 	Can bool `protobuf:"varint,7,opt,name=can,proto3" json:"can,omitempty"`
 	// User ID of the caller, if it is an end user.
 	UserId string `protobuf:"bytes,8,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	// The caller's rate limit per node (0: unlimited, or a node before 0.8.0).
+	// The caller's rate limit per node (0: unlimited).
 	OperationsPerSecond uint32 `protobuf:"varint,9,opt,name=operations_per_second,json=operationsPerSecond,proto3" json:"operations_per_second,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache

@@ -1719,23 +1719,20 @@ type StatusResponse struct {
 	CompactedBytes *uint64 `protobuf:"varint,22,opt,name=compacted_bytes,json=compactedBytes,proto3,oneof" json:"compacted_bytes,omitempty"`
 	// Load statistics, if `with_load` was set.
 	Load *Load `protobuf:"bytes,23,opt,name=load,proto3" json:"load,omitempty"`
-	// The node's gRPC transport: `nghttp2` or `grpcio`. Empty for versions before 0.3.0, which use grpcio.
+	// The node's gRPC transport: `nghttp2` or `grpcio`.
 	Transport string `protobuf:"bytes,24,opt,name=transport,proto3" json:"transport,omitempty"`
 	// Whether the node runs the compiled state machine and storage modules.
 	Compiled bool `protobuf:"varint,25,opt,name=compiled,proto3" json:"compiled,omitempty"`
 	// Bytes of flushed keys and values by kind of data, such as `history` or `queues`. The rest of
 	// `state_bytes` is page overhead. Empty while the node counts the data of an earlier release.
 	BytesByKind map[string]uint64 `protobuf:"bytes,26,rep,name=bytes_by_kind,json=bytesByKind,proto3" json:"bytes_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	// Whether auth is enabled. Not set by versions before 0.4.0.
+	// Whether auth is enabled.
 	AuthEnabled *bool `protobuf:"varint,27,opt,name=auth_enabled,json=authEnabled,proto3,oneof" json:"auth_enabled,omitempty"`
 	// Active alarms that need attention, but do not make a restart or a shard move unsafe. They are
 	// not in `alarms`.
 	AdvisoryAlarms []*Alarm `protobuf:"bytes,28,rep,name=advisory_alarms,json=advisoryAlarms,proto3" json:"advisory_alarms,omitempty"`
-	// The state of each recommended setting that the node knows, by key: `set`, `missing`, or
-	// `disabled` if its configuration turns it off explicitly. Empty for versions before 0.8.0.
-	RecommendedSettings map[string]string `protobuf:"bytes,29,rep,name=recommended_settings,json=recommendedSettings,proto3" json:"recommended_settings,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1960,13 +1957,6 @@ func (x *StatusResponse) GetAuthEnabled() bool {
 func (x *StatusResponse) GetAdvisoryAlarms() []*Alarm {
 	if x != nil {
 		return x.AdvisoryAlarms
-	}
-	return nil
-}
-
-func (x *StatusResponse) GetRecommendedSettings() map[string]string {
-	if x != nil {
-		return x.RecommendedSettings
 	}
 	return nil
 }
@@ -2295,7 +2285,7 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x0ecommand_counts\x18\x03 \x03(\x04R\rcommandCounts\x12.\n" +
 	"\x13command_seconds_max\x18\x04 \x03(\x01R\x11commandSecondsMax\x12\x1c\n" +
 	"\treceivers\x18\x05 \x01(\rR\treceivers\x12\x18\n" +
-	"\awatches\x18\x06 \x01(\rR\awatches\"\x83\v\n" +
+	"\awatches\x18\x06 \x01(\rR\awatches\"\xf0\t\n" +
 	"\x0eStatusResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12!\n" +
@@ -2326,16 +2316,12 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\bcompiled\x18\x19 \x01(\bR\bcompiled\x12N\n" +
 	"\rbytes_by_kind\x18\x1a \x03(\v2*.kvraft.v1.StatusResponse.BytesByKindEntryR\vbytesByKind\x12&\n" +
 	"\fauth_enabled\x18\x1b \x01(\bH\x01R\vauthEnabled\x88\x01\x01\x129\n" +
-	"\x0fadvisory_alarms\x18\x1c \x03(\v2\x10.kvraft.v1.AlarmR\x0eadvisoryAlarms\x12e\n" +
-	"\x14recommended_settings\x18\x1d \x03(\v22.kvraft.v1.StatusResponse.RecommendedSettingsEntryR\x13recommendedSettings\x1a>\n" +
+	"\x0fadvisory_alarms\x18\x1c \x03(\v2\x10.kvraft.v1.AlarmR\x0eadvisoryAlarms\x1a>\n" +
 	"\x10BytesByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\x1aF\n" +
-	"\x18RecommendedSettingsEntry\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\x12\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01B\x12\n" +
 	"\x10_compacted_bytesB\x0f\n" +
-	"\r_auth_enabled\"\xd5\x03\n" +
+	"\r_auth_enabledJ\x04\b\x1d\x10\x1eR\x14recommended_settings\"\xd5\x03\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
@@ -2421,7 +2407,7 @@ func file_kvraft_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_kvraft_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_kvraft_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_kvraft_v1_cluster_proto_goTypes = []any{
 	(Role)(0),                          // 0: kvraft.v1.Role
 	(AlarmKind)(0),                     // 1: kvraft.v1.AlarmKind
@@ -2457,74 +2443,72 @@ var file_kvraft_v1_cluster_proto_goTypes = []any{
 	nil,                                // 31: kvraft.v1.AddMemberRequest.LabelsEntry
 	nil,                                // 32: kvraft.v1.UpdateMemberRequest.LabelsEntry
 	nil,                                // 33: kvraft.v1.StatusResponse.BytesByKindEntry
-	nil,                                // 34: kvraft.v1.StatusResponse.RecommendedSettingsEntry
-	nil,                                // 35: kvraft.v1.Member.LabelsEntry
-	(*ResponseHeader)(nil),             // 36: kvraft.v1.ResponseHeader
-	(*timestamppb.Timestamp)(nil),      // 37: google.protobuf.Timestamp
-	(*BackupRequest)(nil),              // 38: kvraft.v1.BackupRequest
-	(*BackupResponse)(nil),             // 39: kvraft.v1.BackupResponse
+	nil,                                // 34: kvraft.v1.Member.LabelsEntry
+	(*ResponseHeader)(nil),             // 35: kvraft.v1.ResponseHeader
+	(*timestamppb.Timestamp)(nil),      // 36: google.protobuf.Timestamp
+	(*BackupRequest)(nil),              // 37: kvraft.v1.BackupRequest
+	(*BackupResponse)(nil),             // 38: kvraft.v1.BackupResponse
 }
 var file_kvraft_v1_cluster_proto_depIdxs = []int32{
-	36, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 0: kvraft.v1.HashLogResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 1: kvraft.v1.ListLargestOwnersResponse.header:type_name -> kvraft.v1.ResponseHeader
 	6,  // 2: kvraft.v1.ListLargestOwnersResponse.users:type_name -> kvraft.v1.OwnerSize
 	6,  // 3: kvraft.v1.ListLargestOwnersResponse.groups:type_name -> kvraft.v1.OwnerSize
 	30, // 4: kvraft.v1.OwnerSize.bytes_by_kind:type_name -> kvraft.v1.OwnerSize.BytesByKindEntry
-	36, // 5: kvraft.v1.ScanStateResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 6: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 5: kvraft.v1.ScanStateResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 6: kvraft.v1.CompactStateResponse.header:type_name -> kvraft.v1.ResponseHeader
 	31, // 7: kvraft.v1.AddMemberRequest.labels:type_name -> kvraft.v1.AddMemberRequest.LabelsEntry
-	36, // 8: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 8: kvraft.v1.AddMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
 	28, // 9: kvraft.v1.AddMemberResponse.member:type_name -> kvraft.v1.Member
 	32, // 10: kvraft.v1.UpdateMemberRequest.labels:type_name -> kvraft.v1.UpdateMemberRequest.LabelsEntry
-	36, // 11: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 11: kvraft.v1.UpdateMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
 	28, // 12: kvraft.v1.UpdateMemberResponse.member:type_name -> kvraft.v1.Member
-	36, // 13: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 14: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 15: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 16: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 17: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
-	36, // 18: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 13: kvraft.v1.PromoteMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 14: kvraft.v1.ReseedMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 15: kvraft.v1.RemoveMemberResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 16: kvraft.v1.TransferLeadershipResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 17: kvraft.v1.FinalizeUpgradeResponse.header:type_name -> kvraft.v1.ResponseHeader
+	35, // 18: kvraft.v1.StatusResponse.header:type_name -> kvraft.v1.ResponseHeader
 	0,  // 19: kvraft.v1.StatusResponse.role:type_name -> kvraft.v1.Role
 	28, // 20: kvraft.v1.StatusResponse.members:type_name -> kvraft.v1.Member
 	29, // 21: kvraft.v1.StatusResponse.alarms:type_name -> kvraft.v1.Alarm
 	26, // 22: kvraft.v1.StatusResponse.load:type_name -> kvraft.v1.Load
 	33, // 23: kvraft.v1.StatusResponse.bytes_by_kind:type_name -> kvraft.v1.StatusResponse.BytesByKindEntry
 	29, // 24: kvraft.v1.StatusResponse.advisory_alarms:type_name -> kvraft.v1.Alarm
-	34, // 25: kvraft.v1.StatusResponse.recommended_settings:type_name -> kvraft.v1.StatusResponse.RecommendedSettingsEntry
-	35, // 26: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
-	1,  // 27: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
-	37, // 28: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
-	25, // 29: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
-	2,  // 30: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
-	38, // 31: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
-	4,  // 32: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
-	7,  // 33: kvraft.v1.ClusterService.ScanState:input_type -> kvraft.v1.ScanStateRequest
-	9,  // 34: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
-	11, // 35: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
-	13, // 36: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
-	15, // 37: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
-	17, // 38: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
-	19, // 39: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
-	21, // 40: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
-	23, // 41: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
-	27, // 42: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
-	3,  // 43: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
-	39, // 44: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
-	5,  // 45: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
-	8,  // 46: kvraft.v1.ClusterService.ScanState:output_type -> kvraft.v1.ScanStateResponse
-	10, // 47: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
-	12, // 48: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
-	14, // 49: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
-	16, // 50: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
-	18, // 51: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
-	20, // 52: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
-	22, // 53: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
-	24, // 54: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
-	42, // [42:55] is the sub-list for method output_type
-	29, // [29:42] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	34, // 25: kvraft.v1.Member.labels:type_name -> kvraft.v1.Member.LabelsEntry
+	1,  // 26: kvraft.v1.Alarm.kind:type_name -> kvraft.v1.AlarmKind
+	36, // 27: kvraft.v1.Alarm.since:type_name -> google.protobuf.Timestamp
+	25, // 28: kvraft.v1.ClusterService.Status:input_type -> kvraft.v1.StatusRequest
+	2,  // 29: kvraft.v1.ClusterService.HashLog:input_type -> kvraft.v1.HashLogRequest
+	37, // 30: kvraft.v1.ClusterService.Backup:input_type -> kvraft.v1.BackupRequest
+	4,  // 31: kvraft.v1.ClusterService.ListLargestOwners:input_type -> kvraft.v1.ListLargestOwnersRequest
+	7,  // 32: kvraft.v1.ClusterService.ScanState:input_type -> kvraft.v1.ScanStateRequest
+	9,  // 33: kvraft.v1.ClusterService.CompactState:input_type -> kvraft.v1.CompactStateRequest
+	11, // 34: kvraft.v1.ClusterService.AddMember:input_type -> kvraft.v1.AddMemberRequest
+	13, // 35: kvraft.v1.ClusterService.UpdateMember:input_type -> kvraft.v1.UpdateMemberRequest
+	15, // 36: kvraft.v1.ClusterService.PromoteMember:input_type -> kvraft.v1.PromoteMemberRequest
+	17, // 37: kvraft.v1.ClusterService.ReseedMember:input_type -> kvraft.v1.ReseedMemberRequest
+	19, // 38: kvraft.v1.ClusterService.RemoveMember:input_type -> kvraft.v1.RemoveMemberRequest
+	21, // 39: kvraft.v1.ClusterService.TransferLeadership:input_type -> kvraft.v1.TransferLeadershipRequest
+	23, // 40: kvraft.v1.ClusterService.FinalizeUpgrade:input_type -> kvraft.v1.FinalizeUpgradeRequest
+	27, // 41: kvraft.v1.ClusterService.Status:output_type -> kvraft.v1.StatusResponse
+	3,  // 42: kvraft.v1.ClusterService.HashLog:output_type -> kvraft.v1.HashLogResponse
+	38, // 43: kvraft.v1.ClusterService.Backup:output_type -> kvraft.v1.BackupResponse
+	5,  // 44: kvraft.v1.ClusterService.ListLargestOwners:output_type -> kvraft.v1.ListLargestOwnersResponse
+	8,  // 45: kvraft.v1.ClusterService.ScanState:output_type -> kvraft.v1.ScanStateResponse
+	10, // 46: kvraft.v1.ClusterService.CompactState:output_type -> kvraft.v1.CompactStateResponse
+	12, // 47: kvraft.v1.ClusterService.AddMember:output_type -> kvraft.v1.AddMemberResponse
+	14, // 48: kvraft.v1.ClusterService.UpdateMember:output_type -> kvraft.v1.UpdateMemberResponse
+	16, // 49: kvraft.v1.ClusterService.PromoteMember:output_type -> kvraft.v1.PromoteMemberResponse
+	18, // 50: kvraft.v1.ClusterService.ReseedMember:output_type -> kvraft.v1.ReseedMemberResponse
+	20, // 51: kvraft.v1.ClusterService.RemoveMember:output_type -> kvraft.v1.RemoveMemberResponse
+	22, // 52: kvraft.v1.ClusterService.TransferLeadership:output_type -> kvraft.v1.TransferLeadershipResponse
+	24, // 53: kvraft.v1.ClusterService.FinalizeUpgrade:output_type -> kvraft.v1.FinalizeUpgradeResponse
+	41, // [41:54] is the sub-list for method output_type
+	28, // [28:41] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_kvraft_v1_cluster_proto_init() }
@@ -2543,7 +2527,7 @@ func file_kvraft_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_cluster_proto_rawDesc), len(file_kvraft_v1_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   34,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

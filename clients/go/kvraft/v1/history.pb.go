@@ -1639,7 +1639,6 @@ type SynchronizeResponse struct {
 	// Whether this is a page of the snapshot that the request asked for. A snapshot has the
 	// conversations with entries, most recently active first, and then the user's other groups and
 	// settings. Each has `reset_timeline` and only its last entry, and a group has no read markers.
-	// Nodes of 0.4.0 never set it.
 	Snapshot bool `protobuf:"varint,7,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	// Whether the node has accepted `watching_device_id`. Never set below feature level 6.
 	Watching bool `protobuf:"varint,8,opt,name=watching,proto3" json:"watching,omitempty"`
