@@ -21,6 +21,7 @@ async def _full_queue(chat: Chat) -> None:
     await chat.client.write(session_pb2.RegisterDeviceRequest(user_id=BOB, device_id="laptop"))
     with patch.object(queues, "MESSAGES_MAX", 1):
         await chat.send(ANN, BOB, "direct", keep_history=False)
+        assert await chat.client.write(chat.request(ANN, BOB, "refused", keep_history=False)) == "QUEUE_FULL"
         await chat.send(CY, BOB, "kept")
         await chat.send(ANN, "team", "group", keep_history=False)
         await chat.settle()
