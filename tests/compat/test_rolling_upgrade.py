@@ -138,7 +138,7 @@ async def assert_no_rollback(cell: Cluster, old: Tree) -> None:
 
 async def assert_closed_without_auth(cell: Cluster) -> None:
     """`defaults = "0.9"` still means `require_auth`, even on loopback and for a client certificate."""
-    await kvctl(cell, "auth", "disable", "--yes")
+    await kvctl(cell, "auth", "disable")
     await cell.assert_equal_states()
     for node_id in cell.node_ids:
         async with client_with(cell, node_id, "") as stranger:
