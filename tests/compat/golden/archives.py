@@ -66,6 +66,8 @@ async def restore_all(m: Messenger, recording: Path, target: Target, time_s: flo
         await rejoin(m, 1)
     await finalize_unless_served(*m.cells)
     if m.is_sharded:
+        for cell_id in m.cells.clusters:  # below level 8, the repair of references has waited until now
+            await rejoin(m, cell_id)
         await m.cells.settled()
 
 
