@@ -65,9 +65,8 @@ def test_a_cluster_keeps_the_lifetimes_of_its_release(
             assert redriven == expected["redriven after the ttl"]
             assert await results(restored, "restored") == expected
             if expected == LEGACY:
-                preview = json.loads(
-                    await kvctl(restored, "policy", "set", "standard", "--yes", "-o", "json")
-                )
+                output = await kvctl(restored, "policy", "set", "standard", "--yes", "-o", "json")
+                preview = json.loads(output.splitlines()[-1])  # the counts on stderr precede it
                 assert (preview["expired_dead_letters"], preview["attached_files"]) == (1, 2)
                 assert await results(restored, "standard") == STANDARD
 
