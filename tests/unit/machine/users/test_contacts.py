@@ -94,7 +94,8 @@ def test_an_update_sets_the_fields_of_its_mask_and_no_others(store: ContactStore
     assert (contact.etag, contact.mod_revision, store.user.contacts) == ("3", 3, 1)
 
 
-def test_an_update_without_a_mask_sets_all_fields(store: ContactStore) -> None:
+def test_level_8_replays_an_update_without_a_mask_as_one_of_all_fields(store: ContactStore) -> None:
+    store.level = 8
     store.update("bob", display_name="Bob", favorite=True, data=b"x")
 
     assert store.update("bob", data=b"y").contact == Contact(

@@ -446,16 +446,20 @@ def test_group_response_size_counts_toward_the_work_budget() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "expected"),
+    ("level", "fields", "expected"),
     [
-        ({"admins_only": True}, ("Team", b"d", True, 60)),
-        ({"disappear_after": {"seconds": 5}}, ("Team", b"d", False, 5)),
-        ({"title": "New", "admins_only": True}, ("New", b"", True, 60)),
-        ({}, ("", b"", False, 60)),
+        (9, {"admins_only": True}, ("Team", b"d", True, 60)),
+        (9, {"disappear_after": {"seconds": 5}}, ("Team", b"d", False, 5)),
+        (9, {"title": "New", "admins_only": True}, ("New", b"d", True, 60)),
+        (9, {}, ("Team", b"d", False, 60)),
+        (8, {"admins_only": True}, ("Team", b"d", True, 60)),
+        (8, {"title": "New", "admins_only": True}, ("New", b"", True, 60)),
+        (8, {}, ("", b"", False, 60)),
     ],
 )
-def test_an_update_without_a_mask_applies_the_controls_that_are_set(fields, expected) -> None:
+def test_an_update_without_a_mask_applies_the_controls_that_are_set(level, fields, expected) -> None:
     store = MessageStore()
+    store.level = level
     group = {"group_id": "g", "title": "Team", "data": b"d", "disappear_after": {"seconds": 60}}
     store.do("create_group", group_pb2.CreateGroupRequest(group=group, owner_id="ada"))
     after = store.do("update_group", group_pb2.UpdateGroupRequest(group={"group_id": "g"} | fields)).group
