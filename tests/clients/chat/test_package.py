@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kvraft.client import SyncClient
 from kvraft.testing import LocalCluster
 from kvraft.version import __version__
 from tests.clients.chat import build
@@ -100,7 +101,10 @@ def test_the_script_of_the_readme_loses_no_message(tmp_path: Path, monkeypatch: 
     shutil.copy(ROOT / "kvraft" / "gateway" / "static" / "chat.js", tmp_path / "chat.mjs")
     script = README_APP + example.code.replace('"kvraft-chat"', '"./chat.mjs"')
     node = "node", "--experimental-websocket", "--no-warnings", "readme.mjs"
-    with LocalCluster(1, auth=True) as cluster, cluster.client() as client:
+    with (
+        LocalCluster(1, auth=True) as cluster,
+        SyncClient(cluster.endpoints, tls=cluster.tls, token=cluster.admin_token) as client,
+    ):
         monkeypatch.setenv("GATEWAY", cluster.gateway_url)
         monkeypatch.setenv("JWT", cluster.user_token("ann"))
         (tmp_path / "readme.mjs").write_text(script)
@@ -111,7 +115,7 @@ def test_the_script_of_the_readme_loses_no_message(tmp_path: Path, monkeypatch: 
         for count, ending in enumerate(("await chat.close();", "process.exit();"), 1):
             (tmp_path / "readme.mjs").write_text(script + ending)
             run(tmp_path, *node)
-            assert len(client.history.list("bob", peer_id="ann").entries) == count
+            assert len(client.history.messages("bob", peer="ann").entries) == count
 
 
 def test_the_encrypted_example_is_linted_tested_and_runs() -> None:

@@ -110,6 +110,22 @@ class Story:
         await phone.has_status("stopped")
         assert phone.statuses[-1] == f"stopped {reason}"
 
+    async def logout(self, user_id: str, login_s: int | None) -> None:
+        login = Login(login_s)
+        phone = await self.install(user_id, "phone", login)
+        laptop = await self.install(user_id, "laptop", Login(login_s and login_s - 60))
+        token = login(user_id)
+        await phone.do("logout")
+        assert phone.statuses[-1] == "closed"
+        assert self.status_of(token, "GET", f"/v1/users/{user_id}/conversations") == 401
+        await self.receives(laptop, "after the logout")
+        assert not any(each.startswith("stopped") for each in laptop.statuses)
+
+        if login_s:
+            login.claims["auth_time"] = int(time.time()) + 1
+        await restart(phone)
+        await phone.has_status("online")
+
     async def theft(self, user_id: str, login_s: int | None) -> None:
         stolen = Login(login_s)
         phone = await self.install(user_id, "phone", stolen)
@@ -183,3 +199,11 @@ async def play(directory: Path) -> None:
 
 def test_removed_and_stolen_phones_stay_out(tmp_path: Path) -> None:
     asyncio.run(play(tmp_path))
+
+
+def test_a_logout_revokes_its_token_and_the_other_device_stays_logged_in(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with started(tmp_path, cell_count=1) as story:
+            await asyncio.gather(story.logout("ann", int(time.time()) - 3_600), story.logout("bob", None))
+
+    asyncio.run(scenario())

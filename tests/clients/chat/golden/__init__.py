@@ -26,6 +26,7 @@ from pathlib import Path
 from tests.clients.chat import build
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import Cluster
+from tests.compat.upgrading import finalize_unless_served
 
 FOLDER = build.ROOT / "tests" / "data" / "chat"
 _SCRIPTS = Path(__file__).parent
@@ -44,6 +45,7 @@ async def _play(script: str, directory: Path, time_s: int, *, then_restore: bool
     cluster = Cluster(directory, nodes=1, flags=flags)
     cluster.programs[1] = ["wrong_clock.py", ahead_s]
     async with cluster:
+        await finalize_unless_served(cluster)
         with front(cluster.endpoints) as gateway:
             node = "node", "--experimental-websocket", "--no-warnings", script
             output = await asyncio.to_thread(build.run, _SCRIPTS, *node, directory, gateway.address, ahead_s)
