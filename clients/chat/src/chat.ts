@@ -291,6 +291,11 @@ export async function assemble(
     status: views.status,
     conversations: views.conversations,
     account: views.account,
+    lostMessages: views.lostMessages,
+    async dismissLostMessages(lost) {
+      check(isString(lost?.key), "Pass an element of `lostMessages`.");
+      await tabs.run("dismissLosses", lost.key, lost.count);
+    },
     conversation(id) {
       check(!id?.peerId !== !id?.groupId, "Pass either `peerId` or `groupId`.");
       return conversation(keyOf(id));

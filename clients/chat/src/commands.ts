@@ -10,6 +10,7 @@ import { asChatError, errorOfRow, inDoubt, mayBeApplied } from "./failures.js";
 import type { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut, revocationOf } from "./logout.js";
+import { dismissLosses } from "./losses.js";
 import { isWrite, type Method, type RequestOf } from "./methods.js";
 import { plaintextOf } from "./plaintexts.js";
 import {
@@ -92,6 +93,10 @@ export class Commands {
     if (revision <= model.conversation(key).readThrough) return;
     model.update(key, { readThrough: revision, unread: 0 });
     model.store.set(UNSENT_READS, key, revision);
+  }
+
+  dismissLosses(key: string, shownCount: number): void {
+    dismissLosses(this.#engine.model.store, key, shownCount);
   }
 
   async react(key: string, ref: Ref, value: string): Promise<void> {

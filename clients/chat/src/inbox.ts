@@ -4,6 +4,7 @@ import { randomId, startTimer, type Timer } from "./async.js";
 import { moveCursor } from "./cursor.js";
 import { asChatError } from "./failures.js";
 import type { Delivery } from "./gen/kvraft/v1/message_pb.js";
+import { recordLosses } from "./losses.js";
 import { ENCRYPTED, type MessageRow, TYPING, UNREPORTED } from "./records.js";
 import { type Cipher, committed, type Session } from "./session.js";
 import type { Synchronizer } from "./synchronizer.js";
@@ -128,6 +129,7 @@ export class Inbox {
       this.#synchronizer.endWatch();
       return;
     }
+    recordLosses(model.store, message);
     let isIncomplete = false;
     model.live(() => {
       isIncomplete = model.deliver(delivery);

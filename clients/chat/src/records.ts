@@ -248,6 +248,8 @@ export const STALE: Table<"all"> = "stale";
 export const PLAINTEXT_INDEX: Table<{ newest: number; count: number; last?: Plaintext }> = "plaintextIndex";
 /** The plaintexts after this revision may belong to messages that no longer exist. */
 export const UNVERIFIED: Table<number> = "unverified";
+/** The messages that the queue has dropped, and the last event that reported some. See `recordLosses`. */
+export const LOSSES: Table<{ count: number; eventId: string }> = "losses";
 export const TYPING: Table<string[]> = "~typing";
 
 // By `entryId`.

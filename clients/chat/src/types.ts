@@ -123,6 +123,13 @@ export interface Chat {
   readonly conversations: Observable<readonly ConversationState[]>;
   /** The user's contacts, blocks and privacy setting. They are read from the server while this has a subscriber. */
   readonly account: Observable<Account>;
+  /**
+   * The messages that this device has missed because its queue was full or they expired, and that history may lack. Tell
+   * the user of them. Each element remains until it is dismissed, also after a reload.
+   */
+  readonly lostMessages: Observable<readonly LostMessages[]>;
+  /** Removes an element of `lostMessages`, unless its count has grown since. */
+  dismissLostMessages(lost: LostMessages): Promise<void>;
   /** Returns a conversation, which need not have messages yet. The same ID returns the same object. */
   conversation(id: ConversationId): Conversation;
   /** Returns a user's presence. It is watched while it has a subscriber, for up to 500 users at a time. */
@@ -214,6 +221,16 @@ export interface Status {
   readonly error?: ChatError;
   /** The device's ID, once it has connected. */
   readonly deviceId?: string;
+}
+
+/** Messages that a device has missed. */
+export interface LostMessages {
+  /** A key for rendering that is unique in the list. */
+  readonly key: string;
+  /** Their conversation. Unset for those beyond the 100 conversations that the server names. */
+  readonly conversation?: ConversationId;
+  /** At most this many are missing. Silent messages do not count. */
+  readonly count: number;
 }
 
 /** Names a direct conversation by the other user, or a group. A `ConversationState` is also one. */

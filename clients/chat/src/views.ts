@@ -3,6 +3,7 @@
 import { startTimer, type Timer } from "./async.js";
 import { serverNow } from "./clock.js";
 import { ChatError } from "./errors.js";
+import { listLosses } from "./losses.js";
 import { Derived } from "./observable.js";
 import {
   CLOCK_OFFSET,
@@ -11,6 +12,7 @@ import {
   entryId,
   FAULTS,
   GONE,
+  LOSSES,
   MEMBERS,
   OUTBOX,
   type OutboxRow,
@@ -84,6 +86,7 @@ export class Views {
   readonly conversations = new Derived(() => this.#updateList(), 0);
   readonly status = new Derived(() => this.#status(), 2);
   readonly account = new Derived(() => this.#account(), 3, this.#demand("account "));
+  readonly lostMessages = new Derived(() => listLosses(this.#store), 3);
 
   constructor(store: Store, userId: string, onInterest: (interests: Interest[]) => void) {
     this.#store = store;
@@ -159,6 +162,7 @@ export class Views {
     else if (table === PROGRESS) this.#touch(this.#store.get(OUTBOX, id)?.conversation);
     else if (table === CONTACTS) this.#touch(`u${id}`);
     else if (table === MEMBERS) this.#members.get(id)?.invalidate();
+    else if (table === LOSSES) this.lostMessages.invalidate();
     else if (table === PRESENCE) this.#presences.get(id)?.invalidate();
     else if (table === CLOCK_OFFSET) for (const muted of this.#muteTimers.keys()) this.#touch(muted);
     else if (table === STATUS || table === FAULTS) this.status.invalidate();

@@ -7,6 +7,7 @@ import { setUpDialogs } from "./ui/dialogs.js";
 import { $, setText } from "./ui/dom.js";
 import { Drafts } from "./ui/drafts.js";
 import { Keys } from "./ui/keys.js";
+import { showLosses } from "./ui/losses.js";
 import { setUpNotifications } from "./ui/notifications.js";
 import { showSidebar } from "./ui/sidebar.js";
 import { isLoggedOut } from "./ui/text.js";
@@ -34,6 +35,7 @@ async function start(userId, deviceId) {
 
   $("#app").hidden = false;
   showConnection(chat);
+  showLosses(chat);
   setUpDialogs(chat, navigate);
   const select = showSidebar(chat, deviceId, navigate);
   const drafts = new Drafts(userId, deviceId);

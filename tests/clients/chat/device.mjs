@@ -154,6 +154,7 @@ const commands = {
   logout: () => chat.logout(),
   reconnect: () => chat.reconnect(),
   list: () => chat.conversations.get(),
+  lost: () => chat.lostMessages.get(),
   sendFile: (conversation, { text, content, name, type }) =>
     conversation.send({ text, file: new File([content], name, { type }) }),
   download: async (_, file) => (await chat.download(file)).text(),
