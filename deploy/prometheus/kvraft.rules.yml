@@ -273,8 +273,8 @@ groups:
           summary: "{{ $labels.instance }}: the certificate for {{ $labels.link }} expires in {{ $value | humanizeDuration }}."
           runbook: docs/operating/monitoring.md#kvraftcertificateends
 
-      # Auth is disabled although a JWT issuer is registered or `require_auth` is set. Without `require_auth`, every client
-      # that can connect has full access, also through the gateway. [Enable auth](security.md#enable-rbac), then check
+      # Auth is disabled although a JWT issuer is registered or a node [requires it](security.md#requiring-auth). Every client
+      # that a node admits has full access. [Enable auth](security.md#enable-rbac), then check
       # `kvctl audit list` for who disabled it and what followed.
       - alert: KvraftAuthDisabled
         expr: max by (job) (kvraft_alarm{kind="auth-disabled"}) == 1

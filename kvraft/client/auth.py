@@ -294,7 +294,7 @@ class Auth:
         """Creates a principal, or changes the given settings. `roles` replaces all its roles.
         `operations_per_second` is a rate limit per node (0: unlimited); operations that free space are
         exempt. Raises NotFound for an unknown role."""
-        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
+        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
         stored = next((each for each in state.principals if each.name == name), auth_pb2.Principal())
         principal = _updated(stored, name=name, roles=roles, operations_per_second=operations_per_second)
         return await self._write("update_principal", auth_pb2.UpdatePrincipalRequest(principal=principal))
@@ -350,7 +350,7 @@ class Auth:
 
         `required_claims` replaces the requirements that every token must meet, such as `["aal=aal2",
         "sts!=pending"]`. An empty list removes them."""
-        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
+        state = await self._failover.call(_GET, auth_pb2.GetAuthRequest(name=name))
         issuer = _updated(
             next((each for each in state.issuers if each.name == name), _NEW_ISSUER),
             name=name,

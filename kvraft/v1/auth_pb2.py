@@ -19,7 +19,7 @@ from kvraft.v1 import kv_pb2 as kvraft_dot_v1_dot_kv__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x14kvraft/v1/auth.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x19kvraft/v1/operation.proto\"\x92\x01\n\x05Grant\x12!\n\x06\x61\x63\x63\x65ss\x18\x01 \x01(\x0e\x32\x11.kvraft.v1.Access\x12#\n\x04keys\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00\x12\x0f\n\x05users\x18\x03 \x01(\tH\x00\x12\'\n\x08resource\x18\x04 \x01(\x0e\x32\x13.kvraft.v1.ResourceH\x00\x42\x07\n\x05scope\":\n\x08\x41uthRole\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x06grants\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Grant\"G\n\tPrincipal\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x1d\n\x15operations_per_second\x18\x03 \x01(\r\"\x95\x02\n\x06Issuer\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08\x61udience\x18\x02 \x01(\t\x12\x0c\n\x04jwks\x18\x03 \x01(\t\x12\x1d\n\x15operations_per_second\x18\x04 \x01(\r\x12\x10\n\x08jwks_url\x18\x05 \x01(\t\x12\x16\n\x0e\x61udience_claim\x18\x06 \x01(\t\x12\x1c\n\x14\x61\x64\x64itional_audiences\x18\x07 \x03(\t\x12\x15\n\rsubject_claim\x18\x08 \x01(\t\x12\x16\n\x0euser_id_prefix\x18\t \x01(\t\x12\x14\n\x0cshared_users\x18\n \x01(\x08\x12\x18\n\x10login_time_claim\x18\x0b \x01(\t\x12\x17\n\x0frequired_claims\x18\x0c \x03(\t\"\x9c\x01\n\x05Token\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x11\n\tprincipal\x18\x02 \x01(\t\x12/\n\x0b\x63reate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x05 \x01(\t\".\n\rWhoAmIRequest\x12\x1d\n\x03\x63\x61n\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Grant\"\xfe\x01\n\x0eWhoAmIResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\r\n\x05roles\x18\x04 \x03(\t\x12 \n\x06grants\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Grant\x12/\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0b\n\x03\x63\x61n\x18\x07 \x01(\x08\x12\x0f\n\x07user_id\x18\x08 \x01(\t\x12\x1d\n\x15operations_per_second\x18\t \x01(\r\"\x10\n\x0eGetAuthRequest\"\xe1\x01\n\x0fGetAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\"\n\x05roles\x18\x03 \x03(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nprincipals\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.Principal\x12 \n\x06tokens\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Token\x12\"\n\x07issuers\x18\x06 \x03(\x0b\x32\x11.kvraft.v1.Issuer\"=\n\x11\x45nableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x45nableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\">\n\x12\x44isableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44isableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"`\n\x11UpdateRoleRequest\x12!\n\x04role\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12UpdateRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"Q\n\x11\x44\x65leteRoleRequest\x12\x12\n\x04role\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x44\x65leteRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"k\n\x16UpdatePrincipalRequest\x12\'\n\tprincipal\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.Principal\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17UpdatePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"[\n\x16\x44\x65letePrincipalRequest\x12\x17\n\tprincipal\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17\x44\x65letePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xa0\x01\n\x12\x43reateTokenRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x12/\n\x0b\x65xpire_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x04 \x01(\t\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"R\n\x13\x43reateTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08token_id\x18\x02 \x01(\t\"V\n\x12\x44\x65leteTokenRequest\x12\x16\n\x08token_id\x18\x01 \x01(\tB\x04\xb0\xbb\x18\x10\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44\x65leteTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xdd\x01\n\x13UpdateIssuerRequest\x12!\n\x06issuer\x18\x01 \x01(\x0b\x32\x11.kvraft.v1.Issuer\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12#\n\x08\x65xpected\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Issuer\x12\x1b\n\x0fsecure_defaults\x18\x04 \x01(\x08\x42\x02\x18\x01\x12\x1d\n\x15\x63lear_required_claims\x18\x05 \x01(\x08\x12\x18\n\x10\x63lear_rate_limit\x18\x06 \x01(\x08\"A\n\x14UpdateIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"V\n\x13\x44\x65leteIssuerRequest\x12\x15\n\x06issuer\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"A\n\x14\x44\x65leteIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader2\xd3\x08\n\x0b\x41uthService\x12J\n\x06WhoAmI\x12\x18.kvraft.v1.WhoAmIRequest\x1a\x19.kvraft.v1.WhoAmIResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07GetAuth\x12\x19.kvraft.v1.GetAuthRequest\x1a\x1a.kvraft.v1.GetAuthResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x04\x18\x01\x12X\n\nEnableAuth\x12\x1c.kvraft.v1.EnableAuthRequest\x1a\x1d.kvraft.v1.EnableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x44isableAuth\x12\x1d.kvraft.v1.DisableAuthRequest\x1a\x1e.kvraft.v1.DisableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12X\n\nUpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12U\n\nDeleteRole\x12\x1c.kvraft.v1.DeleteRoleRequest\x1a\x1d.kvraft.v1.DeleteRoleResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12g\n\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12\x64\n\x0f\x44\x65letePrincipal\x12!.kvraft.v1.DeletePrincipalRequest\x1a\".kvraft.v1.DeletePrincipalResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x43reateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12X\n\x0b\x44\x65leteToken\x12\x1d.kvraft.v1.DeleteTokenRequest\x1a\x1e.kvraft.v1.DeleteTokenResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12^\n\x0cUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12[\n\x0c\x44\x65leteIssuer\x12\x1e.kvraft.v1.DeleteIssuerRequest\x1a\x1f.kvraft.v1.DeleteIssuerResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x14kvraft/v1/auth.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x19kvraft/v1/operation.proto\"\x92\x01\n\x05Grant\x12!\n\x06\x61\x63\x63\x65ss\x18\x01 \x01(\x0e\x32\x11.kvraft.v1.Access\x12#\n\x04keys\x18\x02 \x01(\x0b\x32\x13.kvraft.v1.KeyRangeH\x00\x12\x0f\n\x05users\x18\x03 \x01(\tH\x00\x12\'\n\x08resource\x18\x04 \x01(\x0e\x32\x13.kvraft.v1.ResourceH\x00\x42\x07\n\x05scope\":\n\x08\x41uthRole\x12\x0c\n\x04name\x18\x01 \x01(\t\x12 \n\x06grants\x18\x02 \x03(\x0b\x32\x10.kvraft.v1.Grant\"G\n\tPrincipal\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x1d\n\x15operations_per_second\x18\x03 \x01(\r\"\x95\x02\n\x06Issuer\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08\x61udience\x18\x02 \x01(\t\x12\x0c\n\x04jwks\x18\x03 \x01(\t\x12\x1d\n\x15operations_per_second\x18\x04 \x01(\r\x12\x10\n\x08jwks_url\x18\x05 \x01(\t\x12\x16\n\x0e\x61udience_claim\x18\x06 \x01(\t\x12\x1c\n\x14\x61\x64\x64itional_audiences\x18\x07 \x03(\t\x12\x15\n\rsubject_claim\x18\x08 \x01(\t\x12\x16\n\x0euser_id_prefix\x18\t \x01(\t\x12\x14\n\x0cshared_users\x18\n \x01(\x08\x12\x18\n\x10login_time_claim\x18\x0b \x01(\t\x12\x17\n\x0frequired_claims\x18\x0c \x03(\t\"\x9c\x01\n\x05Token\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x11\n\tprincipal\x18\x02 \x01(\t\x12/\n\x0b\x63reate_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12/\n\x0b\x65xpire_time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x05 \x01(\t\".\n\rWhoAmIRequest\x12\x1d\n\x03\x63\x61n\x18\x01 \x01(\x0b\x32\x10.kvraft.v1.Grant\"\xfe\x01\n\x0eWhoAmIResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\x11\n\tprincipal\x18\x03 \x01(\t\x12\r\n\x05roles\x18\x04 \x03(\t\x12 \n\x06grants\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Grant\x12/\n\x0b\x65xpire_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0b\n\x03\x63\x61n\x18\x07 \x01(\x08\x12\x0f\n\x07user_id\x18\x08 \x01(\t\x12\x1d\n\x15operations_per_second\x18\t \x01(\r\"\x1e\n\x0eGetAuthRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\xe1\x01\n\x0fGetAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x0f\n\x07\x65nabled\x18\x02 \x01(\x08\x12\"\n\x05roles\x18\x03 \x03(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nprincipals\x18\x04 \x03(\x0b\x32\x14.kvraft.v1.Principal\x12 \n\x06tokens\x18\x05 \x03(\x0b\x32\x10.kvraft.v1.Token\x12\"\n\x07issuers\x18\x06 \x03(\x0b\x32\x11.kvraft.v1.Issuer\"=\n\x11\x45nableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x45nableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\">\n\x12\x44isableAuthRequest\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44isableAuthResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"`\n\x11UpdateRoleRequest\x12!\n\x04role\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.AuthRole\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12UpdateRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"Q\n\x11\x44\x65leteRoleRequest\x12\x12\n\x04role\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"?\n\x12\x44\x65leteRoleResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"k\n\x16UpdatePrincipalRequest\x12\'\n\tprincipal\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.Principal\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17UpdatePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"[\n\x16\x44\x65letePrincipalRequest\x12\x17\n\tprincipal\x18\x01 \x01(\tB\x04\xb0\xbb\x18@\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"D\n\x17\x44\x65letePrincipalResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xa0\x01\n\x12\x43reateTokenRequest\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0e\n\x06sha256\x18\x02 \x01(\x0c\x12/\n\x0b\x65xpire_time\x18\x03 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04note\x18\x04 \x01(\t\x12(\n\nrequest_id\x18\x05 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"R\n\x13\x43reateTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\x10\n\x08token_id\x18\x02 \x01(\t\"V\n\x12\x44\x65leteTokenRequest\x12\x16\n\x08token_id\x18\x01 \x01(\tB\x04\xb0\xbb\x18\x10\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"@\n\x13\x44\x65leteTokenResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"\xdd\x01\n\x13UpdateIssuerRequest\x12!\n\x06issuer\x18\x01 \x01(\x0b\x32\x11.kvraft.v1.Issuer\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12#\n\x08\x65xpected\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Issuer\x12\x1b\n\x0fsecure_defaults\x18\x04 \x01(\x08\x42\x02\x18\x01\x12\x1d\n\x15\x63lear_required_claims\x18\x05 \x01(\x08\x12\x18\n\x10\x63lear_rate_limit\x18\x06 \x01(\x08\"A\n\x14UpdateIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\"V\n\x13\x44\x65leteIssuerRequest\x12\x15\n\x06issuer\x18\x01 \x01(\tB\x05\xb0\xbb\x18\x80\x02\x12(\n\nrequest_id\x18\x02 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"A\n\x14\x44\x65leteIssuerResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader2\xd3\x08\n\x0b\x41uthService\x12J\n\x06WhoAmI\x12\x18.kvraft.v1.WhoAmIRequest\x1a\x19.kvraft.v1.WhoAmIResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x02\x18\x01\x12M\n\x07GetAuth\x12\x19.kvraft.v1.GetAuthRequest\x1a\x1a.kvraft.v1.GetAuthResponse\"\x0b\x90\x02\x01\xaa\xbb\x18\x04\x10\x04\x18\x01\x12X\n\nEnableAuth\x12\x1c.kvraft.v1.EnableAuthRequest\x1a\x1d.kvraft.v1.EnableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x44isableAuth\x12\x1d.kvraft.v1.DisableAuthRequest\x1a\x1e.kvraft.v1.DisableAuthResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12X\n\nUpdateRole\x12\x1c.kvraft.v1.UpdateRoleRequest\x1a\x1d.kvraft.v1.UpdateRoleResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12U\n\nDeleteRole\x12\x1c.kvraft.v1.DeleteRoleRequest\x1a\x1d.kvraft.v1.DeleteRoleResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12g\n\x0fUpdatePrincipal\x12!.kvraft.v1.UpdatePrincipalRequest\x1a\".kvraft.v1.UpdatePrincipalResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12\x64\n\x0f\x44\x65letePrincipal\x12!.kvraft.v1.DeletePrincipalRequest\x1a\".kvraft.v1.DeletePrincipalResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12[\n\x0b\x43reateToken\x12\x1d.kvraft.v1.CreateTokenRequest\x1a\x1e.kvraft.v1.CreateTokenResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12X\n\x0b\x44\x65leteToken\x12\x1d.kvraft.v1.DeleteTokenRequest\x1a\x1e.kvraft.v1.DeleteTokenResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x12^\n\x0cUpdateIssuer\x12\x1e.kvraft.v1.UpdateIssuerRequest\x1a\x1f.kvraft.v1.UpdateIssuerResponse\"\r\x90\x02\x02\xaa\xbb\x18\x06\x10\x04\x18\x03 \x03\x12[\n\x0c\x44\x65leteIssuer\x12\x1e.kvraft.v1.DeleteIssuerRequest\x1a\x1f.kvraft.v1.DeleteIssuerResponse\"\n\xaa\xbb\x18\x06\x10\x04\x18\x03 \x02\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -76,49 +76,49 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_WHOAMIRESPONSE']._serialized_start=909
   _globals['_WHOAMIRESPONSE']._serialized_end=1163
   _globals['_GETAUTHREQUEST']._serialized_start=1165
-  _globals['_GETAUTHREQUEST']._serialized_end=1181
-  _globals['_GETAUTHRESPONSE']._serialized_start=1184
-  _globals['_GETAUTHRESPONSE']._serialized_end=1409
-  _globals['_ENABLEAUTHREQUEST']._serialized_start=1411
-  _globals['_ENABLEAUTHREQUEST']._serialized_end=1472
-  _globals['_ENABLEAUTHRESPONSE']._serialized_start=1474
-  _globals['_ENABLEAUTHRESPONSE']._serialized_end=1537
-  _globals['_DISABLEAUTHREQUEST']._serialized_start=1539
-  _globals['_DISABLEAUTHREQUEST']._serialized_end=1601
-  _globals['_DISABLEAUTHRESPONSE']._serialized_start=1603
-  _globals['_DISABLEAUTHRESPONSE']._serialized_end=1667
-  _globals['_UPDATEROLEREQUEST']._serialized_start=1669
-  _globals['_UPDATEROLEREQUEST']._serialized_end=1765
-  _globals['_UPDATEROLERESPONSE']._serialized_start=1767
-  _globals['_UPDATEROLERESPONSE']._serialized_end=1830
-  _globals['_DELETEROLEREQUEST']._serialized_start=1832
-  _globals['_DELETEROLEREQUEST']._serialized_end=1913
-  _globals['_DELETEROLERESPONSE']._serialized_start=1915
-  _globals['_DELETEROLERESPONSE']._serialized_end=1978
-  _globals['_UPDATEPRINCIPALREQUEST']._serialized_start=1980
-  _globals['_UPDATEPRINCIPALREQUEST']._serialized_end=2087
-  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_start=2089
-  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_end=2157
-  _globals['_DELETEPRINCIPALREQUEST']._serialized_start=2159
-  _globals['_DELETEPRINCIPALREQUEST']._serialized_end=2250
-  _globals['_DELETEPRINCIPALRESPONSE']._serialized_start=2252
-  _globals['_DELETEPRINCIPALRESPONSE']._serialized_end=2320
-  _globals['_CREATETOKENREQUEST']._serialized_start=2323
-  _globals['_CREATETOKENREQUEST']._serialized_end=2483
-  _globals['_CREATETOKENRESPONSE']._serialized_start=2485
-  _globals['_CREATETOKENRESPONSE']._serialized_end=2567
-  _globals['_DELETETOKENREQUEST']._serialized_start=2569
-  _globals['_DELETETOKENREQUEST']._serialized_end=2655
-  _globals['_DELETETOKENRESPONSE']._serialized_start=2657
-  _globals['_DELETETOKENRESPONSE']._serialized_end=2721
-  _globals['_UPDATEISSUERREQUEST']._serialized_start=2724
-  _globals['_UPDATEISSUERREQUEST']._serialized_end=2945
-  _globals['_UPDATEISSUERRESPONSE']._serialized_start=2947
-  _globals['_UPDATEISSUERRESPONSE']._serialized_end=3012
-  _globals['_DELETEISSUERREQUEST']._serialized_start=3014
-  _globals['_DELETEISSUERREQUEST']._serialized_end=3100
-  _globals['_DELETEISSUERRESPONSE']._serialized_start=3102
-  _globals['_DELETEISSUERRESPONSE']._serialized_end=3167
-  _globals['_AUTHSERVICE']._serialized_start=3170
-  _globals['_AUTHSERVICE']._serialized_end=4277
+  _globals['_GETAUTHREQUEST']._serialized_end=1195
+  _globals['_GETAUTHRESPONSE']._serialized_start=1198
+  _globals['_GETAUTHRESPONSE']._serialized_end=1423
+  _globals['_ENABLEAUTHREQUEST']._serialized_start=1425
+  _globals['_ENABLEAUTHREQUEST']._serialized_end=1486
+  _globals['_ENABLEAUTHRESPONSE']._serialized_start=1488
+  _globals['_ENABLEAUTHRESPONSE']._serialized_end=1551
+  _globals['_DISABLEAUTHREQUEST']._serialized_start=1553
+  _globals['_DISABLEAUTHREQUEST']._serialized_end=1615
+  _globals['_DISABLEAUTHRESPONSE']._serialized_start=1617
+  _globals['_DISABLEAUTHRESPONSE']._serialized_end=1681
+  _globals['_UPDATEROLEREQUEST']._serialized_start=1683
+  _globals['_UPDATEROLEREQUEST']._serialized_end=1779
+  _globals['_UPDATEROLERESPONSE']._serialized_start=1781
+  _globals['_UPDATEROLERESPONSE']._serialized_end=1844
+  _globals['_DELETEROLEREQUEST']._serialized_start=1846
+  _globals['_DELETEROLEREQUEST']._serialized_end=1927
+  _globals['_DELETEROLERESPONSE']._serialized_start=1929
+  _globals['_DELETEROLERESPONSE']._serialized_end=1992
+  _globals['_UPDATEPRINCIPALREQUEST']._serialized_start=1994
+  _globals['_UPDATEPRINCIPALREQUEST']._serialized_end=2101
+  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_start=2103
+  _globals['_UPDATEPRINCIPALRESPONSE']._serialized_end=2171
+  _globals['_DELETEPRINCIPALREQUEST']._serialized_start=2173
+  _globals['_DELETEPRINCIPALREQUEST']._serialized_end=2264
+  _globals['_DELETEPRINCIPALRESPONSE']._serialized_start=2266
+  _globals['_DELETEPRINCIPALRESPONSE']._serialized_end=2334
+  _globals['_CREATETOKENREQUEST']._serialized_start=2337
+  _globals['_CREATETOKENREQUEST']._serialized_end=2497
+  _globals['_CREATETOKENRESPONSE']._serialized_start=2499
+  _globals['_CREATETOKENRESPONSE']._serialized_end=2581
+  _globals['_DELETETOKENREQUEST']._serialized_start=2583
+  _globals['_DELETETOKENREQUEST']._serialized_end=2669
+  _globals['_DELETETOKENRESPONSE']._serialized_start=2671
+  _globals['_DELETETOKENRESPONSE']._serialized_end=2735
+  _globals['_UPDATEISSUERREQUEST']._serialized_start=2738
+  _globals['_UPDATEISSUERREQUEST']._serialized_end=2959
+  _globals['_UPDATEISSUERRESPONSE']._serialized_start=2961
+  _globals['_UPDATEISSUERRESPONSE']._serialized_end=3026
+  _globals['_DELETEISSUERREQUEST']._serialized_start=3028
+  _globals['_DELETEISSUERREQUEST']._serialized_end=3114
+  _globals['_DELETEISSUERRESPONSE']._serialized_start=3116
+  _globals['_DELETEISSUERRESPONSE']._serialized_end=3181
+  _globals['_AUTHSERVICE']._serialized_start=3184
+  _globals['_AUTHSERVICE']._serialized_end=4291
 # @@protoc_insertion_point(module_scope)

@@ -113,8 +113,10 @@ class WhoAmIResponse(_message.Message):
     def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., enabled: _Optional[bool] = ..., principal: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., grants: _Optional[_Iterable[_Union[Grant, _Mapping]]] = ..., expire_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., can: _Optional[bool] = ..., user_id: _Optional[str] = ..., operations_per_second: _Optional[int] = ...) -> None: ...
 
 class GetAuthRequest(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("name",)
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    def __init__(self, name: _Optional[str] = ...) -> None: ...
 
 class GetAuthResponse(_message.Message):
     __slots__ = ("header", "enabled", "roles", "principals", "tokens", "issuers")

@@ -46,16 +46,20 @@ class AuthServicer:
             response.expire_time.FromMilliseconds(permissions.expire_ms)
         return response
 
-    async def GetAuth(self, _request: auth_pb2.GetAuthRequest, _context: Context) -> auth_pb2.GetAuthResponse:
+    async def GetAuth(self, request: auth_pb2.GetAuthRequest, _context: Context) -> auth_pb2.GetAuthResponse:
         await self._node.fresh()
         state = self._node.state
         # Refreshes `is_enabled` from the state that was just awaited.
         self._authority.permissions_of(credentials_of(_context))
-        return auth_pb2.GetAuthResponse(
+        principals = rbac.rows(state, keys.PRINCIPALS, auth_pb2.Principal)
+        issuers = rbac.rows(state, keys.ISSUERS, auth_pb2.Issuer)
+        response = auth_pb2.GetAuthResponse(
             header=self._headers.at(self._node.revision),
             enabled=self._authority.is_enabled,
-            roles=[*rbac.BUILT_IN.values(), *rbac.rows(state, keys.ROLES, auth_pb2.AuthRole)],
-            principals=rbac.rows(state, keys.PRINCIPALS, auth_pb2.Principal),
-            tokens=rbac.rows(state, keys.TOKENS, auth_pb2.Token),
-            issuers=rbac.rows(state, keys.ISSUERS, auth_pb2.Issuer),
+            principals=[each for each in principals if request.name in ("", each.name)],
+            issuers=[each for each in issuers if request.name in ("", each.name)],
         )
+        if not request.name:
+            response.roles.extend([*rbac.BUILT_IN.values(), *rbac.rows(state, keys.ROLES, auth_pb2.AuthRole)])
+            response.tokens.extend(rbac.rows(state, keys.TOKENS, auth_pb2.Token))
+        return response

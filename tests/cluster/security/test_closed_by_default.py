@@ -47,14 +47,17 @@ def test_a_node_is_closed_until_its_admin_socket_creates_a_principal(tmp_path: P
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(("command", "path"), [("gateway", "/v1/users/ann/devices"), ("console", "/")])
-def test_a_web_server_is_closed(tmp_path: Path, command: str, path: str) -> None:
+@pytest.mark.parametrize(
+    ("command", "path", "cause"),
+    [("gateway", "/v1/users/ann/devices", b"AUTH_DISABLED"), ("console", "/", b"require_auth = false")],
+)
+def test_a_web_server_is_closed(tmp_path: Path, command: str, path: str, cause: bytes) -> None:
     async def story() -> None:
         async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
             await client.sessions.register_device("ann", "phone")
             with front(cluster.endpoints, "--insecure", command=command, host=WILDCARD) as closed:
                 assert closed.ask("GET", path).status == 503
-                until(lambda: b"require_auth" in closed.ask("GET", path).body, "it names the cause")
+                until(lambda: cause in closed.ask("GET", path).body, "it names the cause")
             flags = "--insecure", "--no-require-auth"
             with front(cluster.endpoints, *flags, command=command, host=WILDCARD) as opened:
                 assert opened.ask("GET", path).status == 200
@@ -62,7 +65,7 @@ def test_a_web_server_is_closed(tmp_path: Path, command: str, path: str) -> None
     asyncio.run(story())
 
 
-@pytest.mark.parametrize(("flags", "expected"), [([], "require_auth"), (["--no-require-auth"], "served")])
+@pytest.mark.parametrize(("flags", "expected"), [([], "AUTH_DISABLED"), (["--no-require-auth"], "served")])
 def test_the_etcd_proxy_is_closed(tmp_path: Path, flags: list[str], expected: str) -> None:
     (port,) = free_ports(1)
 

@@ -694,7 +694,9 @@ func (x *WhoAmIResponse) GetOperationsPerSecond() uint32 {
 
 // Request for GetAuth.
 type GetAuthRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If set, only the principal and the issuer with this name are returned, and no roles or tokens.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -727,6 +729,13 @@ func (x *GetAuthRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use GetAuthRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthRequest) Descriptor() ([]byte, []int) {
 	return file_kvraft_v1_auth_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *GetAuthRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
 }
 
 // Response from GetAuth.
@@ -1940,8 +1949,9 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"expireTime\x12\x10\n" +
 	"\x03can\x18\a \x01(\bR\x03can\x12\x17\n" +
 	"\auser_id\x18\b \x01(\tR\x06userId\x122\n" +
-	"\x15operations_per_second\x18\t \x01(\rR\x13operationsPerSecond\"\x10\n" +
-	"\x0eGetAuthRequest\"\x96\x02\n" +
+	"\x15operations_per_second\x18\t \x01(\rR\x13operationsPerSecond\"$\n" +
+	"\x0eGetAuthRequest\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x96\x02\n" +
 	"\x0fGetAuthResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
 	"\aenabled\x18\x02 \x01(\bR\aenabled\x12)\n" +
