@@ -230,7 +230,7 @@ def remove(settings: Settings, *, cell_id: int, audit_file: Path | None, discard
     if found is None:  # the cluster accepts a retry
         text = f"nothing was changed: cell {cell_id} was removed earlier"
         if audit_file is not None:
-            warn(f"{audit_file} was not written")
+            refuse(f"cell {cell_id} was removed earlier, so {audit_file} was not written", "CELL_NOT_FOUND")
     if audit_file == STDOUT:
         print_note(text)
     else:

@@ -12,7 +12,6 @@ from kvctl.arguments.options import held_ttl_option, wait_option
 from kvctl.cluster.connection import checked, connect_async
 from kvctl.exit_codes import ExitCode
 from kvctl.failure import Failure, exit_at_once, unavailable_error
-from kvctl.printing.output import warn
 from kvctl.process import children, signals
 from kvctl.settings import Command, Settings, pass_settings
 
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
     from kvraft.client import Lock
 
 _LINGER_S = 0.5
-"""A process that exits this soon after the command, such as a `tee` for its output, causes no warning."""
+"""A process that exits this soon after the command, such as a `tee` for its output, still has the lock."""
 _GRACE_S = 1.0
 """After --wait, the cluster has this long to answer, and as long again to remove kvctl from the queue."""
 
@@ -57,9 +56,10 @@ class _NameAndCommand(Command):
     "code 3 if the cluster does not respond. 0 tries once, within --timeout (default: no limit).",
 )
 @click.option(
-    "--wait-for-children",
-    is_flag=True,
-    help="Also hold the lock for the processes that COMMAND leaves in the background when it exits.",
+    "--wait-for-children/--no-wait-for-children",
+    default=True,
+    help="Also hold the lock for the processes that COMMAND leaves in the background (the default), or let "
+    "them run without it, as a server that COMMAND starts.",
 )
 @click.argument("name")
 @click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
@@ -143,6 +143,4 @@ async def _run(lock: Lock, command: tuple[str, ...], linger_s: float) -> int:
         raise LeaseLost(
             f"the command was killed, because lease {lock.lease_id} was revoked or was not renewed in time"
         )
-    if outcome.has_left_processes:
-        warn("the command has left processes that now run without the lock; see --wait-for-children")
     return outcome.exit_code

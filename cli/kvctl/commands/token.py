@@ -17,7 +17,7 @@ from kvctl.arguments.parameters import FILE_THAT_EXISTS
 from kvctl.cluster.connection import checked, connect
 from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import Columns, print_note, show, show_each
+from kvctl.printing.output import Columns, show, show_each
 from kvctl.process.files import open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
@@ -86,9 +86,9 @@ def add(settings: Settings, *, principal: str, days: float, note: str) -> None:
     \b
     kvctl token add chat-service > chat-service.token
     """
+    _protect_stdout()
     with connect(settings) as client:
         added = client.auth.create_token(principal, days=days, note=note)
-    _protect_stdout()
     show(settings, added, added.token)
 
 
@@ -135,7 +135,8 @@ def renew(settings: Settings, *, file: Path, days: float) -> None:
 
 
 def _protect_stdout() -> None:
-    """Makes the file that stdout is redirected to private, if every user has access to it."""
+    """Makes the file that stdout is redirected to private, if every user has access to it. Raises
+    UsageError if that fails."""
     try:
         descriptor = sys.stdout.fileno()
         mode = os.fstat(descriptor).st_mode
@@ -144,7 +145,9 @@ def _protect_stdout() -> None:
     except io.UnsupportedOperation:
         return  # stdout is not a file
     except OSError as error:
-        print_note(f"warning: the token file is readable by all users: chmod failed: {error.strerror}")
+        raise click.UsageError(
+            f"all users have access to the output file, and chmod failed: {error.strerror}; choose another"
+        ) from None
 
 
 @token.command(cls=Command)

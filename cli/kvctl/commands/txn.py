@@ -9,7 +9,7 @@ import click
 
 from kvctl.cluster.connection import connect
 from kvctl.exit_codes import ExitCode
-from kvctl.printing.output import Table, print_note, show, warn
+from kvctl.printing.output import Table, print_note, show
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import text_files
 
@@ -24,8 +24,8 @@ def txn(settings: Settings, *, as_document: bool) -> None:
 
     The input has three blocks separated by blank lines: comparisons, requests to run if all comparisons
     succeed, and requests to run otherwise. The selected branch is applied at one revision and its results are
-    printed. Exits with code 1 if a comparison fails, or 2 on a syntax error. Warns if the success branch is
-    empty or the failure branch can never run.
+    printed. Exits with code 1 if a comparison fails, or 2 on a syntax error. A failure branch requires a
+    comparison and a success branch, so that a stray blank line cannot invert the condition.
 
     \b
     comparisons   version, create, mod, lease ("key") =, !=, <, > "number"
@@ -52,8 +52,9 @@ def txn(settings: Settings, *, as_document: bool) -> None:
     if asked.failure and not asked.compare:
         raise click.UsageError("the failure branch would never run, because there is no comparison")
     if asked.failure and not asked.success and not as_document:
-        warn(
-            "the success branch is empty: requests after the second blank line run only if a comparison fails"
+        raise click.UsageError(
+            "the success branch is empty, so the requests would run only if a comparison fails; remove the "
+            "second blank line, or put a get into the success branch"
         )
     with connect(settings) as client:
         result = client.kv.txn(compare=asked.compare, success=asked.success, failure=asked.failure)

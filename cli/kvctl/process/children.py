@@ -71,7 +71,6 @@ class Outcome:
     """The termination signals that kvctl received meanwhile."""
     is_expired: bool
     """Whether it was killed because `remaining_s` ran out."""
-    has_left_processes: bool
 
 
 def run(command: Sequence[str], variables: Mapping[str, str], *, stdin: bytes) -> Outcome:
@@ -136,14 +135,12 @@ class _Child:
                 self._wait(lambda: tree.is_empty() or self._is_interrupted(), linger_s)
             if self._is_interrupted():
                 self._terminate_the_rest()
-            has_left_processes = not tree.is_empty()
             tree.release()
             returncode = 1 if tree.returncode is None else tree.returncode
         return Outcome(
             exit_code=returncode if returncode >= 0 else 128 - returncode,
             signals=self._signals,
             is_expired=self._is_expired or tree.is_expired,
-            has_left_processes=has_left_processes,
         )
 
     def _is_interrupted(self) -> bool:

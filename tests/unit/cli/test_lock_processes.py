@@ -254,15 +254,15 @@ def test_ps_finds_the_same_processes_as_proc() -> None:
 LEAVES_A_CHILD = "echo $$ $PPID; exec 3<&0; cat <&3 >/dev/null 2>&1 & echo $!"
 
 
-def test_a_server_that_the_command_has_started_continues_with_a_warning(served: Served) -> None:
-    with started(served, "lock", "name", "sh", "-c", LEAVES_A_CHILD, child_count=1) as job:
+def test_a_server_that_the_command_has_started_can_continue_without_the_lock(served: Served) -> None:
+    arguments = "lock", "name", "--no-wait-for-children", "sh", "-c", LEAVES_A_CHILD
+    with started(served, *arguments, child_count=1) as job:
         assert job.kvctl.wait(PATIENCE_S) == 0
-        assert "--wait-for-children" in job.kvctl.stderr.read()
         assert job.running() == job.pids[1:]
 
 
-def test_wait_for_children_holds_the_lock_for_background_processes(served: Served) -> None:
-    arguments = "lock", "name", "--wait-for-children", "sh", "-c", LEAVES_A_CHILD
+def test_the_lock_is_held_for_background_processes(served: Served) -> None:
+    arguments = "lock", "name", "sh", "-c", LEAVES_A_CHILD
     with started(served, *arguments, child_count=1) as job:
         wait_for(lambda: not is_running(job.script))
         assert finished(served, "lock", "name", "--wait=0.8", "true")[0] == 11

@@ -96,8 +96,10 @@ def test_a_second_removal_of_a_cell_says_that_it_saved_and_changed_nothing(tmp_p
         for line in ("add 1 10.0.1.1:7002", "drain 1", "remove 1 --discard-audit-log"):
             first = run_at(node.endpoints, "cell", *line.split())
         again = run_at(node.endpoints, "cell", "remove", "1", f"--audit-file={tmp_path / 'audit'}")
+        retry = run_at(node.endpoints, "cell", "remove", "1", "--discard-audit-log")
     assert first.stdout.startswith("cell 1 removed")
-    assert (again.exit_code, again.stdout) == (0, "nothing was changed: cell 1 was removed earlier\n")
+    assert (retry.exit_code, retry.stdout) == (0, "nothing was changed: cell 1 was removed earlier\n")
+    assert again.exit_code == 1
     assert "audit was not written" in again.stderr
 
 

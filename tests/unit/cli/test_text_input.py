@@ -18,8 +18,11 @@ def test_txn_accepts_utf_16_input(served: Served) -> None:
         assert client.kv.get(b"k").kv.value == "é\r!".encode()
 
 
-def test_a_stray_blank_line_in_a_transaction_is_reported(served: Served) -> None:
-    assert "success branch is empty" in served.run("txn", stdin=b'missing("k")\n\n\nput k v\n').stderr
+def test_a_stray_blank_line_in_a_transaction_is_refused(served: Served) -> None:
+    served.run("put", "k", "precious")
+    result = served.run("txn", stdin=b'missing("k")\n\n\nput k v\n')
+    assert (result.exit_code, served.run("get", "k").stdout) == (2, "precious\n")
+    assert "success branch is empty" in result.stderr
     assert served.run("txn", stdin=b"\nput a 1\n\nput b 2\n").exit_code == 2
 
 

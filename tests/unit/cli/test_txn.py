@@ -109,7 +109,9 @@ def test_txn_accepts_hex_and_no_comparisons(run: Run) -> None:
 
 def test_txn_prints_results_as_json(run: Run) -> None:
     run("txn", stdin=LOCK)
-    result = run("txn", "-o", "json", stdin="missing(lock)\n\n\nget lock\nget none\ndel lock\nput x y\n")
+    result = run(
+        "txn", "-o", "json", stdin="missing(lock)\n\nget x\n\nget lock\nget none\ndel lock\nput x y\n"
+    )
     answer = json.loads(result.stdout)
     assert result.exit_code == 1
     assert answer["succeeded"] is False
