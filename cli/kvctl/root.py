@@ -9,7 +9,6 @@ import click
 
 from kvctl.failure import ending
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import warn
 from kvctl.settings import Settings, global_options, hinting
 from kvraft.process import repeated_options
 from kvraft.version import described
@@ -122,8 +121,9 @@ class _Root(CommandGroup):
             return super().make_context(info_name, args, parent, obj=settings, **extra)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeated_options.check(ctx, args):
-            warn(warning)
+        # A wrapper script may set the global options, and its caller override them.
+        overridable = {name for each in self.params for name in each.opts}
+        repeated_options.check(ctx, args, lambda name: name not in overridable)
         with hinting(ctx):
             return super().parse_args(ctx, args)
 

@@ -87,8 +87,7 @@ class _Directory(click.ParamType[Path]):
 
 class _Root(click.Group):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        for warning in repeated_options.check(ctx, args):
-            click.echo(f"kvraft: warning: {warning}", err=True)
+        repeated_options.check(ctx, args, repeated_options.resembles_list)
         return super().parse_args(ctx, args)
 
 

@@ -1,12 +1,9 @@
-"""Detects repeated options that take one value, of which click would silently keep the last.
-
-That convention stays, because a wrapper script may set a default that its caller overrides.
-"""
+"""Refuses repeated options that take one value, of which click would silently keep the last."""
 
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 import click
 
@@ -14,33 +11,30 @@ _COMMAS = "separate several values with commas"
 _CONCATENATE = "concatenate several CAs in one file"
 _ONE = "it takes one value"
 _ADVICE = {
-    **dict.fromkeys(("--endpoints", "--backup-keep"), _COMMAS),
-    **dict.fromkeys(
-        ("--ca-file", "--source-ca-file", "--tls-client-ca-file", "--peer-tls-ca-file"), _CONCATENATE
-    ),
-    **dict.fromkeys(("--config", "--policy-file", "--file", "--exec", "--listen", "--client-address"), _ONE),
+    "--backup-keep": _COMMAS,
+    **dict.fromkeys(("--source-ca-file", "--tls-client-ca-file", "--peer-tls-ca-file"), _CONCATENATE),
+    **dict.fromkeys(("--jwks-file", "--jwks-url", "--audience-claim", "--login-time-claim"), _ONE),
+    **dict.fromkeys(("--subject-claim", "--user-id-prefix", "--device"), _ONE),
+    **dict.fromkeys(("--config", "--policy-file", "--listen", "--client-address"), _ONE),
     **dict.fromkeys(("--backup-directory", "--backup-command", "--backup-partial-command"), _ONE),
-    **dict.fromkeys(("--prefix", "--range", "--lease", "--user", "--device", "--viewer", "--kind"), _ONE),
-    **dict.fromkeys(("--media", "--cell", "--to", "--audit-file", "--encryption-key"), _ONE),
-    **dict.fromkeys(("--jwks-url", "--audience-claim"), _ONE),
-    **dict.fromkeys(("--subject-claim", "--user-id-prefix", "--login-time-claim"), _ONE),
+    **dict.fromkeys(("--cell", "--take-shards", "--encryption-key"), _ONE),
 }
-"""Options whose repetition may be meant either as an override or as a list. It causes a warning."""
-_REFUSED = ("--take-shards",)
-"""Options whose repetition is an error. No release has accepted it."""
 
 
-def check(root: click.Context, args: Sequence[str]) -> Iterator[str]:
-    """Yields the warnings for a command line. Raises UsageError if a repetition is refused."""
-    names = [arg.partition("=")[0] for arg in args if arg.startswith("-")]
-    if root.resilient_parsing or len(set(names)) == len(names):
+def resembles_list(name: str) -> bool:
+    """Returns whether an option of `kvraft` may be repeated in the belief that its values add up. The others
+    are plain settings, which a later flag overrides, as it overrides the file."""
+    return name in _ADVICE
+
+
+def check(root: click.Context, args: Sequence[str], is_refused: Callable[[str], bool]) -> None:
+    """Raises UsageError if a command gets different values for an option whose repetition is refused."""
+    if root.resilient_parsing:
         return
     for option in _repeated(root, list(args)):
-        for name in option.opts:
-            if name in _REFUSED:
-                raise click.UsageError(f"{name} was given more than once, but it takes one value", root)
-            if name in _ADVICE:
-                yield f"only the last {name} is used; {_ADVICE[name]}"
+        name = max(option.opts, key=len)
+        if is_refused(name):
+            raise click.UsageError(f"{name} was given more than once; {_ADVICE.get(name, _ONE)}", root)
 
 
 def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]:
@@ -58,7 +52,10 @@ def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]
     try:
         values, rest, _ = reader.make_parser(context).parse_args(args)
         if isinstance(command, click.Group) and rest:
-            name, inner, rest = command.resolve_command(context, rest)
+            # Otherwise click would parse the line again for an unknown command, and so come back here.
+            resilient = copy.copy(context)
+            resilient.resilient_parsing = True
+            name, inner, rest = command.resolve_command(resilient, rest)
     except click.UsageError:
         return
     for option in single:

@@ -1,4 +1,4 @@
-"""No value of a repeated option is dropped silently where it may be meant as a list."""
+"""No value of a repeated option is dropped silently."""
 
 from __future__ import annotations
 
@@ -38,36 +38,39 @@ def test_every_audience_is_kept() -> None:
         "msg send ann bob hi --media a --media b",
         "audit list --user ann --user bob",
         "check --cell 0 --cell 1",
+        "export -fa -fb",
+        "export -f a --file b",
+        "put k v --lease 1 --lease 2",
     ],
 )
-def test_a_selector_with_two_values_causes_a_warning(run: Run, line: str) -> None:
-    assert "only the last --" in run(*line.split(), "--help").stderr
+def test_an_option_with_two_values_is_refused(run: Run, line: str) -> None:
+    result = run(*line.split())
+    assert (result.exit_code, "was given more than once" in result.stderr) == (2, True)
 
 
-def test_a_caller_overrides_the_selector_of_a_wrapper(run: Run) -> None:
-    for key in ("default/k", "mine/k"):
+def test_a_deletion_with_two_prefixes_deletes_nothing(run: Run) -> None:
+    for key in ("tmp/k", "old/k"):
         run("put", key, "v")
-    result = run("export", "--prefix", "default/", "--prefix", "mine/")
-    assert (result.exit_code, result.stdout) == (0, run("export", "--prefix", "mine/").stdout)
-    assert "only the last --prefix is used" in result.stderr
+    assert run("del", "--prefix", "tmp/", "--prefix", "old/").exit_code == 2
+    assert run("ls", "--count").stdout == "2\n"
 
 
-def test_repeated_option_uses_its_last_value(run: Run, server: FakeServer) -> None:
-    result = run("--endpoints", dead_endpoint(), "--endpoints", server.endpoint, "put", "k", "v")
-    assert result.exit_code == 0
-    assert "only the last --endpoints is used; separate several values with commas" in result.stderr
+def test_a_caller_overrides_the_connection_of_a_wrapper(run: Run, server: FakeServer) -> None:
     for line in (
+        f"--endpoints {dead_endpoint()} --endpoints {server.endpoint} put k v",
         "put k v --timeout 1 --timeout 9",
+        "put k v -o json -o table",
         "export --prefix a --prefix a",
         "put -- --prefix --prefix",
     ):
         result = run(*line.split())
-        assert result.exit_code == 0
-        assert "warning" not in result.stderr
+        assert (result.exit_code, result.stderr) == (0, "")
 
 
-def test_kvraft_command_also_checks_repeated_options() -> None:
-    refused = CliRunner().invoke(kvraft, ["restore", "b", "--take-shards=1", "--take-shards=2"])
-    assert "--take-shards was given more than once" in refused.stderr
-    warned = CliRunner().invoke(kvraft, ["config", "check", "--backup-keep=last=1", "--backup-keep=daily=1"])
-    assert "only the last --backup-keep is used" in warned.stderr
+@pytest.mark.parametrize(
+    "line",
+    ["restore b --take-shards=1 --take-shards=2", "config check --backup-keep=last=1 --backup-keep=daily=1"],
+)
+def test_kvraft_refuses_a_repeated_option_that_resembles_a_list(line: str) -> None:
+    result = CliRunner().invoke(kvraft, line.split())
+    assert (result.exit_code, "was given more than once" in result.stderr) == (2, True)
