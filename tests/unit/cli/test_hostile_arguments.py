@@ -96,7 +96,9 @@ def check(result: Result, arguments: list[str]) -> None:
         raise AssertionError(shown) from result.exception
     assert result.exit_code in set(ExitCode) - {ExitCode.INTERNAL}, (shown, result.stderr)
     assert "Traceback" not in result.stderr, shown
-    assert all(char.isprintable() or char in "\n\t" for char in result.stdout + result.stderr), shown
+    is_archive = "-" in arguments and result.stdout_bytes.startswith(b"\x1f\x8b")  # as it was asked for
+    text = result.stderr if is_archive else result.stdout + result.stderr
+    assert all(char.isprintable() or char in "\n\t" for char in text), shown
 
 
 @pytest.mark.sampled

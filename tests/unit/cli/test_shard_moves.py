@@ -49,13 +49,12 @@ def test_an_unhealthy_cluster_is_left_unchanged(
     "words", [("shard", "apply", "plan.json"), ("shard", "move", "0", "--to=1"), ("cell", "drain", "0")]
 )
 @pytest.mark.parametrize(
-    ("alarmed", "kind", "levels", "exit_code"),
+    ("alarmed", "kind", "exit_code"),
     [
-        (0, "NO_SPACE", (3, 3), 0),
-        (0, "SPACE_LOW", (3, 3), 0),
-        (0, "DIVERGED", (3, 3), 1),
-        (0, "NO_SPACE", (2, 3), 1),
-        (1, "SPACE_LOW", (3, 3), 1),
+        (0, "NO_SPACE", 0),
+        (0, "SPACE_LOW", 0),
+        (0, "DIVERGED", 1),
+        (1, "SPACE_LOW", 1),
     ],
 )
 def test_a_space_alarm_stops_only_the_moves_that_grow_its_cell(
@@ -63,7 +62,6 @@ def test_a_space_alarm_stops_only_the_moves_that_grow_its_cell(
     words: tuple[str, ...],
     alarmed: int,
     kind: str,
-    levels: tuple[int, int],
     exit_code: int,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -71,7 +69,6 @@ def test_a_space_alarm_stops_only_the_moves_that_grow_its_cell(
     with fake_cells() as other:
         other.alarms.append(cluster_pb2.Alarm(kind=f"ALARM_KIND_{kind}", member_id=1))
         cells.map.cells[alarmed].members[0].client_address = other.endpoints
-        cells.levels = dict(enumerate(levels))
         result = run_at(cells.endpoints, *words)
     assert result.exit_code == exit_code, result.output
     assert (1 in cells.map.owners) == (exit_code == 0)

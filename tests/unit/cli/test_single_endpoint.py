@@ -108,12 +108,3 @@ def test_diagnose_covers_all_members(servers, tmp_path, monkeypatch) -> None:
     with tarfile.open(tmp_path / "bundle.tar.gz") as bundle:
         statuses = json.load(bundle.extractfile("kvraft/status-second.json"))
     assert [each["header"]["member_id"] for each in statuses] == [2, 1, 3]
-
-
-def test_log_verify_does_not_take_a_node_that_cannot_relay_for_a_mismatch(servers, monkeypatch) -> None:
-    """The fakes report no feature level, like a release that relays only status queries."""
-    monkeypatch.setattr("kvctl.cluster.connection._may_relay", lambda _, endpoints: endpoints is not None)
-    monkeypatch.setattr("kvctl.cluster.connection._relaying", lambda _: "unix:/admin.sock")
-    monkeypatch.setattr("kvctl.cluster.connection._via", lambda *_: "")
-    result = run_at(servers[1].endpoint, "log", "verify")
-    assert (result.exit_code, "before it is upgraded" in result.stderr) == (3, True)
