@@ -193,3 +193,7 @@ KEPT_DEAD_LETTERS = 9
 """Dead letters count toward the limits of their queue, and a new one never displaces another."""
 PRIVATE_COLLAPSE_KEYS = 9
 """A service's collapse key replaces only a message of the same sender."""
+FINISHED_ERASURES = 9
+"""A deletion or a move records which erasures it concerns, so that it does not reopen the others."""
+HELD_IDS = 9
+"""In a sharded cluster, an erased ID is held back until no clock can confuse its owners."""

@@ -441,7 +441,8 @@ class Machine:
             return known
         done = self._execute_owned(command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        record.remember(answer)
+        if not (isinstance(answer.result, Failed) and answer.result.reason is Reason.SHARD_MOVING):
+            record.remember(answer)
         return answer
 
     def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> _Pauses:

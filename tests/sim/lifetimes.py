@@ -407,8 +407,6 @@ class Story:
         await self._write(group_pb2.UpdateGroupRequest(group={"group_id": GROUP} | option, update_mask=mask))
 
     async def _reuse_id(self) -> None:
-        """The owners of an ID are told apart by time, which is exact only beyond the clock skew."""
-        await asyncio.sleep(2 * SKEW_MS_MAX / 1_000)
         await self._write(admin_pb2.EraseUserRequest(user_id=MORTAL))
         await self._faults.drain()
         await asyncio.sleep(SETTLING_S)

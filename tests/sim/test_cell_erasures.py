@@ -9,12 +9,13 @@ import pytest
 
 from kvraft.api.shards import shard_of
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import erased_answers, shards
 from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.core import fingerprints, rewrites
 from kvraft.v1.message_pb2 import CHANGE_KIND_ERASURE, CHANGE_KIND_SEND
 from tests.sim.cells.cluster import World
-from tests.sim.cells.mutants import FINGERPRINT_MUTANTS
+from tests.sim.cells.mutants import FINGERPRINT_MUTANTS, REOPENING_MUTANTS
 from tests.sim.cells.nemesis import Operator
 from tests.sim.cells.simulation import run
 from tests.sim.cells.site import CELLS, ThreeCells, on_three_cells, send, succeeded
@@ -196,6 +197,95 @@ def test_the_notice_of_a_later_erasure_does_not_settle_an_earlier_one() -> None:
         assert not erasure_notices.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
         await asyncio.sleep(15)
         assert erasure_notices.is_settled(site.node(2).state, erasure.time.ToMilliseconds())
+
+    on_three_cells(story)
+
+
+async def erase(site: ThreeCells, user_id: str) -> int:
+    """Erases a user of cell 1 or 2, waits until all cells know, and returns the time of the erasure."""
+    await site.apply(0, erase_user={"user_id": user_id})
+    *_, entry = audit.erasures_after(site.node(int(user_id[-1])).state, 0)
+    await asyncio.sleep(5)
+    return entry.time.ToMilliseconds()
+
+
+def needed(site: ThreeCells, erase_ms: int) -> list[int | None]:
+    """Returns the revision through which each cell must rewrite for an erasure, or None if it is open."""
+    return [
+        rewrites.skip_unrelated(state, rewrites.latest(state).revision, erase_ms, 1_000)
+        if erasure_notices.is_settled(state, erase_ms)
+        else None
+        for state in (site.node(each).state for each in range(CELLS))
+    ]
+
+
+def sweep(site: ThreeCells) -> None:
+    """Removes the stored responses, as each leader does before a rewrite."""
+    for cell in site.world.cells:
+        before = cell.leader.revision
+        cell.commit(Command(expire={"term": cell.term, "answers_before": before}).SerializeToString())
+        assert erased_answers.erased_before(cell.leader.state) == before
+
+
+async def erases_another_user(site: ThreeCells) -> None:
+    await sends(site, NEIGHBOR, PEER)
+    assert await rewriters(site, PEER) == {1, 2}
+
+
+async def stays_finished(site: ThreeCells, sequel: str) -> bool:
+    await writes_to_a_peer(site)
+    erase_ms = await erase(site, GONE)
+    sweep(site)
+    finished, has_moved = needed(site, erase_ms), False
+    assert None not in finished
+    following = asyncio.ensure_future(globals()[sequel](site))
+    seen = []
+    while not following.done():
+        seen.append(needed(site, erase_ms))
+        has_moved |= shards.is_moving(site.node(2).state)
+        await asyncio.sleep(0.01)
+    await following
+    assert has_moved == sequel.endswith("moves")
+    return all(each == finished for each in seen)
+
+
+@pytest.mark.parametrize("sequel", REOPENING_MUTANTS)
+def test_a_finished_erasure_stays_finished(sequel: str) -> None:
+    async def story(site: ThreeCells) -> None:
+        assert await stays_finished(site, sequel)
+
+    on_three_cells(story)
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize("sequel", REOPENING_MUTANTS)
+def test_a_reopened_erasure_is_caught(sequel: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(site: ThreeCells) -> None:
+        assert not await stays_finished(site, sequel)
+
+    REOPENING_MUTANTS[sequel].inject(monkeypatch)
+    on_three_cells(story)
+
+
+def test_an_unfinished_erasure_waits_for_the_destination_of_a_later_move() -> None:
+    async def story(site: ThreeCells) -> None:
+        erase_ms = await erase(site, GONE)
+        before = site.node(2).revision
+        await site.move(NEIGHBOR, 2)
+        assert needed(site, erase_ms)[2] > before
+
+    on_three_cells(story)
+
+
+def test_an_erasure_waits_for_the_cell_that_its_user_has_left() -> None:
+    async def story(site: ThreeCells) -> None:
+        sweep(site)
+        before = site.node(2).revision
+        await site.move(PEER, 1)
+        await site.apply(0, erase_user={"user_id": PEER})
+        (entry,) = audit.erasures_after(site.node(1).state, 0)
+        await asyncio.sleep(5)
+        assert needed(site, entry.time.ToMilliseconds())[2] > before
 
     on_three_cells(story)
 

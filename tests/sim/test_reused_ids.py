@@ -1,4 +1,4 @@
-"""The retry of a send whose sender's ID gets a new owner, as the checker of the cells simulator sees it."""
+"""The retries and receipts of a send whose sender's ID gets a new owner."""
 
 from __future__ import annotations
 
@@ -10,7 +10,9 @@ import pytest
 
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine import features
+from kvraft.machine.users.core import user_incarnations
 from kvraft.machine.users.messages.deduplication import SendRecord
+from kvraft.machine.users.queues import queues
 from tests.sim.cells.clients import Clients
 from tests.sim.cells.cluster import World
 from tests.sim.cells.mail import Mail
@@ -82,3 +84,47 @@ def test_a_delayed_attempt_of_an_erased_sender_is_not_a_message_of_the_new_owner
         assert site.queue(recipient) == ["secret"] * copies
 
     on_three_cells(delayed)
+
+
+async def gets_receipt(site: ThreeCells, *, is_own_message: bool) -> bool:
+    """Returns whether an ID's new owner gets the receipt for a message that the recipient's cell has dated on
+    the wrong side of the erasure."""
+    sender, recipient = site.user(1), site.user(2)
+    site.world.cells[1 if is_own_message else 2].skew_ms = 800
+    message = send(recipient, "m", sender)
+    message.user_data.send_message.message.request_receipt = True
+    if not is_own_message:
+        assert succeeded(await site.write(0, message))
+    await site.apply(0, erase_user={"user_id": sender})
+    await site.apply(0, register_device={"user_id": sender, "device_id": "phone"})
+    if is_own_message:
+        assert succeeded(await site.write(0, message))
+    else:
+        await asyncio.sleep(3)  # until the recipient's cell knows of the erasure
+    (delivery,) = queues.live_after(site.node(2).state, recipient, "phone", 0, 0)
+    await site.apply(
+        0, acknowledge_messages={"user_id": recipient, "device_id": "phone", "through_seq": delivery.seq}
+    )
+    await asyncio.sleep(3)
+    return bool(site.queue(sender))
+
+
+@pytest.mark.parametrize("is_own_message", [False, True])
+def test_a_new_owner_gets_only_their_own_receipts_despite_clock_skew(is_own_message: bool) -> None:
+    async def skewed(site: ThreeCells) -> None:
+        assert await gets_receipt(site, is_own_message=is_own_message) == is_own_message
+
+    on_three_cells(skewed)
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("is_own_message", "omitted"), [(False, "allows_for_skew"), (True, "is_held")])
+def test_a_misdirected_receipt_is_detected(
+    is_own_message: bool, omitted: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(user_incarnations, omitted, lambda *_: False)
+
+    async def skewed(site: ThreeCells) -> None:
+        assert await gets_receipt(site, is_own_message=is_own_message) != is_own_message
+
+    on_three_cells(skewed)

@@ -31,7 +31,7 @@ class CellRow(_message.Message):
     def __init__(self, cell_id: _Optional[int] = ..., secret: _Optional[bytes] = ..., since_revision: _Optional[int] = ..., since_ms: _Optional[int] = ...) -> None: ...
 
 class MoveRow(_message.Message):
-    __slots__ = ("move", "phase", "phase_ms", "chunks", "rows", "digest", "seal", "sweep_key")
+    __slots__ = ("move", "phase", "phase_ms", "chunks", "rows", "digest", "seal", "sweep_key", "open_erasures")
     MOVE_FIELD_NUMBER: _ClassVar[int]
     PHASE_FIELD_NUMBER: _ClassVar[int]
     PHASE_MS_FIELD_NUMBER: _ClassVar[int]
@@ -40,6 +40,7 @@ class MoveRow(_message.Message):
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
     SWEEP_KEY_FIELD_NUMBER: _ClassVar[int]
+    OPEN_ERASURES_FIELD_NUMBER: _ClassVar[int]
     move: _cell_pb2.ShardMove
     phase: _cell_pb2.MovePhase
     phase_ms: int
@@ -48,7 +49,16 @@ class MoveRow(_message.Message):
     digest: int
     seal: ShardCommand.Seal
     sweep_key: bytes
-    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ...) -> None: ...
+    open_erasures: OpenErasures
+    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., phase: _Optional[_Union[_cell_pb2.MovePhase, str]] = ..., phase_ms: _Optional[int] = ..., chunks: _Optional[int] = ..., rows: _Optional[int] = ..., digest: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., sweep_key: _Optional[bytes] = ..., open_erasures: _Optional[_Union[OpenErasures, _Mapping]] = ...) -> None: ...
+
+class OpenErasures(_message.Message):
+    __slots__ = ("since_ms", "notice_revision")
+    SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    NOTICE_REVISION_FIELD_NUMBER: _ClassVar[int]
+    since_ms: int
+    notice_revision: int
+    def __init__(self, since_ms: _Optional[int] = ..., notice_revision: _Optional[int] = ...) -> None: ...
 
 class CellCommand(_message.Message):
     __slots__ = ("join", "change_map", "copy_map", "copy_auth", "merge_revocations", "shard", "deliver", "confirm", "end_sessions", "hold", "copy_erasure_notice", "earlier_keys", "restored", "erase_again", "resume", "repair", "repaired", "merge_traces")
@@ -334,7 +344,7 @@ class MapCommand(_message.Message):
     def __init__(self, put_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., set_state: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., begin: _Optional[_Union[_cell_pb2.MoveShardsRequest, _Mapping]] = ..., abort: _Optional[int] = ..., retry: _Optional[int] = ..., commit: _Optional[int] = ..., finish: _Optional[int] = ..., label_cell: _Optional[_Union[_cell_pb2.Cell, _Mapping]] = ..., label_shards: _Optional[_Union[MapCommand.ShardLabel, _Mapping]] = ...) -> None: ...
 
 class ShardCommand(_message.Message):
-    __slots__ = ("move", "step", "rows", "chunk", "seal", "bodies")
+    __slots__ = ("move", "step", "rows", "chunk", "seal", "bodies", "open_erasures")
     class Step(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
         __slots__ = ()
         STEP_UNSPECIFIED: _ClassVar[ShardCommand.Step]
@@ -393,13 +403,15 @@ class ShardCommand(_message.Message):
     CHUNK_FIELD_NUMBER: _ClassVar[int]
     SEAL_FIELD_NUMBER: _ClassVar[int]
     BODIES_FIELD_NUMBER: _ClassVar[int]
+    OPEN_ERASURES_FIELD_NUMBER: _ClassVar[int]
     move: _cell_pb2.ShardMove
     step: ShardCommand.Step
     rows: _containers.RepeatedCompositeFieldContainer[StateRow]
     chunk: int
     seal: ShardCommand.Seal
     bodies: _containers.RepeatedCompositeFieldContainer[ShardCommand.Body]
-    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., bodies: _Optional[_Iterable[_Union[ShardCommand.Body, _Mapping]]] = ...) -> None: ...
+    open_erasures: OpenErasures
+    def __init__(self, move: _Optional[_Union[_cell_pb2.ShardMove, _Mapping]] = ..., step: _Optional[_Union[ShardCommand.Step, str]] = ..., rows: _Optional[_Iterable[_Union[StateRow, _Mapping]]] = ..., chunk: _Optional[int] = ..., seal: _Optional[_Union[ShardCommand.Seal, _Mapping]] = ..., bodies: _Optional[_Iterable[_Union[ShardCommand.Body, _Mapping]]] = ..., open_erasures: _Optional[_Union[OpenErasures, _Mapping]] = ...) -> None: ...
 
 class OutboxEntry(_message.Message):
     __slots__ = ("source", "destination", "seq", "effect", "is_urgent", "previous_seq")

@@ -23,7 +23,7 @@ class AuthRow(_message.Message):
     def __init__(self, enabled: _Optional[bool] = ..., revision: _Optional[int] = ..., has_issuers: _Optional[bool] = ..., checks_login_time: _Optional[bool] = ...) -> None: ...
 
 class RevocationRow(_message.Message):
-    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms", "erase_time_ms", "erase_revision", "reuse_time_ms", "removals", "stolen_logins_ms", "refresh_time_ms")
+    __slots__ = ("revision", "write_time_ms", "user_time_ms", "devices", "suspension_end_ms", "suspension_change_ms", "keep_until_ms", "erase_time_ms", "erase_revision", "reuse_time_ms", "removals", "stolen_logins_ms", "refresh_time_ms", "erased_through_ms")
     class Device(_message.Message):
         __slots__ = ("digest", "time_ms")
         DIGEST_FIELD_NUMBER: _ClassVar[int]
@@ -55,6 +55,7 @@ class RevocationRow(_message.Message):
     REMOVALS_FIELD_NUMBER: _ClassVar[int]
     STOLEN_LOGINS_MS_FIELD_NUMBER: _ClassVar[int]
     REFRESH_TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ERASED_THROUGH_MS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     write_time_ms: int
     user_time_ms: int
@@ -68,7 +69,8 @@ class RevocationRow(_message.Message):
     removals: _containers.RepeatedCompositeFieldContainer[RevocationRow.Removal]
     stolen_logins_ms: _containers.RepeatedScalarFieldContainer[int]
     refresh_time_ms: int
-    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ..., reuse_time_ms: _Optional[int] = ..., removals: _Optional[_Iterable[_Union[RevocationRow.Removal, _Mapping]]] = ..., stolen_logins_ms: _Optional[_Iterable[int]] = ..., refresh_time_ms: _Optional[int] = ...) -> None: ...
+    erased_through_ms: int
+    def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ..., reuse_time_ms: _Optional[int] = ..., removals: _Optional[_Iterable[_Union[RevocationRow.Removal, _Mapping]]] = ..., stolen_logins_ms: _Optional[_Iterable[int]] = ..., refresh_time_ms: _Optional[int] = ..., erased_through_ms: _Optional[int] = ...) -> None: ...
 
 class UserRow(_message.Message):
     __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings", "create_ms", "unqueued_receipt_device_ids", "receipt_marker_device_ids", "receipt_time_device_ids", "keys_revision")

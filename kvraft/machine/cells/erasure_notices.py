@@ -4,6 +4,8 @@ Effects, attached rows and session changes of other cells' users pass through a 
 fingerprint (`users.core.fingerprints`). An erasure is reported to cell 0, which sends all cells an
 `ErasureNotice` with the digests of the latest erased users. A cell rewrites its files if it has a fingerprint
 of one of them, or has missed erasures that the notice no longer lists.
+
+Each such deletion and each move records the erasures that it concerns, so a finished one stays finished.
 """
 
 from __future__ import annotations
@@ -12,9 +14,11 @@ from collections.abc import Iterable
 from functools import lru_cache
 from itertools import islice
 
-from kvraft.internal.v1.cell_pb2 import ErasedUser, ErasureNotice
-from kvraft.machine import shards
-from kvraft.machine.users.core import effects, fingerprints, outbox, rewrites
+from kvraft.internal.v1.cell_pb2 import ErasedUser, ErasureNotice, MoveRow, OpenErasures
+from kvraft.machine import erased_answers, shards
+from kvraft.machine.keys import prefix_end
+from kvraft.machine.users.auth import audit
+from kvraft.machine.users.core import calendar_time, effects, fingerprints, outbox, rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
@@ -62,7 +66,16 @@ def copy_notice(space: UserSpace, newer: ErasureNotice) -> None:
         space.put(shards.ERASURE_NOTICE, row, space.get(shards.ERASURE_NOTICE))
         erased = (each for each in newer.recent if each.revision > known)
         if _unlisted(newer)[0] > known or _may_hold(space, erased):
-            rewrites.note(space)
+            is_new_cell = not known and space.shards is not None and not any(space.shards)
+            rewrites.note(space, space.clock_ms if is_new_cell else _first_after(newer, known))
+
+
+def _first_after(known: ErasureNotice, revision: int) -> int:
+    """Returns a time that no erasure precedes of which cell 0 has learned after a revision."""
+    if _unlisted(known)[0] > revision:
+        return 0
+    later_ms = (each.erase_ms for each in known.recent if each.revision > revision)
+    return min(later_ms, default=rewrites.NEVER_MS)
 
 
 def _may_hold(space: UserSpace, erased: Iterable[ErasedUser]) -> bool:
@@ -85,7 +98,7 @@ def note_if_overtaken(space: UserSpace, posted_ms: int) -> None:
         known = notice(space.state)
         erased = (each for each in known.recent if posted_ms <= each.erase_ms)
         if posted_ms <= _unlisted(known)[1] or _may_hold(space, erased):
-            rewrites.note(space)
+            rewrites.note(space, posted_ms)
 
 
 def add_fingerprints(space: UserSpace, users: set[bytes]) -> None:
@@ -93,9 +106,9 @@ def add_fingerprints(space: UserSpace, users: set[bytes]) -> None:
     for user in sorted(users):
         fingerprints.add(space, user)
     space.looked_at += len(users)
-    recent = notice(space.state).recent
-    if any(each.digest in users and space.clock_ms < each.erase_ms + LATE_MS for each in recent):
-        rewrites.note(space)
+    named_ms = (each.erase_ms for each in notice(space.state).recent if each.digest in users)
+    if late_ms := [each for each in named_ms if space.clock_ms < each + LATE_MS]:
+        rewrites.note(space, min(late_ms), max(late_ms))
 
 
 def after_restore(space: UserSpace) -> None:
@@ -105,14 +118,39 @@ def after_restore(space: UserSpace) -> None:
         copy_notice(space, ErasureNotice(revision=space.revision, erase_ms=erase_ms))
 
 
+def open_erasures(state: StateReader, clock_ms: int) -> OpenErasures:
+    """Returns the erasures whose data may leave this cell in a move that begins now."""
+    swept = erased_answers.erased_before(state)
+    since_ms = min(
+        clock_ms - max(0, calendar_time.read(state).lead_ms),  # the destination's clock may lack the lead
+        _oldest_posted_ms(state),
+        rewrites.first_concerned_ms(state, swept),
+        *(each.time.ToMilliseconds() for each in audit.erasures_after(state, swept)),
+    )
+    return OpenErasures(since_ms=since_ms, notice_revision=notice(state).revision)
+
+
+def first_moved_ms(state: StateReader, move: MoveRow) -> int:
+    """Returns the time of the earliest erasure whose data may be in the rows of a move."""
+    concerned = move.open_erasures
+    return min(concerned.since_ms, _first_after(notice(state), concerned.notice_revision))
+
+
+def _oldest_posted_ms(state: StateReader) -> int:
+    """Returns a time that no entry of the outbox precedes."""
+    if next(islice(outbox.waiting(state), _CHANNELS_MAX, None), None) is not None:
+        return 0
+    posted_ms = outbox.oldest_ms(state, _CHANNELS_MAX)
+    return rewrites.NEVER_MS if posted_ms is None else posted_ms
+
+
 def is_settled(state: StateReader, erase_ms: int) -> bool:
-    """Returns whether the cell knows of an erasure, and has no move and no outbox entry from before it."""
+    """Returns whether the cell knows of an erasure, and has no move and no outbox entry with its data."""
     cell, known = shards.cell(state), notice(state)
     # An erasure from before sharding has no notice. That of a later one may have overtaken this one's.
     unlisted_ms = max(_unlisted(known)[1], 0 if cell is None else cell.since_ms)
     is_known = erase_ms <= unlisted_ms or any(each.erase_ms == erase_ms for each in known.recent)
-    if not is_known or shards.is_moving(state):
+    moves = (MoveRow.FromString(row) for _, row in state.scan(shards.MOVES, prefix_end(shards.MOVES)))
+    if not is_known or any(first_moved_ms(state, each) <= erase_ms for each in moves):
         return False
-    posted_ms = outbox.oldest_ms(state, _CHANNELS_MAX)
-    is_complete = next(islice(outbox.waiting(state), _CHANNELS_MAX, None), None) is None
-    return is_complete and (posted_ms is None or posted_ms > erase_ms)
+    return _oldest_posted_ms(state) > erase_ms

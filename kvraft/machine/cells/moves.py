@@ -158,7 +158,10 @@ def _begin(space: UserSpace, command: ShardCommand) -> str:
     for shard in shards_of(move):
         last_key = shards.LAST_MOVE + shard.to_bytes(2)
         space.put(last_key, move.move_id.to_bytes(8), space.get(last_key))
-    return _store(space, MoveRow(move=move), MOVE_PHASE_COPYING if is_source else MOVE_PHASE_RECEIVING)
+    row = MoveRow(move=move)
+    if space.level >= features.FINISHED_ERASURES:
+        row.open_erasures.CopyFrom(command.open_erasures)
+    return _store(space, row, MOVE_PHASE_COPYING if is_source else MOVE_PHASE_RECEIVING)
 
 
 def _is_within(row: MoveRow, command: ShardCommand) -> bool:
@@ -262,7 +265,8 @@ def _adopt(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
     space.advance_to(row.seal.revision + 1)
     is_clean = space.level >= features.MOVES_WITHOUT_REWRITE and row.seal.HasField("clean_notice_revision")
     if not is_clean or erasure_notices.notice(space.state).revision > row.seal.clean_notice_revision:
-        rewrites.note(space)  # the imported rows and answers may be of a user who has just been erased
+        # The imported rows and answers may be of a user who has just been erased.
+        rewrites.note(space, erasure_notices.first_moved_ms(space.state, row))
     if fingerprints.is_enabled(space) and not row.seal.has_traces:
         fingerprints.mark_unrecorded(space, space.clock_ms + fingerprints.CLOCK_MARGIN_MS)
     floor = space.get(shards.SEQUENCE_FLOOR)
@@ -305,7 +309,8 @@ def _sweep(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
             break
     if max(work, body_work) >= SWEEP_WORK_MAX:
         return _store(space, row, row.phase)
-    rewrites.note(space)  # these users may be erased in their new cell
+    # These users may be erased in their new cell.
+    rewrites.note(space, erasure_notices.first_moved_ms(space.state, row))
     return _end(space, row, shards.ABSENT)
 
 

@@ -139,14 +139,15 @@ async def clean_up(host: Host) -> bool:
 
 async def _attempt(host: Host, move: ShardMove) -> None:
     """Copies a move's shards to the destination, and commits the move. Raises RequestError."""
+    erasures = erasure_notices.open_erasures(host.state, read_memory(host.state)[1])
     try:
-        await apply(host, move.destination, _step(move, ShardCommand.STEP_OPEN))
+        await apply(host, move.destination, _step(move, ShardCommand.STEP_OPEN, open_erasures=erasures))
         source, examined = await host.describe(move.source), await host.examine(move.destination)
     except RequestError:
         # Another move of this cell may have a healthy destination, and this one may have ended there.
         await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
         raise
-    await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE))
+    await apply(host, host.cell_id, _step(move, ShardCommand.STEP_LEAVE, open_erasures=erasures))
     view, tracker, digests = await host.track(directory.shards_of(move))
     arrival_ms = examined.status.time.ToMilliseconds()
     is_ahead = arrival_ms > source.time.ToMilliseconds() + SKEW_MS_MAX

@@ -108,4 +108,9 @@ def test_a_forced_erasure_rewrites_only_the_cells_with_the_users_bytes(tmp_path:
             assert holders(cells, USER.encode(), secret) == [1, 2] == await erase(cells, USER)
             assert holders(cells, USER.encode(), secret) == []
 
+            await cells.move("frank", 0)
+            await kvctl(cells, "user", "erase", "frank", "--yes")
+            await cells.settled()
+            await kvctl(cells, *progress)  # neither the move nor the erasure has reopened it
+
     asyncio.run(story())

@@ -379,6 +379,17 @@ FINGERPRINT_MUTANTS = {
 }
 """By the story of `test_cell_erasures` that shows each."""
 
+REOPENING_MUTANTS = {
+    "erases_another_user": _mutant(
+        "a notice reopens all erasures",
+        _edit(erasure_notices, "copy_notice", "_first_after(newer, known)", "0"),
+    ),
+    "has_a_neighbor_who_moves": _mutant(
+        "a move reopens all erasures", _edit(erasure_notices, "first_moved_ms", "concerned.since_ms", "0")
+    ),
+}
+"""By the story of `test_cell_erasures` that shows each."""
+
 RESTORE_MUTANTS = (
     _mutant(
         "restored channels reuse their numbers",

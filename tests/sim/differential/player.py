@@ -58,6 +58,8 @@ class Player:
         self._model = Model(has_delays=len(world.cells) > 1, level=level)
         self._client = Client(world)
         self._checker = Checker(self._model, self._client, self.report, self._record)
+        self._skew_s = 2 * SKEW_MS_MAX / 1_000 if level < features.HELD_IDS else 0
+        """The pause between the owners of an ID, whom receipts tell apart by time."""
         has_directories = level >= features.DEVICE_DIRECTORY
         self._directories = Directories(self._model, self._client, self.report) if has_directories else None
         self._index = 0
@@ -235,7 +237,7 @@ class Player:
             case steps.DeleteGroup():
                 return await self._delete_group(step)
             case steps.Erase():
-                await asyncio.sleep(2 * SKEW_MS_MAX / 1_000)  # for the same reason as in `_register`
+                await asyncio.sleep(self._skew_s)
                 return await write(admin_pb2.EraseUserRequest(**user))
             case steps.Block(scope=0):
                 return await write(contact_pb2.UnblockUserRequest(blocked_id=step.other, **user))
@@ -308,9 +310,8 @@ class Player:
                     self._checker.note_sent(request, entry.revision)
 
     async def _register(self, step: steps.Register) -> Message | str:
-        """Receipts tell the owners of an ID apart by time, which is exact only beyond the clock skew."""
         is_reused = step.user in self._model.erased and step.user not in self._model.accounts
-        pause_s = 2 * SKEW_MS_MAX / 1_000 if is_reused else 0
+        pause_s = self._skew_s if is_reused else 0
         await asyncio.sleep(pause_s)
         request = session_pb2.RegisterDeviceRequest(user_id=step.user, device_id=step.device)
         response = await self._client.write(request)

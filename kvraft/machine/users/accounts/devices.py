@@ -32,6 +32,8 @@ def register(
     if is_checked and revocations.is_removed_since(space.state, request.user_id, request.device_id, login_ms):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     found = find_user(space.state, request.user_id)
+    if found is None and user_incarnations.is_held(space, request.user_id):
+        return Failed(Reason.SHARD_MOVING)  # the router retries until the ID is free
     user, previous = (_new_user(space, request.user_id), None) if found is None else found
     device = find_device(user, request.device_id)
     created = device is None

@@ -35,7 +35,7 @@ from kvraft.internal.v1.cell_pb2 import RowsCommand
 from kvraft.machine import features
 from kvraft.machine.caller import END_USER, Caller
 from kvraft.machine.keys import prefix_end
-from kvraft.machine.users.core import calendar_time, effects, keys
+from kvraft.machine.users.core import calendar_time, effects, keys, user_incarnations
 from kvraft.machine.users.core.calendar_time import RETENTION_MS, STEP_MS
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.rows import find_device, find_user
@@ -121,6 +121,8 @@ def record_erasure(space: UserSpace, user_id: str) -> None:
             revision=space.revision, keep_until_ms=space.clock_ms + ERASURE_RETENTION_MS
         )
         given.erase_time_ms, given.erase_revision = space.clock_ms, space.revision
+        if user_incarnations.allows_for_skew(space):
+            given.erased_through_ms = space.clock_ms + user_incarnations.SKEW_MS
         _store(space, digest(user_id), _merged(space, find(space.state, user_id), given))
 
 
@@ -178,10 +180,13 @@ def record_registration(space: UserSpace, user_id: str) -> None:
 
 
 def is_erased_since(state: StateReader, user_id: str, accept_ms: int, revision: int) -> bool:
-    """Returns whether a user was erased after a message was accepted. Across cells, this is as exact as
-    their clocks."""
+    """Returns whether a user was erased after a message was accepted, perhaps by a cell whose clock is
+    ahead."""
     row = state.get(_key(user_id))
-    return row is not None and (accept_ms, revision) < _erasure(row_pb2.RevocationRow.FromString(row))
+    if row is None:
+        return False
+    stored = row_pb2.RevocationRow.FromString(row)
+    return accept_ms < stored.erased_through_ms or (accept_ms, revision) < _erasure(stored)
 
 
 def was_erased(state: StateReader, user_id: str) -> bool:
@@ -350,6 +355,7 @@ def _merged(
     new.suspension_end_ms, new.suspension_change_ms = latest.suspension_end_ms, latest.suspension_change_ms
     new.keep_until_ms = max(old.keep_until_ms, given.keep_until_ms)
     new.reuse_time_ms = max(old.reuse_time_ms, given.reuse_time_ms)
+    new.erased_through_ms = max(old.erased_through_ms, given.erased_through_ms)
     new.erase_time_ms, new.erase_revision = max(_erasure(old), _erasure(given))
     for time_ms, name in devices[-DEVICES_MAX:]:
         new.devices.add(digest=name, time_ms=time_ms)

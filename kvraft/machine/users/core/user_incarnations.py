@@ -16,6 +16,9 @@ from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
 
+SKEW_MS = 1_000
+"""The difference between the cells' clocks that an erasure allows for. Half of it raises an alarm."""
+
 _KEYS: dict[str, bytes] = {}
 """A cache."""
 
@@ -34,18 +37,31 @@ def of(state: StateReader, user_id: str) -> int:
     return 0 if row is None else int.from_bytes(row)
 
 
-def end(space: UserSpace, user_id: str) -> None:
-    """Records the erasure of a user."""
+def end(space: UserSpace, user_id: str, earlier_ms: int = 0) -> None:
+    """Records the erasure of a user, dated this much earlier."""
     if space.shards is not None and space.level >= features.INCARNATIONS:
         # Two owners within one millisecond must still differ.
-        incarnation = max(space.clock_ms, of(space.state, user_id) + 1)
+        incarnation = max(space.clock_ms - earlier_ms, of(space.state, user_id) + 1)
         space.put(key(user_id), incarnation.to_bytes(8), space.get(key(user_id)))
+
+
+def allows_for_skew(space: UserSpace) -> bool:
+    """Returns whether an erasure also covers the messages that other cells date up to `SKEW_MS` later."""
+    return space.shards is not None and space.level >= features.HELD_IDS
+
+
+def is_held(space: UserSpace, user_id: str) -> bool:
+    """Returns whether an ID was erased so recently that a slow cell could date a new owner's messages within
+    that allowance. An erasure in the distant future is from a clock that has been corrected since."""
+    erase_ms = of(space.state, user_id) if allows_for_skew(space) else 0
+    return erase_ms > 0 and abs(space.clock_ms - erase_ms) < 2 * SKEW_MS
 
 
 def begin(space: UserSpace, user_id: str) -> None:
     """Records the creation of a user. Only an ID that was erased before needs a new incarnation."""
     if space.shards is not None and of(space.state, user_id):
-        end(space, user_id)
+        # A slow cell's first receipts must not seem to precede the new owner.
+        end(space, user_id, SKEW_MS if allows_for_skew(space) else 0)
 
 
 def is_addressed(state: StateReader, effect: Posted, position: int) -> bool:

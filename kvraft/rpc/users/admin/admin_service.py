@@ -155,7 +155,7 @@ class AdminServicer(UserService):
             raise invalid("remote_erase_time", "must not be set on an unsharded cluster")
         state, rewrite_id = node.state, request.erasure_id
         is_settled = bool(rewrite_id) or erasure_notices.is_settled(state, erase_ms)
-        rewrite_id = rewrite_id or rewrites.latest(state).revision
+        rewrite_id = rewrite_id or await self._last_deletion_for(erase_ms)
         progress = node.erasure(rewrite_id, erase_ms)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
@@ -170,6 +170,16 @@ class AdminServicer(UserService):
         if progress.rewrite_ms is not None:
             response.rewrite_time.FromMilliseconds(progress.rewrite_ms)
         return response
+
+    async def _last_deletion_for(self, erase_ms: int) -> int:
+        """Returns the revision of the last deletion that concerns an erasure. Any number may follow it."""
+        revision = rewrites.latest(self._node.state).revision
+        while (
+            found := rewrites.skip_unrelated(self._node.state, revision, erase_ms, SLICE_ROWS)
+        ) != revision:
+            revision = found
+            await asyncio.sleep(0)
+        return revision
 
     async def ForceRewrite(
         self, _request: admin_pb2.ForceRewriteRequest, _context: Context
