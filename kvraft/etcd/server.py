@@ -143,8 +143,9 @@ class EtcdServer:
 
     async def _stream(self, serve: Any, context: _Context) -> None:
         """Sends the responses of a stream, until it ends or `end_streams` is called."""
+        deadline = asyncio.timeout(None)
         try:
-            async with asyncio.timeout(None) as deadline:
+            async with deadline:
                 self._streams.add(deadline)
                 await _send_all(serve, context)
         except TimeoutError:

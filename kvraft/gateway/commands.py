@@ -159,7 +159,8 @@ def gateway(*, workers: int, stop_at_eof: bool, check: bool, **flags: Any) -> No
         signals.stop_at_eof()
     for limit in ("connections_max", "memory_max"):
         flags[limit] = math.ceil(flags[limit] / workers)
-    settings = GatewaySettings(**flags | former_settings.implied_flags())
+    flags.update(former_settings.implied_flags())
+    settings = GatewaySettings(**flags)
     begin(settings)
     try:
         settings = replace(settings, origins=allowed_origins(settings.origins))
