@@ -108,10 +108,10 @@ class Upgrade:
         return [each.message.text for each in collapsed]
 
 
-def client_with(cell: Cluster, node_id: int, token: str) -> Client:
+def client_with(cell: Cluster, node_id: int, token: str, timeout_s: float = PATIENCE_S) -> Client:
     """Returns a client with a certificate of no principal. The token may be empty."""
     address = cell.members[node_id].client_address
-    return Client(address, tls=cell.tls, token=token or None, timeout_s=PATIENCE_S)
+    return Client(address, tls=cell.tls, token=token or None, timeout_s=timeout_s)
 
 
 async def roll_and_finalize(cells: Deployment, upgrade: Upgrade, old: Tree) -> None:
@@ -141,7 +141,7 @@ async def assert_closed_without_auth(cell: Cluster) -> None:
     await kvctl(cell, "auth", "disable")
     await cell.assert_equal_states()
     for node_id in cell.node_ids:
-        async with client_with(cell, node_id, "") as stranger:
+        async with client_with(cell, node_id, "", timeout_s=3) as stranger:  # it retries until then
             with pytest.raises(KvraftError) as refused:
                 await stranger.kv.get(b"chat/counter/0")
         assert refused.value.reason == "AUTH_DISABLED"

@@ -240,7 +240,7 @@ class Messenger:
             ):
                 message = each["message"]
                 origin = message.get("group_id") or f"{message['sender_id']} to {message['user_id']}"
-                seen[f"queue of {device}: {origin}"].append(_described(message))
+                seen[f"queue of {device}: {origin}"].append(_as_delivered(message))
         conversations: list[Any] = []
 
         async def is_complete() -> bool:  # a list waits less than a second for another cell
@@ -332,8 +332,9 @@ class Messenger:
         events, request = defaultdict(list), {"subscription": "archive"}
         while batches := (await self.call("Change.LeaseChanges", request | {"max_events": 1_000}))["batches"]:
             for event in (event for batch in batches for event in batch["events"]):
+                describe = _as_delivered if event["kind"] == "CHANGE_KIND_SEND" else _described
                 events[event["kind"]].append(
-                    _described(event["message"]) if "message" in event else event.get("erased_user_id", "")
+                    describe(event["message"]) if "message" in event else event.get("erased_user_id", "")
                 )
             results = [{field: each[field] for field in ("partition", "lease_revision")} for each in batches]
             assert "error" not in await self.call("Change.AcknowledgeChanges", request | {"results": results})
@@ -343,6 +344,11 @@ class Messenger:
 
 def _checksum(texts: list[str]) -> int:
     return zlib.crc32(json.dumps(texts).encode())
+
+
+def _as_delivered(message: dict[str, Any]) -> str:
+    """Up to 0.9.0, the recordings have only the ID of a silent message in a queue or in a send's event."""
+    return f"{message['message_id']} " if message.get("silent") else _described(message)
 
 
 def _described(message: dict[str, Any]) -> str:

@@ -27,9 +27,9 @@ from tests.compat.upgrading import finalize, finalize_unless_served
 
 BACKUPS = sorted(GOLDEN.glob("clusters/*/*.backup"))
 DEFAULT_QUOTAS = dict.fromkeys(
-    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"], (25, 64 << 20, 64 << 20, 256 << 20)
+    ["0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0"], (25, 1 << 30, 1 << 30, 256 << 20)
 )
-"""Those of a new cluster, for the releases that have quotas."""
+"""For the releases that have quotas. Finalization raises their default for history from 64 MiB."""
 
 
 def test_released_data_is_frozen() -> None:
@@ -260,7 +260,7 @@ async def assert_quotas_are_kept(client: Client, version: str) -> None:
 
 
 @pytest.mark.parametrize("version", [pytest.param(each, marks=unless_last(each)) for each in RELEASES])
-def test_an_upgrade_neither_adds_nor_changes_quotas(version: str, tmp_path: Path) -> None:
+def test_an_upgrade_neither_adds_nor_lowers_quotas(version: str, tmp_path: Path) -> None:
     async def scenario() -> None:
         golden = Recorded(version)
         golden.unpack(tmp_path)

@@ -141,15 +141,15 @@ def test_breaking_typescript_api_changes_are_detected(package: Path, tmp_path: P
     replace(new / "client.d.ts", "hold(ttlMs: number", "hold(ttlMs: 1000 | 2000")
     replace(new / "errors.d.ts", "retryAfterMs: number;", "retryAfterMs: number | undefined;")
     replace(new / "index.d.ts", "Revision, ", "")
-    replace(new / "gen/kvraft/v1/history_pb.d.ts", 'export * from "./message_pb.js";', "")
+    replace(new / "gen/kvraft/v1/history_pb.d.ts", "const ConversationSchema:", "const ChatSchema:")
     assert names_of(unlisted_failures(tmp_path)) == {
         "Config_names",
         "Client_type",
         "KvraftError_type",
         "Revision_type",
         "Revision_names",
-        "MarkReadRequest_export",
-        "MarkReadResponse_export",
+        "Revision_opposite",
+        "Conversation_export",
     }
 
 

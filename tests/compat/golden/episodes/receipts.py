@@ -13,7 +13,7 @@ _ASKING = {"sender_device_id": "phone", "request_receipt": True}
 
 
 async def _pull(c: Cast, user: str, device: str = "phone") -> list[Any]:
-    request = {"user_id": user, "device_id": device, "max_messages": 256, "silent_messages": True}
+    request = {"user_id": user, "device_id": device, "max_messages": 256}
     return (await c.do("Message.PullMessages", **request))["deliveries"]
 
 
