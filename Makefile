@@ -308,7 +308,7 @@ sim-cells: install ## Run the simulator of a sharded cluster: SEEDS=1..500 for a
 
 .PHONY: sim-differential
 sim-differential: SEEDS = 1..500
-sim-differential: install ## Compare one cell with three: SEEDS=1..500 for a range, SEED=7 to trace one run, LEVEL=2 for a feature level
+sim-differential: install ## Compare one cell with three: SEEDS=1..500 for a range, SEED=7 to trace one run, LEVEL=8 for a feature level
 	@$(BIN)/python -m tests.sim.differential $(or $(SEED),$(SEEDS)) $(LEVEL)
 
 .PHONY: mutants

@@ -113,6 +113,11 @@ def test_differential_run_is_deterministic() -> None:
     assert run(2) == run(2)
 
 
-def test_differential_command_traces_a_finding(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["45", "2"]) == 1
-    assert "! FILE_LOST" in capsys.readouterr().out
+def test_differential_command_traces_a_finding(capsys, monkeypatch: pytest.MonkeyPatch) -> None:
+    MUTANTS[0].inject(monkeypatch)
+    assert search(f"differential: {MUTANTS[0].name}", range(1, 201), lambda seed: main([str(seed)]) == 1)
+    assert "\n     ! " in capsys.readouterr().out
+
+
+def test_differential_command_refuses_a_level_that_nodes_do_not_serve() -> None:
+    assert main(["45", "7"]) == 2

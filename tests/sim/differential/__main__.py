@@ -20,11 +20,11 @@ from tests.sim.differential.simulation import Result, run
 
 def main(arguments: list[str]) -> int:
     """Returns 0 if nothing was found."""
-    if len(arguments) not in (1, 2):
+    level = int(arguments[1]) if arguments[1:] else features.LATEST
+    if len(arguments) not in (1, 2) or level < features.SERVED:
         print(__doc__, file=sys.stderr)
         return 2
     first, _, last = arguments[0].partition("..")
-    level = int(arguments[1]) if arguments[1:] else features.LATEST
     return _run_many(range(int(first), int(last) + 1), level) if last else _run_one(int(first), level)
 
 
