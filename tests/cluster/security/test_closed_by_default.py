@@ -13,7 +13,7 @@ import pytest
 from kvraft.client import Client, KvraftError
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.local.ports import free_ports
-from tests.cluster.support.fronts import front
+from tests.cluster.support.fronts import front, secured_front
 from tests.cluster.support.harness import PATIENCE_S, Cluster, eventually, run, until
 
 WILDCARD = "0.0.0.0"
@@ -89,5 +89,20 @@ def test_the_etcd_proxy_is_closed(tmp_path: Path, flags: list[str], expected: st
             finally:
                 proxy.terminate()
                 await proxy.wait()
+
+    asyncio.run(story())
+
+
+def test_a_gateways_certificate_admits_none_of_its_callers(tmp_path: Path) -> None:
+    async def story() -> None:
+        cluster = Cluster(tmp_path, nodes=1, auth=True)
+        cluster.own_flags[1] = [f"--client-address={WILDCARD}:{cluster.endpoints.rpartition(':')[2]}"]
+        async with cluster, cluster.admin() as admin:
+            await admin.auth.disable()
+            await admin.sessions.register_device("ann", "phone")  # a direct caller's certificate counts
+            with secured_front(cluster, "--timeout=1") as gateway:
+                gateway.token = ""
+                refused = gateway.ask("GET", "/v1/users/ann/devices")
+            assert (refused.status, refused.json["reason"]) == (503, "AUTH_DISABLED")
 
     asyncio.run(story())

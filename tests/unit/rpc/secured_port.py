@@ -70,7 +70,7 @@ class SecuredPort:
             node.do(create_token={"principal": name, "sha256": digest, "expire_time": expiry})
         for device_id in ("phone", "laptop"):
             node.do(register_device={"user_id": "ann", "device_id": device_id})
-        node.do(update_issuer={"issuer": ISSUER_SETTINGS})
+        node.do(update_issuer={"issuer": ISSUER_SETTINGS, "clear_rate_limit": True})
         node.do(enable_auth={})
         self.port = client_port(server, node)
         self.calls = self.port.gate.calls
