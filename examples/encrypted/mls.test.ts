@@ -198,3 +198,7 @@ test("a file in pieces has the format of a whole one, and is authenticated", asy
     }
   }
 });
+
+test("no key is trusted by default", () => {
+  assert.throws(() => mlsHooks({} as never), { reason: "INVALID_ARGUMENT", message: /isTrusted/ });
+});
