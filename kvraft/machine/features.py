@@ -197,3 +197,5 @@ FINISHED_ERASURES = 9
 """A deletion or a move records which erasures it concerns, so that it does not reopen the others."""
 HELD_IDS = 9
 """In a sharded cluster, an erased ID is held back until no clock can confuse its owners."""
+REPLACEMENT_KEEPS_MESSAGES = 9
+"""A login does not replace a recently used device that holds a message which history cannot supply."""

@@ -11,9 +11,10 @@ import pytest
 
 from kvraft.api.limits import DEVICES_MAX
 from kvraft.api.reasons import Reason
+from kvraft.machine import features
 from kvraft.machine.users.accounts import idle_devices
 from kvraft.machine.users.core.rows import find_user
-from kvraft.v1 import push_pb2, session_pb2
+from kvraft.v1 import message_pb2, push_pb2, session_pb2
 from tests.sim.history import Violation
 from tests.unit.machine.users.test_gateway_leases import findings, hello
 from tests.unit.machine.users.user_store import UserStore
@@ -27,6 +28,9 @@ MUTANTS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "a logged-out device does not go first": lambda patch: patch.setattr(
         idle_devices, "_LOGGED_OUT", idle_devices._IDLE
     ),
+    "a device is replaced with its only copy of a message": lambda patch: patch.setattr(
+        features, "REPLACEMENT_KEEPS_MESSAGES", features.LATEST + 1
+    ),
 }
 
 
@@ -38,10 +42,14 @@ class Device:
     """0 while it is not connected."""
     has_token: bool = False
     is_logged_out: bool = False
+    message_end_ms: int = 0
+    """Until when its queue holds a message without history."""
 
     def kind(self, now_ms: int) -> str | None:
         """Returns None if it must stay."""
         is_recent = now_ms - self.seen_ms < 7 * 24 * HOUR_MS
+        if now_ms < self.message_end_ms and is_recent:
+            return None
         if self.is_logged_out:
             return "logged out"
         if self.epoch or (is_recent and self.seen_ms - self.create_ms >= 12 * HOUR_MS):
@@ -67,6 +75,22 @@ def _log_in(store: UserStore, model: dict[str, Device], device_id: str) -> str:
     return outcome
 
 
+def _send(store: UserStore, model: dict[str, Device], *, keep_history: bool) -> None:
+    """Queues a message for every device. The connected ones acknowledge it, with all earlier ones."""
+    store.do("register_device", session_pb2.RegisterDeviceRequest(user_id="bob", device_id="phone"))
+    message = {"message_id": str(store.now_ms), "sender_id": "bob", "user_id": "alice", "payload": b"hi"}
+    request = message_pb2.SendMessageRequest(message=message, keep_history=keep_history)
+    for each in store.do("send_message", request).device_results:
+        device = model[each.device_id]
+        if not keep_history:
+            device.message_end_ms = store.now_ms + 30 * 24 * HOUR_MS
+        if device.epoch:
+            device.message_end_ms = 0
+            fields = {"user_id": "alice", "device_id": each.device_id, "through_seq": each.seq}
+            acknowledgement = message_pb2.AcknowledgeMessagesRequest(**fields, epoch=device.epoch)
+            store.do("acknowledge_messages", acknowledgement)
+
+
 def run(seed: int, steps: int = 400) -> Counter[str]:
     """Returns what happened. Raises Violation."""
     chance, store, happened = random.Random(seed), UserStore(), Counter[str]()
@@ -74,7 +98,9 @@ def run(seed: int, steps: int = 400) -> Counter[str]:
     for _ in range(steps):
         store.now_ms += chance.randrange(1, chance.choices((1, 24, 240), (80, 17, 3))[0] * HOUR_MS)
         connected = [name for name, each in model.items() if each.epoch]
-        if not connected or chance.random() < 0.35:
+        if model and chance.random() < 0.08:
+            _send(store, model, keep_history=chance.random() < 0.7)
+        elif not connected or chance.random() < 0.35:
             happened[_log_in(store, model, chance.choice("aaabbbcdefghijkl"))] += 1
         else:
             name = {"user_id": "alice", "device_id": chance.choice(connected)}

@@ -12,6 +12,8 @@ from __future__ import annotations
 from itertools import islice
 
 from kvraft.api.limits import DAY_MS
+from kvraft.machine import features
+from kvraft.machine.users.accounts import prekeys
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import find_user
@@ -19,6 +21,7 @@ from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import outcomes, push_feed, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1 import session_pb2
+from kvraft.v1.message_pb2 import CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT
 
 RECENT_MS = 7 * DAY_MS
 REGULAR_MS = DAY_MS // 2
@@ -26,6 +29,7 @@ REGULAR_MS = DAY_MS // 2
 ABSENT_MS = 2 * DAY_MS
 """Within this time, a device in daily use ends a session or acknowledges a message."""
 _ENTRIES_READ_MAX = 16
+_NOTICES = CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT
 
 _LOGGED_OUT, _IDLE, _NOTIFIED = range(3)
 """In order of replacement. _NOTIFIED has a push token, and is not known to have been idle for long."""
@@ -33,7 +37,8 @@ _LOGGED_OUT, _IDLE, _NOTIFIED = range(3)
 
 def choose(space: UserSpace, user_id: str) -> session_pb2.Device | None:
     """Returns the device to replace: a logged-out one first, one with a push token last, and among equals the
-    least recently active. Returns None if all are connected or in regular use."""
+    least recently active. Returns None if each is connected, in regular use, or recent and has a message
+    that it could not read again."""
     found = find_user(space.state, user_id)
     assert found is not None, f"user {user_id!r} has devices and no row"
     user, recent_ms = found[0], revocations.now_ms(space) - RECENT_MS
@@ -52,7 +57,30 @@ def choose(space: UserSpace, user_id: str) -> session_pb2.Device | None:
         else:
             rank = _NOTIFIED if has_token and not 0 < seen_ms <= recent_ms else _IDLE
         candidates.append((rank, active_ms, position))
-    return user.devices[min(candidates)[-1]] if candidates else None
+    keeps_messages = space.level >= features.REPLACEMENT_KEEPS_MESSAGES
+    for _, active_ms, position in sorted(candidates):
+        device = user.devices[position]
+        is_recent = active_ms > recent_ms
+        if not (keeps_messages and is_recent and _has_only_copy(space, user_id, device.device_id)):
+            return device
+    return None
+
+
+def _has_only_copy(space: UserSpace, user_id: str, device_id: str) -> bool:
+    """Returns whether a device's queue holds a message that history cannot replace. It replaces none for a
+    device with prekeys, which decrypts only what its queue delivers."""
+    key = keys.queue_key(user_id, device_id)
+    queue = queues.find_by_key(space.state, key)
+    if queue.scheduled or queue.dead_letters:
+        return True
+    decrypts = prekeys.exist(space.state, user_id, device_id)
+    for _, row in space.state.scan(*keys.entry_range(key, queue.ack_floor + 1)):
+        entry = EntryRow.decode(row)
+        if entry.expire_ms <= space.clock_ms or (entry.is_redundant and not decrypts):
+            continue
+        if queues.message_of(space.state, entry).content_type not in _NOTICES:
+            return True
+    return False
 
 
 def _unrecorded_use(space: UserSpace, user_id: str, device: session_pb2.Device) -> tuple[int, bool]:

@@ -9,7 +9,7 @@ import pytest
 from kvraft.api.limits import DAY_MS, DEVICES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core.rows import find_user
-from kvraft.v1 import message_pb2, push_pb2, session_pb2
+from kvraft.v1 import message_pb2, prekey_pb2, push_pb2, session_pb2
 from tests.unit.machine.users.test_gateway_leases import connect, findings, hello
 from tests.unit.machine.users.user_store import UserStore
 
@@ -79,16 +79,65 @@ def test_a_login_is_refused_until_one_of_six_regular_devices_has_been_idle_for_a
     assert len(devices(store)) == DEVICES_MAX
 
 
-def send(store: UserStore, *acknowledging: str) -> None:
+def send(store: UserStore, *acknowledging: str, keep_history: bool = True) -> None:
     """Queues a message for all devices. Some acknowledge it, without a session."""
     store.now_ms += MINUTE_MS
     message = {"message_id": str(store.now_ms), "sender_id": "bob", "user_id": "alice", "payload": b"hi"}
     store.do("register_device", session_pb2.RegisterDeviceRequest(user_id="bob", device_id="phone"))
-    sent = store.do("send_message", message_pb2.SendMessageRequest(message=message))
+    sent = store.do(
+        "send_message", message_pb2.SendMessageRequest(message=message, keep_history=keep_history)
+    )
     for each in sent.device_results:
         if each.device_id in acknowledging:
             fields = {"user_id": "alice", "device_id": each.device_id, "through_seq": each.seq}
             store.do("acknowledge_messages", message_pb2.AcknowledgeMessagesRequest(**fields))
+
+
+def run_six_scripts(store: UserStore) -> None:
+    for number in range(6):
+        use(store, str(number))
+
+
+def test_a_recent_device_stays_while_it_holds_a_message_without_history(store: UserStore) -> None:
+    use(store, "phone")
+    send(store, keep_history=False)
+    run_six_scripts(store)
+    assert devices(store) == ["phone", *"12345"]
+
+
+def test_a_recent_device_stays_while_it_holds_a_message_to_decrypt(store: UserStore) -> None:
+    use(store, "phone")
+    upload = prekey_pb2.UploadPrekeysRequest(user_id="alice", device_id="phone", identity_key=b"key")
+    store.do("upload_prekeys", upload)
+    send(store)
+    run_six_scripts(store)
+    assert devices(store) == ["phone", *"12345"]
+
+
+def test_a_message_in_history_keeps_no_device(store: UserStore) -> None:
+    use(store, "phone")
+    send(store)
+    run_six_scripts(store)
+    assert devices(store) == list("012345")
+
+
+def test_a_message_without_history_keeps_no_device_at_level_8(store: UserStore) -> None:
+    store.level = 8
+    use(store, "phone")
+    send(store, keep_history=False)
+    run_six_scripts(store)
+    assert devices(store) == list("012345")
+
+
+def test_a_login_is_refused_for_a_week_if_all_devices_hold_a_message_without_history(
+    store: UserStore,
+) -> None:
+    run_six_scripts(store)
+    send(store, keep_history=False)
+    assert store.refused("connect_device", hello(may_replace=True)) is Reason.TOO_MANY_DEVICES
+    store.now_ms += 7 * DAY_MS
+    use(store, "phone")
+    assert devices(store) == [*"12345", "phone"]
 
 
 def use_before_the_upgrade(store: UserStore) -> None:
