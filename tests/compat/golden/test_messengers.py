@@ -60,13 +60,21 @@ async def assert_absence_and_notifications_continue(m: Messenger) -> None:
     assert sorted(announced) == ["announced-after-the-mute", "late", "new-without-history"]
 
 
+async def assert_quotas(m: Messenger, recorded: dict[str, Any]) -> None:
+    """Finalization raises those of history if they have the former default."""
+    if (await m.cells[0].status(1)).feature_level >= features.LASTING_HISTORY:
+        names = ("user_history_bytes", "group_history_bytes")
+        recorded = recorded | {name: str(1 << 30) for name in names if recorded[name] == str(64 << 20)}
+    assert_same((await m.call("Admin.GetQuotas", {}))["quotas"], recorded, "quotas")
+
+
 async def assert_whole(m: Messenger, facts: dict[str, Any]) -> None:
     for user, seen in facts["users"].items():
         assert await m.seen_by(user) == seen, user
     if "details" in facts:  # recorded from feature level 3
         for user, details in facts["details"].items():
             assert await m.details_of(user) == details, user
-        assert_same((await m.call("Admin.GetQuotas", {}))["quotas"], facts["quotas"], "quotas")
+        await assert_quotas(m, facts["quotas"])
         assert await m.drain_changes() == facts["changes"]
     for user, annotated in facts.get("annotations", {}).items():  # recorded from feature level 4
         assert await m.annotations_of(user) == annotated, user
