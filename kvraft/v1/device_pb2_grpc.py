@@ -7,7 +7,7 @@ from kvraft.v1 import device_pb2 as kvraft_dot_v1_dot_device__pb2
 
 
 class DeviceServiceStub:
-    """Connects end users' devices. Only gateways serve it, from feature level 3.
+    """Connects end users' devices. Only gateways serve it.
     """
 
     def __init__(self, channel):
@@ -24,7 +24,7 @@ class DeviceServiceStub:
 
 
 class DeviceServiceServicer:
-    """Connects end users' devices. Only gateways serve it, from feature level 3.
+    """Connects end users' devices. Only gateways serve it.
     """
 
     def ConnectDevice(self, request_iterator, context):
@@ -52,7 +52,7 @@ def add_DeviceServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class DeviceService:
-    """Connects end users' devices. Only gateways serve it, from feature level 3.
+    """Connects end users' devices. Only gateways serve it.
     """
 
     @staticmethod

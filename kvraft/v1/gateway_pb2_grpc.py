@@ -7,7 +7,7 @@ from kvraft.v1 import gateway_pb2 as kvraft_dot_v1_dot_gateway__pb2
 
 
 class GatewayServiceStub:
-    """Serves gateways. Only nodes serve it, from feature level 3.
+    """Serves gateways. Only nodes serve it.
     """
 
     def __init__(self, channel):
@@ -24,7 +24,7 @@ class GatewayServiceStub:
 
 
 class GatewayServiceServicer:
-    """Serves gateways. Only nodes serve it, from feature level 3.
+    """Serves gateways. Only nodes serve it.
     """
 
     def Multiplex(self, request_iterator, context):
@@ -52,7 +52,7 @@ def add_GatewayServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class GatewayService:
-    """Serves gateways. Only nodes serve it, from feature level 3.
+    """Serves gateways. Only nodes serve it.
     """
 
     @staticmethod

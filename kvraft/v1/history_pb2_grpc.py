@@ -156,8 +156,8 @@ class HistoryServiceServicer:
         it.
         - During a block that covers groups, the blocker's counts, lists and events omit the blocked
         user.
-        - A former member's reactions stay, but they see no reactions until they join again. From
-        feature level 5, they can remove their own.
+        - A former member's reactions stay, but they see no reactions until they join again. They can
+        remove their own.
         - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
         just sent can fail with OUTBOX_FULL. Retry it.
         """

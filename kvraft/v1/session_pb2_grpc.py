@@ -131,7 +131,7 @@ class SessionServiceServicer:
         its removal. The user's earlier tokens without a `dev` claim get CREDENTIALS_INVALID, so the other
         devices refresh theirs and stay logged in.
 
-        If a JWT issuer is configured, unknown users and devices are revoked too (feature level 2), and
+        If a JWT issuer is configured, unknown users and devices are revoked too, and
         the response is delayed until the next whole second, so that any token issued after it is
         valid. Streams authenticated by a revoked JWT end with RIGHTS_CHANGED.
         """

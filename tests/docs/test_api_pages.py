@@ -35,12 +35,11 @@ def test_every_rpc_and_route_has_a_section() -> None:
     assert {route.method.name for route in routes()} <= set(headings(HTTP_PATH))
 
 
-def test_the_table_of_feature_levels_has_methods_and_both_kinds_of_fields() -> None:
+def test_the_table_of_feature_levels_has_both_kinds_of_fields() -> None:
     table = GRPC_PATH.read_text(encoding="utf-8").partition("\n## Feature levels\n")[2]
-    methods, needing, ignored = table.partition("\n| 4 | ")[2].partition("\n")[0].split(" | ")
-    assert "[SetReaction]" in methods
-    assert "[Message](#message).`silent`" in needing
-    assert "[PushToken](#pushtoken).`alerts_only`" in ignored
+    _, needing, ignored = table.partition("\n| 9 |")[2].partition("\n")[0].split(" | ")
+    assert "[UpdateQuotasRequest](#updatequotasrequest).`evict_history`" in needing
+    assert ".`lost_messages`" in ignored
 
 
 def test_a_map_field_is_a_json_object() -> None:

@@ -88,7 +88,7 @@ const (
 	// Never returned.
 	MessageOutcome_MESSAGE_OUTCOME_UNSPECIFIED MessageOutcome = 0
 	// The message is not in the queue, and the records do not show why: it is too old, or precedes a
-	// restore or the upgrade to feature level 4.
+	// restore or the first record.
 	MessageOutcome_MESSAGE_OUTCOME_UNKNOWN MessageOutcome = 1
 	// There is no record of the message.
 	MessageOutcome_MESSAGE_OUTCOME_NOT_FOUND MessageOutcome = 2
@@ -559,10 +559,10 @@ type UpdateQuotasRequest struct {
 	// can supply; see docs/guides/quotas.md. 1 s to 30 days, or 0 for never. Unset: unchanged.
 	AbsentAfter *durationpb.Duration `protobuf:"bytes,5,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
 	// Whether a write at a history quota deletes the oldest entries instead of being refused. Unset:
-	// unchanged. It needs feature level 9.
+	// unchanged.
 	EvictHistory *bool `protobuf:"varint,6,opt,name=evict_history,json=evictHistory,proto3,oneof" json:"evict_history,omitempty"`
 	// Replaces the retention of users and groups that have set none. An empty one removes both limits.
-	// Unset: unchanged. It needs feature level 9.
+	// Unset: unchanged.
 	HistoryRetention *Retention `protobuf:"bytes,7,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -660,7 +660,7 @@ type UpdateQuotasResponse struct {
 	AbsentAfter *durationpb.Duration `protobuf:"bytes,4,opt,name=absent_after,json=absentAfter,proto3" json:"absent_after,omitempty"`
 	// Whether the oldest history makes room at a quota.
 	EvictHistory bool `protobuf:"varint,5,opt,name=evict_history,json=evictHistory,proto3" json:"evict_history,omitempty"`
-	// The retention of users and groups that have set none. Unset below feature level 9.
+	// The retention of users and groups that have set none.
 	HistoryRetention *Retention `protobuf:"bytes,6,opt,name=history_retention,json=historyRetention,proto3" json:"history_retention,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -2796,7 +2796,7 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\x0fevict_reactions\x18\x04 \x01(\bR\x0eevictReactions\x12<\n" +
 	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
 	"\revict_history\x18\x06 \x01(\bR\fevictHistory\x12A\n" +
-	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\xb1\x03\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\xbd\x03\n" +
 	"\x13UpdateQuotasRequest\x12)\n" +
 	"\x06quotas\x18\x01 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12;\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskR\n" +
@@ -2804,18 +2804,18 @@ const file_kvraft_v1_admin_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12,\n" +
 	"\x0fevict_reactions\x18\x04 \x01(\bH\x00R\x0eevictReactions\x88\x01\x01\x12<\n" +
-	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12(\n" +
-	"\revict_history\x18\x06 \x01(\bH\x01R\fevictHistory\x88\x01\x01\x12A\n" +
-	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetentionB\x12\n" +
+	"\fabsent_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12.\n" +
+	"\revict_history\x18\x06 \x01(\bB\x04л\x18\tH\x01R\fevictHistory\x88\x01\x01\x12G\n" +
+	"\x11history_retention\x18\a \x01(\v2\x14.kvraft.v1.RetentionB\x04л\x18\tR\x10historyRetentionB\x12\n" +
 	"\x10_evict_reactionsB\x10\n" +
-	"\x0e_evict_history\"\xc3\x02\n" +
+	"\x0e_evict_history\"\xc9\x02\n" +
 	"\x14UpdateQuotasResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12)\n" +
 	"\x06quotas\x18\x02 \x01(\v2\x11.kvraft.v1.QuotasR\x06quotas\x12'\n" +
 	"\x0fevict_reactions\x18\x03 \x01(\bR\x0eevictReactions\x12<\n" +
 	"\fabsent_after\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\vabsentAfter\x12#\n" +
-	"\revict_history\x18\x05 \x01(\bR\fevictHistory\x12A\n" +
-	"\x11history_retention\x18\x06 \x01(\v2\x14.kvraft.v1.RetentionR\x10historyRetention\"\x1a\n" +
+	"\revict_history\x18\x05 \x01(\bR\fevictHistory\x12G\n" +
+	"\x11history_retention\x18\x06 \x01(\v2\x14.kvraft.v1.RetentionB\x04ػ\x18\tR\x10historyRetention\"\x1a\n" +
 	"\x18GetLifetimePolicyRequest\"\x81\x01\n" +
 	"\x19GetLifetimePolicyResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x121\n" +

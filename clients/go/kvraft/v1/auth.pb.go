@@ -280,9 +280,8 @@ type Issuer struct {
 	// Required audience (the `aud` claim by default), 1 to 256 bytes.
 	Audience string `protobuf:"bytes,2,opt,name=audience,proto3" json:"audience,omitempty"`
 	// Public keys as a JSON Web Key Set (RFC 7517) with 1 to 1,000 signing keys for ES256, EdDSA or
-	// RS256, each with a `kid`. Other keys are dropped. More than 10 keys, or two with the same `kid`,
-	// need feature level 3. May be empty if `jwks_url` is set; keys already fetched from the same URL
-	// are then kept.
+	// RS256, each with a `kid`. Other keys are dropped. May be empty if `jwks_url` is set; keys
+	// already fetched from the same URL are then kept.
 	Jwks string `protobuf:"bytes,3,opt,name=jwks,proto3" json:"jwks,omitempty"`
 	// Rate limit per end user and node, in operations per second (0: unlimited). See Principal. In an
 	// update, 0 keeps the stored limit, which for a new issuer is 100; see

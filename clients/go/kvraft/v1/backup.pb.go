@@ -29,7 +29,7 @@ const (
 type BackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If not 0, the stream is one cell's part of the partial backup with this caller-assigned ID. It
-	// needs no pause, and can only restore that cell into its running cluster. Feature level 3.
+	// needs no pause, and can only restore that cell into its running cluster.
 	PartialId     uint64 `protobuf:"varint,1,opt,name=partial_id,json=partialId,proto3" json:"partial_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -1247,7 +1247,7 @@ type BlockedUser struct {
 	Scope BlockScope `protobuf:"varint,2,opt,name=scope,proto3,enum=kvraft.v1.BlockScope" json:"scope,omitempty"`
 	// Start of the block, in replicated time.
 	BlockTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=block_time,json=blockTime,proto3" json:"block_time,omitempty"`
-	// Time at which the block was last widened to groups, if it has been. Set from feature level 4.
+	// Time at which the block was last widened to groups, if that is recorded.
 	WidenTime     *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=widen_time,json=widenTime,proto3" json:"widen_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -32,7 +32,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Connects end users' devices. Only gateways serve it, from feature level 3.
+// Connects end users' devices. Only gateways serve it.
 type DeviceServiceClient interface {
 	// Authenticates a device, opens its session, delivers its messages and executes its calls. The
 	// connection survives leader failovers and shard moves. The server's last frame has `close`.
@@ -64,7 +64,7 @@ type DeviceService_ConnectDeviceClient = grpc.BidiStreamingClient[ConnectDeviceR
 // All implementations must embed UnimplementedDeviceServiceServer
 // for forward compatibility.
 //
-// Connects end users' devices. Only gateways serve it, from feature level 3.
+// Connects end users' devices. Only gateways serve it.
 type DeviceServiceServer interface {
 	// Authenticates a device, opens its session, delivers its messages and executes its calls. The
 	// connection survives leader failovers and shard moves. The server's last frame has `close`.

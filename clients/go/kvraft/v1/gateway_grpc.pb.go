@@ -28,7 +28,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Serves gateways. Only nodes serve it, from feature level 3.
+// Serves gateways. Only nodes serve it.
 type GatewayServiceClient interface {
 	// Carries the connections of many devices to a cell's leader. The stream itself has no
 	// credentials and no permissions: each device is authenticated with its own token.
@@ -60,7 +60,7 @@ type GatewayService_MultiplexClient = grpc.BidiStreamingClient[MultiplexRequest,
 // All implementations must embed UnimplementedGatewayServiceServer
 // for forward compatibility.
 //
-// Serves gateways. Only nodes serve it, from feature level 3.
+// Serves gateways. Only nodes serve it.
 type GatewayServiceServer interface {
 	// Carries the connections of many devices to a cell's leader. The stream itself has no
 	// credentials and no permissions: each device is authenticated with its own token.

@@ -105,7 +105,7 @@ type Group struct {
 	// Output only. Revision of the last change to the group or its membership.
 	ModRevision uint64 `protobuf:"varint,7,opt,name=mod_revision,json=modRevision,proto3" json:"mod_revision,omitempty"`
 	// Whether each change to the members is queued for them as an EVENT and stored in the group's
-	// history, in order with its messages. From level 3, a change to the group's own fields is queued
+	// history, in order with its messages. A change to the group's own fields is queued
 	// too, but not stored. Blocks do not suppress these events.
 	MembershipEvents bool `protobuf:"varint,8,opt,name=membership_events,json=membershipEvents,proto3" json:"membership_events,omitempty"`
 	// Retention of the group's history.

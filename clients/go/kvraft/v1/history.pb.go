@@ -1640,7 +1640,7 @@ type SynchronizeResponse struct {
 	// conversations with entries, most recently active first, and then the user's other groups and
 	// settings. Each has `reset_timeline` and only its last entry, and a group has no read markers.
 	Snapshot bool `protobuf:"varint,7,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	// Whether the node has accepted `watching_device_id`. Never set below feature level 6.
+	// Whether the node has accepted `watching_device_id`.
 	Watching bool `protobuf:"varint,8,opt,name=watching,proto3" json:"watching,omitempty"`
 	// Whether the call has only advanced `cursor`, past what the connection carried before this response
 	// (`Hello.advance_cursor`). Store it after those deliveries. Keep the earlier cursor instead if the

@@ -91,8 +91,8 @@ type HistoryServiceClient interface {
 	//     it.
 	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
 	//     user.
-	//   - A former member's reactions stay, but they see no reactions until they join again. From
-	//     feature level 5, they can remove their own.
+	//   - A former member's reactions stay, but they see no reactions until they join again. They can
+	//     remove their own.
 	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
 	//     just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(ctx context.Context, in *SetReactionRequest, opts ...grpc.CallOption) (*SetReactionResponse, error)
@@ -332,8 +332,8 @@ type HistoryServiceServer interface {
 	//     it.
 	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
 	//     user.
-	//   - A former member's reactions stay, but they see no reactions until they join again. From
-	//     feature level 5, they can remove their own.
+	//   - A former member's reactions stay, but they see no reactions until they join again. They can
+	//     remove their own.
 	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
 	//     just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(context.Context, *SetReactionRequest) (*SetReactionResponse, error)

@@ -101,8 +101,7 @@ type UploadMediaRequest struct {
 	// MIME type, such as `audio/webm;codecs=opus`, at most 128 bytes (default
 	// `application/octet-stream`).
 	MimeType string `protobuf:"bytes,3,opt,name=mime_type,json=mimeType,proto3" json:"mime_type,omitempty"`
-	// Size of the file in bytes, at most the node's `media_file_bytes_max` (default 256 MiB). An
-	// empty file requires feature level 4.
+	// Size of the file in bytes, at most the node's `media_file_bytes_max` (default 256 MiB).
 	SizeBytes uint64 `protobuf:"varint,4,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	// SHA-256 of the file, 32 bytes. Optional for a resumable upload.
 	Sha256 []byte `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"`

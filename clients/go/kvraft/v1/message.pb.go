@@ -437,7 +437,7 @@ const (
 	// Events were lost.
 	ChangeKind_CHANGE_KIND_GAP ChangeKind = 6
 	// A reaction was set or removed. See `message.event.reacted`, whose `reactions` have no counts. Only
-	// for subscriptions that name it, from feature level 4.
+	// for subscriptions that name it.
 	ChangeKind_CHANGE_KIND_REACTION ChangeKind = 7
 )
 
@@ -6792,7 +6792,7 @@ type DeleteMediaRequest struct {
 	// If the IDs are those of a forward's URI, deletes the file for all readers, not only the access
 	// that the forward gave. Needs write permission on the file's owner too. Under the legacy lifetime
 	// policy, it is implied for every caller but an end user. It also works after the message is gone,
-	// for the file's last 1,000 forwards that ended at feature level 4 or higher.
+	// for the file's last 1,000 forwards whose end is recorded.
 	WholeFile     bool `protobuf:"varint,4,opt,name=whole_file,json=wholeFile,proto3" json:"whole_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8468,7 +8468,7 @@ type MessageEvent_Synchronize struct {
 	// `SynchronizeRequest.watching_device_id` receives such an event.
 	Deferrable bool `protobuf:"varint,4,opt,name=deferrable,proto3" json:"deferrable,omitempty"`
 	// Number of missed messages that the history may lack, apart from silent ones. It includes those
-	// of an unacknowledged event that this one has replaced. Always 0 below feature level 9.
+	// of an unacknowledged event that this one has replaced.
 	LostMessages  uint64 `protobuf:"varint,5,opt,name=lost_messages,json=lostMessages,proto3" json:"lost_messages,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9992,7 +9992,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
 	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
 	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
-	"\vdestination\"\x82\x0e\n" +
+	"\vdestination\"\x88\x0e\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -10016,15 +10016,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\treactions\x18\x03 \x01(\v2\x14.kvraft.v1.ReactionsR\treactions\x1a\f\n" +
 	"\n" +
 	"LowPrekeys\x1a\x12\n" +
-	"\x10DirectoryChanged\x1a\xc1\x01\n" +
+	"\x10DirectoryChanged\x1a\xc7\x01\n" +
 	"\vSynchronize\x12\x19\n" +
 	"\apeer_id\x18\x01 \x01(\tH\x00R\x06peerId\x12\x1b\n" +
 	"\bgroup_id\x18\x02 \x01(\tH\x00R\agroupId\x12%\n" +
 	"\x0eafter_revision\x18\x03 \x01(\x04R\rafterRevision\x12\x1e\n" +
 	"\n" +
 	"deferrable\x18\x04 \x01(\bR\n" +
-	"deferrable\x12#\n" +
-	"\rlost_messages\x18\x05 \x01(\x04R\flostMessagesB\x0e\n" +
+	"deferrable\x12)\n" +
+	"\rlost_messages\x18\x05 \x01(\x04B\x04ػ\x18\tR\flostMessagesB\x0e\n" +
 	"\fconversation\x1a;\n" +
 	"\vGroupUpdate\x12\x16\n" +
 	"\x06fields\x18\x01 \x03(\tR\x06fields\x12\x14\n" +

@@ -1226,21 +1226,19 @@ type ConnectDeviceCommand struct {
 	TakeOver bool `protobuf:"varint,8,opt,name=take_over,json=takeOver,proto3" json:"take_over,omitempty"`
 	// If the open session has this epoch, it moves to the lease and keeps its epoch and open time.
 	ContinuedEpoch uint64 `protobuf:"varint,9,opt,name=continued_epoch,json=continuedEpoch,proto3" json:"continued_epoch,omitempty"`
-	// As in the hello. Set only from feature level 4.
+	// As in the hello.
 	EphemeralReadReceipts bool `protobuf:"varint,10,opt,name=ephemeral_read_receipts,json=ephemeralReadReceipts,proto3" json:"ephemeral_read_receipts,omitempty"`
-	// If set, `take_over` replaces only the session with this epoch. This and the later fields are set
-	// only from feature level 4.
+	// If set, `take_over` replaces only the session with this epoch.
 	PreviousEpoch *uint64 `protobuf:"varint,11,opt,name=previous_epoch,json=previousEpoch,proto3,oneof" json:"previous_epoch,omitempty"`
 	// Whether registration may remove an idle device.
 	MayReplace bool `protobuf:"varint,12,opt,name=may_replace,json=mayReplace,proto3" json:"may_replace,omitempty"`
 	// Whether the device starts as unreachable.
 	IsUnreachable bool `protobuf:"varint,13,opt,name=is_unreachable,json=isUnreachable,proto3" json:"is_unreachable,omitempty"`
-	// As in the hello. This and the next field are set only from feature level 7.
+	// As in the hello.
 	ReceiptMarkers bool `protobuf:"varint,14,opt,name=receipt_markers,json=receiptMarkers,proto3" json:"receipt_markers,omitempty"`
 	// As in the hello.
 	ReceiptTimes bool `protobuf:"varint,15,opt,name=receipt_times,json=receiptTimes,proto3" json:"receipt_times,omitempty"`
-	// The token's login time claim, in milliseconds; 0: none. This and the later fields are set only
-	// from feature level 7.
+	// The token's login time claim, in milliseconds; 0: none.
 	LoginTimeMs uint64 `protobuf:"varint,16,opt,name=login_time_ms,json=loginTimeMs,proto3" json:"login_time_ms,omitempty"`
 	// A removal at or after this time, in milliseconds, prevents the registration; 0: none does.
 	UnlessRemovedSinceMs uint64 `protobuf:"varint,17,opt,name=unless_removed_since_ms,json=unlessRemovedSinceMs,proto3" json:"unless_removed_since_ms,omitempty"`
