@@ -80,10 +80,9 @@ def test_an_import_makes_smaller_calls_after_a_timeout(monkeypatch: pytest.Monke
         if sizes[-1] > 200_000:
             raise DeadlineExceeded("too slow", reason="DEADLINE_EXCEEDED")
         sent.extend(each.message_id for each in messages)
-        return [Mock(duplicate=False) for _ in messages]
+        return [Mock(duplicate=False, device_results=(), queued_devices=1) for _ in messages]
 
     monkeypatch.setattr(asyncio, "to_thread", lambda call, *rest: asyncio.sleep(0, call(*rest)))
-    monkeypatch.setattr("kvctl.import_export.message_import._warn_if_dropped", Mock())
     plan = Plan(
         name=b"",
         device_id="",
@@ -92,6 +91,7 @@ def test_an_import_makes_smaller_calls_after_a_timeout(monkeypatch: pytest.Monke
         bad_lines=Policy.SKIP,
         full_queues=Policy.WAIT,
         patience_s=600,
+        ignored_fields=(),
     )
     ids, line = (
         [f"m{each}" for each in range(100)],

@@ -15,6 +15,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features
 from kvraft.machine.results import Answer, UserDataResult
 from kvraft.machine.users.media import media_rows
 from kvraft.media.settings import MediaSettings
@@ -139,7 +140,12 @@ def test_undeletable_object_does_not_block_other_deletions(
         task.cancel()
 
     node = SimpleNamespace(
-        state=state, cells=SimpleNamespace(cell_id=0), refusal=None, leads=leads, write=write
+        state=state,
+        cells=SimpleNamespace(cell_id=0),
+        refusal=None,
+        feature_level=features.LATEST,
+        leads=leads,
+        write=write,
     )
     endpoint = f"http://127.0.0.1:{bucket.server_port}"
     keeper = media_keeper.MediaKeeper(node, MediaSettings(location="s3://bucket", s3_endpoint=endpoint))
