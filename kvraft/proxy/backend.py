@@ -169,7 +169,7 @@ class Backend:
         """Applies another policy to all further requests."""
         self.policy = policy
         for caller in (*self._services.values(), *self._end_users.values()):
-            caller.allowance = policy.allowance()
+            caller.allowance = policy.allowance(is_anonymous=caller is self._services[""])
 
     @property
     def callers(self) -> int:
@@ -177,7 +177,8 @@ class Backend:
         return len(self._services) + len(self._end_users)
 
     def _new_service(self, token: str) -> Service:
-        return Service(self._nodes, self.headers(token), self.policy.allowance(), self._cache, self.cells)
+        allowance = self.policy.allowance(is_anonymous=not token)
+        return Service(self._nodes, self.headers(token), allowance, self._cache, self.cells)
 
     def _longest_idle(self) -> str | None:
         return next((token for token, each in self._services.items() if token and not each.in_flight), None)

@@ -5,13 +5,13 @@
     streams_max = 5                # of one token, at a time; 0: unlimited
     request_bytes_max = "64KiB"    # or a number of bytes
 
-What is left out is not limited, except for the streams. Callers without a token count as one.
+What is left out is not limited, except for the streams of a token. Callers without a token count as one.
 """
 
 from __future__ import annotations
 
 import tomllib
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from functools import cache
 from pathlib import Path
 
@@ -47,14 +47,18 @@ class Policy:
     requests_per_second: int | None = None
     streams_max: int | None = None
     request_bytes_max: int | None = None
+    is_streams_max_default: bool = False
+    """Then it spares the callers without a token, who may be all users of an open cluster. Not a key."""
 
     def bytes_max(self, usual: int) -> int:
         """Returns the size limit of a request, given its limit without a policy."""
         return usual if self.request_bytes_max is None else min(self.request_bytes_max, usual)
 
-    def allowance(self) -> Allowance:
+    def allowance(self, *, is_anonymous: bool = False) -> Allowance:
         """Returns the allowance of a new caller."""
-        return Allowance(self)
+        return Allowance(
+            replace(self, streams_max=0) if is_anonymous and self.is_streams_max_default else self
+        )
 
 
 class Allowance:
@@ -111,10 +115,9 @@ def read_policy(path: Path | None) -> Policy:
         raise ValueError(f"{path}: {error.strerror}") from None
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
-    keys = {field.name for field in fields(Policy)}
+    keys = {field.name for field in fields(Policy)} - {"is_streams_max_default"}
     if unknown := found.keys() - keys:
         raise ValueError(f"{path}: unknown setting {min(unknown)}")
-    found.setdefault("streams_max", DEFAULT_STREAMS_MAX)
     methods = found.pop("methods", None)
     if methods is not None:
         if not isinstance(methods, list):
@@ -132,4 +135,6 @@ def read_policy(path: Path | None) -> Policy:
             raise ValueError(f"{path}: {name} must be a positive integer{' or 0' * may_be_off}")
     if methods is not None and "Pipeline" in methods and _pipeline_methods().isdisjoint(methods):
         _log.warning("the policy lists Pipeline but none of its methods, so every call in it is refused")
+    if "streams_max" not in found:
+        found |= {"streams_max": DEFAULT_STREAMS_MAX, "is_streams_max_default": True}
     return Policy(methods=None if methods is None else tuple(methods), **found)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -29,6 +30,28 @@ def test_a_caller_is_admitted_as_the_policy_says() -> None:
         assert refused.value.reason == "RATE_LIMITED"
         await backend.caller("ann", "")
         await backend.caller("bob", "Get")
+        await backend.close()
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(
+    ("text", "token", "expected"), [("", "ann", 100), ("", "", 150), ("streams_max = 100", "", 100)]
+)
+def test_only_an_explicit_stream_limit_counts_all_anonymous_callers_as_one(
+    tmp_path: Path, text: str, token: str, expected: int
+) -> None:
+    async def story() -> None:
+        (path := tmp_path / "policy.toml").write_text(text)
+        backend = Backend("127.0.0.1:1", None, 1.0, read_policy(path))
+        for _ in range(2):
+            caller, count = await backend.caller(token), 0
+            with ExitStack() as streams, suppress(ResourceExhausted):
+                while count < 150:
+                    streams.enter_context(caller.connected(count))
+                    count += 1
+            assert count == expected
+            backend.follow(read_policy(path))
         await backend.close()
 
     asyncio.run(story())
