@@ -69,7 +69,7 @@ class AuthCheck:
             _log.warning(f"auth is disabled; refusing requests; {_REMEDIES}")
             self._end_streams()
         elif self._settings.may_require_auth:
-            _log.warning(f"auth is disabled; `kvctl upgrade finalize` will end this service; {_REMEDIES}")
+            _log.warning(f"auth is disabled, so the upgrade cannot be finalized; {_REMEDIES}")
         else:
             _log.warning(AUTH_DISABLED_WARNING)
 

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 
 import grpc.aio
 
-from kvraft.api.authorization import LEADER_PROBE_KEY, is_jwt
+from kvraft.api.authorization import LEADER_PROBE_KEY, OPEN_PROXY_HEADER, is_jwt
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import Unauthenticated, Unavailable
 from kvraft.client.wire.cell_map import PROBE_TIMEOUT_S
@@ -119,13 +119,13 @@ class Backend:
         return None
 
     async def feature_level(self) -> int | None:
-        """Returns the feature level of a cluster whose auth is disabled, or None if no node can answer."""
+        """Returns the feature level of a cluster whose auth is disabled, or None if no node can answer. That
+        node then refuses a finalization, which would lock out this proxy's callers."""
         pool, request = self.cells.default.calls, cluster_pb2.StatusRequest()
+        headers = (*headers_for(""), (OPEN_PROXY_HEADER, "1"))
         for address in random.sample(pool.addresses, len(pool.addresses)):
             with suppress(grpc.aio.AioRpcError):
-                status = await pool.endpoint(address, headers_for("")).unary(
-                    _STATUS, request, PROBE_TIMEOUT_S
-                )
+                status = await pool.endpoint(address, headers).unary(_STATUS, request, PROBE_TIMEOUT_S)
                 if status.feature_level:
                     return status.feature_level
         return None

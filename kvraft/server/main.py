@@ -42,6 +42,7 @@ from kvraft.process.supervisor import Supervisor
 from kvraft.raft.ready import RoleChange
 from kvraft.raft.types import NodeId
 from kvraft.rpc.auth.auth_alarms import AuthAlarms
+from kvraft.rpc.auth.open_nodes import OpenProxies
 from kvraft.rpc.client_port import ClientPort
 from kvraft.rpc.cluster.cluster_service import ClusterServicer
 from kvraft.rpc.commands.forwarded_commands import check_commands
@@ -281,8 +282,9 @@ class _Server:
         self._disk.start(self._node)
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
-        self._client_port = self._make_client_port()
-        self._auth_alarms = AuthAlarms(self._node, self._client_port.authority)
+        open_proxies = OpenProxies() if config.require_auth is None else None
+        self._client_port = self._make_client_port(open_proxies)
+        self._auth_alarms = AuthAlarms(self._node, self._client_port.authority, open_proxies)
         self._add_alarm_sources()
         self._locations = self._make_locations()
         self._archiver = self._make_archiver()
@@ -363,7 +365,7 @@ class _Server:
             new_receiver=lambda: receive_state(self._directory.state_directory),
         )
 
-    def _make_client_port(self) -> ClientPort:
+    def _make_client_port(self, open_proxies: OpenProxies | None) -> ClientPort:
         node = self._node
         headers = ResponseHeaders(node, self._identity.cluster_id, self._address_book)
         cluster = ClusterServicer(
@@ -373,6 +375,7 @@ class _Server:
             address_book=self._address_book,
             cell=self._config.cell,
             serve_flags=self._config.join_flags,
+            open_proxies=open_proxies,
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),
         )

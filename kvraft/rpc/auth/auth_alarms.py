@@ -41,8 +41,12 @@ class AuthAlarms:
     """Computes the auth alarms of one node. It rereads tokens and issuers only when the auth row has
     changed."""
 
-    def __init__(self, node: Serving, authority: Authority) -> None:
+    def __init__(
+        self, node: Serving, authority: Authority, proxies: open_nodes.OpenProxies | None = None
+    ) -> None:
+        """`proxies` is None if `require_auth` is set."""
         self._node = node
+        self._proxies = proxies
         self._authority = authority
         self._row: bytes | None = None
         self._tokens: list[_Token] = []
@@ -115,7 +119,7 @@ class AuthAlarms:
     def _is_open_until_finalized(self) -> bool:
         node = self._node
         return (
-            self._authority.needs_credentials
+            (self._authority.needs_credentials or (self._proxies is not None and self._proxies.exist()))
             and stays_open(node.members.level)
             and not rbac.is_enabled(node.state)
         )

@@ -1,4 +1,5 @@
-"""The nodes that serve anonymous clients beyond loopback only until their upgrade is finalized.
+"""The nodes that serve anonymous clients beyond loopback only until their upgrade is finalized,
+directly or through a proxy.
 
 Each of them raises an alarm under its own ID. Finalization is refused while any member has that alarm.
 """
@@ -6,20 +7,42 @@ Each of them raises an alarm under its own ID. Finalization is refused while any
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from kvraft.api import relay
-from kvraft.api.authorization import stays_open
+from kvraft.api.authorization import OPEN_PROXY_HEADER, stays_open
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest
 from kvraft.machine.cells import directory
 from kvraft.machine.users.auth import rbac
 from kvraft.node.serving import Serving
+from kvraft.rpc.admission.callers import header_of
+from kvraft.rpc.core.context import Context
 from kvraft.v1 import cluster_pb2
 
 STATUS_TIMEOUT_S = 2.0
+PROXY_S = 10.0
+"""How long a proxy's report counts. Each second, a proxy reports to one of its nodes."""
+
+
+class OpenProxies:
+    """Notices the gateways and etcd proxies through which a node on loopback is open."""
+
+    def __init__(self) -> None:
+        self._reported_s = -math.inf
+
+    def note(self, context: Context) -> None:
+        """Examines a Status call."""
+        if header_of(context, OPEN_PROXY_HEADER) is not None:
+            self._reported_s = time.monotonic()
+
+    def exist(self) -> bool:
+        """Returns whether any has reported recently."""
+        return time.monotonic() - self._reported_s < PROXY_S
 
 
 def alarm(node_id: int) -> cluster_pb2.Alarm:
@@ -27,7 +50,7 @@ def alarm(node_id: int) -> cluster_pb2.Alarm:
     return cluster_pb2.Alarm(
         kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED,
         member_id=node_id,
-        message=f"auth is disabled, so every client that can connect to node {node_id} has full access, and "
+        message=f"auth is disabled, so every client that can reach node {node_id} has full access, and "
         f"the upgrade cannot be finalized; {Reason.CLUSTER_OPEN.advice}",
     )
 

@@ -59,6 +59,7 @@ class ClusterServicer:
         address_book: AddressBook,
         cell: int = 0,
         serve_flags: Sequence[str] = (),
+        open_proxies: open_nodes.OpenProxies | None = None,
         transport: str = "",
         is_compiled: bool = False,
         reader_timeout_s: float = READER_TIMEOUT_S,
@@ -68,6 +69,7 @@ class ClusterServicer:
         self._log = log
         self._cell = cell
         self._serve_flags = serve_flags
+        self._open_proxies = open_proxies
         self._transport = transport
         self._is_compiled = is_compiled
         self._address_book = address_book
@@ -75,9 +77,11 @@ class ClusterServicer:
         self._started_s = time.monotonic()
 
     async def Status(
-        self, request: cluster_pb2.StatusRequest, _context: Context
+        self, request: cluster_pb2.StatusRequest, context: Context
     ) -> cluster_pb2.StatusResponse:
         """Returns this node's own view, without contacting another, so it works after quorum loss."""
+        if self._open_proxies is not None:
+            self._open_proxies.note(context)
         response = self._node.status()
         if request.with_load:
             response.load.CopyFrom(_load(self._node, CALL.get().meters))

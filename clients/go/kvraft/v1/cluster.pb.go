@@ -118,7 +118,8 @@ const (
 	AlarmKind_ALARM_KIND_TLS_MISCONFIGURED AlarmKind = 9
 	// This member's files still hold erased data after `erasure_deadline_ms`.
 	AlarmKind_ALARM_KIND_ERASURE_OVERDUE AlarmKind = 10
-	// Auth is disabled although a JWT issuer is registered or `require_auth` is set. Advisory.
+	// Auth is disabled although a JWT issuer is registered or a node requires it. With a member, that
+	// node serves anonymous callers beyond loopback, which prevents finalization. Advisory.
 	AlarmKind_ALARM_KIND_AUTH_DISABLED AlarmKind = 11
 	// A principal's token is in the last 20% of its lifetime and expires within 14 days, or has
 	// expired and is still presented. Advisory.
