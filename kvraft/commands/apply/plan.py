@@ -13,6 +13,7 @@ from kvraft.commands.apply.agent.files import digest_of
 from kvraft.commands.apply.connection import Connection
 from kvraft.commands.apply.targets import NODE, Target
 from kvraft.commands.init.unit_storage import directories_in
+from kvraft.media.settings import S3_SCHEME
 
 _SECRET = re.compile(r"""(Environment=|SetCredential=|\bjoin *= *|://[^/\s"']*:(?=[^/\s]*@)).*""")
 """What follows its group may be a secret."""
@@ -90,20 +91,27 @@ class Plan:
     def installed_setting(self, key: str) -> str:
         """Returns a setting of the machine's configuration, or the wanted one if that is unknown."""
         wanted = str(self.target.settings.get(key, ""))
-        found = self.found.get(f"{files.ETC}/{self.target.kind.config}")
-        if found is None or f"KVRAFT_{key.upper()}" in self.target.variables:
+        if f"KVRAFT_{key.upper()}" in self.target.variables:
             return wanted
-        try:
-            return str(tomllib.loads(found["text"] or "").get(key, wanted))
-        except tomllib.TOMLDecodeError:
-            return wanted
+        return str(self._installed_config().get(key, wanted))
 
-    @property
-    def new_backup_directory(self) -> str:
-        """The node's `backup_directory`, or an empty string if the machine's configuration has it already."""
-        directory = str(self.target.settings.get("backup_directory", ""))
-        earlier = self.found.get(f"{files.ETC}/{NODE.config}")
-        return "" if earlier is not None and f'"{directory}"' in str(earlier["text"]) else directory
+    def new_directory(self, key: str) -> str:
+        """Returns the directory that a node's setting names, or an empty string if the machine is known to
+        have that setting already."""
+        wanted = str(self.target.settings.get(key, ""))
+        if f"KVRAFT_{key.upper()}" in self.target.variables:  # that file may hold secrets, so it is not read
+            is_installed = f"{files.ETC}/{NODE.environment}" not in self.writes
+        else:
+            is_installed = self._installed_config().get(key) == wanted
+        return "" if is_installed or wanted.startswith(S3_SCHEME) else wanted
+
+    def _installed_config(self) -> dict[str, object]:
+        found = self.found.get(f"{files.ETC}/{self.target.kind.config}")
+        try:
+            table = {} if found is None else tomllib.loads((found["text"] or "").removeprefix("\ufeff"))
+        except tomllib.TOMLDecodeError:
+            return {}
+        return {key.lower(): value for key, value in table.items()}
 
     def fingerprint(self, build: str) -> str:
         """Returns a digest of everything that the process reads only at its start."""

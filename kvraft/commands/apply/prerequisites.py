@@ -102,16 +102,17 @@ class Prerequisites:
 
     def _check_backup_volume(self, plan: Plan) -> None:
         """To a new node, the mount point of a volume that is not mounted looks like any empty directory."""
-        target, directory = plan.target, plan.new_backup_directory
-        if not directory or target.settings.get("backup_command"):
+        target = plan.target
+        if target.settings.get("backup_command"):
             return
-        if plan.call(storage.shares_file_system, directory, ["/", target.data_directory]):
-            problem = (
-                f"{directory} is on the root or data file system, so the backups would be lost with the "
-                "machine. Mount their storage, set backup_command, or run `kvraft apply` with "
-                "--accept-local-backups"
-            )
-            self._site.object_to(target, problem)
+        for directory in map(plan.new_directory, ("backup_directory", "backup_archive_store")):
+            if directory and plan.call(storage.shares_file_system, directory, ["/", target.data_directory]):
+                problem = (
+                    f"{directory} is on the root or data file system, so the backups would be lost with the "
+                    "machine. Mount their storage, set backup_command, or run `kvraft apply` with "
+                    "--accept-local-backups"
+                )
+                self._site.object_to(target, problem)
 
     def _check_storage(self, plan: Plan) -> None:
         """A restart ends a node's alarm, and the node needs longer than this run to raise it again."""

@@ -164,7 +164,7 @@ class Rollout:
 
     def _prepare_backups(self, plan: Plan) -> None:
         """Only a new directory is created. An earlier one that is missing belongs to an unmounted volume."""
-        directory = plan.new_backup_directory
+        directory = plan.new_directory("backup_directory")
         if directory and (warning := plan.call(storage.prepare_backups, directory, NODE.owner)):
             self._report.warn(plan.target, warning)
 

@@ -35,3 +35,27 @@ def test_local_backups_that_a_command_copies_need_no_confirmation(new: Workstati
     config = new.chat / "node2/kvraft.toml"
     config.write_text(f'backup_command = "/usr/local/bin/upload"\n{config.read_text()}')
     assert "The processes are ready." in new.apply("--wheels", new.wheels())
+
+
+@pytest.mark.parametrize(
+    ("name", "line"),
+    [
+        ("kvraft.toml", "backup_directory = '/data/backups'"),
+        ("node.env", "KVRAFT_BACKUP_DIRECTORY=/data/backups"),
+    ],
+)
+def test_the_confirmation_lasts_however_the_directory_is_written(
+    new: Workstation, name: str, line: str
+) -> None:
+    config, file = new.chat / "node2/kvraft.toml", new.chat / "node2" / name
+    config.write_text(config.read_text().replace('backup_directory = "/mnt/backups"\n', ""))
+    file.write_text(f"{line}\n{file.read_text()}")
+    assert "/data/backups is on the root or data file system" in new.refused("--wheels", new.wheels())
+    new.apply("--wheels", new.wheels(), "--accept-local-backups")
+    assert new.apply() == "Nothing to change.\n"
+
+
+def test_a_new_directory_for_the_log_archive_needs_a_volume_too(new: Workstation) -> None:
+    config = new.chat / "node2/kvraft.toml"
+    config.write_text(f'backup_archive_store = "/data/archive"\n{config.read_text()}')
+    assert "/data/archive is on the root or data file system" in new.refused("--wheels", new.wheels())
