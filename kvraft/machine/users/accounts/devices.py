@@ -42,10 +42,12 @@ def register(
             return Failed(Reason.TOO_MANY_DEVICES)
         device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
         device.create_time.FromMilliseconds(space.clock_ms)
-        if login_ms > revocations.UNKNOWN_LOGIN_MS:
-            device.login_time.FromMilliseconds(login_ms)
         user.device_set_revision = space.revision
-    if created or device.label != request.label:
+    is_renamed = not created and device.label != request.label  # perhaps by another device
+    is_new_login = login_ms > max(revocations.UNKNOWN_LOGIN_MS, device.login_time.ToMilliseconds())
+    if is_new_login and not is_renamed:
+        device.login_time.FromMilliseconds(login_ms)
+    if created or is_renamed or is_new_login:
         device.label = request.label
         put_user(space, request.user_id, user, previous)
     return session_pb2.RegisterDeviceResponse(

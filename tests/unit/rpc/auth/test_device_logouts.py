@@ -104,3 +104,22 @@ def test_register_device_admits_a_removed_device_only_after_a_login(token: str, 
         assert getattr(await port.ask(token, request), "reason", "") == reason
 
     with_tablet(story)
+
+
+@LOGOUTS
+@pytest.mark.parametrize(
+    ("label", "revoked_s"),
+    [pytest.param("", NOW_S - 50, id="new login"), pytest.param("iPad", TABLET_LOGIN_S, id="renamed")],
+)
+def test_a_repeated_registration_records_the_devices_new_login(
+    logout: str, label: str, revoked_s: int
+) -> None:
+    async def story(port: SecuredPort) -> None:
+        await port.ask(signed(auth_time=NOW_S - 50), RegisterDeviceRequest(**TABLET, label=label))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        for login_s in (NOW_S - 50, TABLET_LOGIN_S):
+            reason = "SESSION_REVOKED" if login_s == revoked_s else ""
+            assert await refusal(port, refreshed(auth_time=login_s)) == reason
+
+    with_tablet(story, auth_time=TABLET_LOGIN_S)
