@@ -144,7 +144,7 @@ class AlarmKind(StrEnum):
     ERASURE_OVERDUE = "erasure-overdue"
     """The member's files still hold erased data after the deadline."""
     AUTH_DISABLED = "auth-disabled"
-    """Auth is disabled although a JWT issuer is registered or `require_auth` is set."""
+    """Auth is disabled although a JWT issuer is registered or a node requires it."""
     TOKEN_EXPIRING = "token-expiring"  # noqa: S105 - not a secret
     """A principal's token expires soon, or has expired."""
     JWKS_REFRESH_FAILED = "jwks-refresh-failed"

@@ -65,7 +65,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "times.",
         "heartbeat_interval_ms": "Interval between leader heartbeats, in milliseconds.",
         "lease_reads": "Let the leader serve linearizable reads without a round trip. Assumes that the "
-        "rates of the nodes' clocks differ by at most 10%. Set it on all nodes. Needs feature level 6.",
+        "rates of the nodes' clocks differ by at most 10%. Set it on all nodes.",
         "thrift_ms": "Maximum time in milliseconds that a busy leader batches entries for followers "
         "outside the fastest majority. If a fast follower stalls, requests see this delay once. 0 disables "
         "the delay and uses more CPU.",
