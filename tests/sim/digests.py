@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 
 from kvraft import compiled
-from kvraft.machine import features
 from kvraft.machine.answers import encode_answer
 from tests.sim import lifetimes, simulation, test_chat, test_history_views, test_restores
 from tests.sim.cells import clocks, restoring
@@ -46,7 +45,7 @@ def _cells(seed: int, story: cells.Story | None = None) -> None:
 
 
 def _differential(seed: int) -> dict:
-    beginning = script.Script([*script.generate(seed, features.LATEST).steps[:50], steps.Drain()])
+    beginning = script.Script([*script.generate(seed).steps[:50], steps.Drain()])
     result = differential.run(seed, script=beginning)
     assert not result.findings, result.describe()
     return result.traces

@@ -6,6 +6,7 @@ from itertools import count
 
 import pytest
 
+from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.catching_seeds import search
 from tests.sim.cells.mutants import Mutant
@@ -33,6 +34,11 @@ def test_three_cells_behave_like_one(seed: int) -> None:
     assert not result.findings, result.describe()
     assert result.events["compared observation"] > 50
     assert result.events["React"] > 10
+
+
+def test_three_cells_behave_like_one_until_an_upgrade_is_finalized() -> None:
+    result = run(SEEDS[0], level=features.SERVED)
+    assert result.findings == [], result.describe()
 
 
 def test_a_recreated_group_has_no_unread_messages() -> None:

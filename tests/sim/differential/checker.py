@@ -10,7 +10,6 @@ from itertools import combinations
 
 from google.protobuf.message import Message
 
-from kvraft.machine import features
 from kvraft.v1 import group_pb2, history_pb2, media_pb2, message_pb2
 from tests.sim.differential import model as names
 from tests.sim.differential.cluster import Client
@@ -121,8 +120,7 @@ class Checker:
         name = request.message.message_id
         self._check_position(name, position, "the response")
         key = _conversation_of(request.message), position
-        is_unique = request.keep_history or self._model.level >= features.MESSAGE_ROLES
-        if is_unique and (other := self._names.setdefault(key, name)) != name:
+        if (other := self._names.setdefault(key, name)) != name:
             self._report(Kind.POSITION, "", f"{other} and {name} both have position {position}")
 
     # --- reads ------------------------------------------------------------------------------------
@@ -317,7 +315,7 @@ class Checker:
         entry = view.log.entries[self.name_of(found.message)]
         self._check_position(entry.name, found.revision, f"{where} of {user}")
         possible, model = {entry.payload}, self._model
-        if (group := found.message.group_id) and model.level >= features.MESSAGE_LIFETIME:
+        if group := found.message.group_id:
             changes = model.accounts[user].groups[group].changes
             is_leaving = any(value is None and each.effect.is_in_flight for each, value, _ in changes)
             possible = view.payloads(entry, is_leaving=is_leaving)

@@ -11,7 +11,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from math import inf
 
-from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.differential import steps
 from tests.sim.differential.delays import Effects, Outcome, Value
@@ -211,8 +210,7 @@ class File:
 class Model:
     """Applies one step at a time."""
 
-    def __init__(self, *, has_delays: bool, level: int = features.LATEST) -> None:
-        self.level = level
+    def __init__(self, *, has_delays: bool) -> None:
         self.effects = Effects(has_delays=has_delays)
         self.accounts: dict[str, Account] = {}
         self.erased: dict[str, Account] = {}
@@ -256,11 +254,10 @@ class Model:
 
     def _is_live(self, step: steps.Import) -> bool:
         """Returns whether a conversation has a message that was not imported."""
-        counts_deleted = self.level < features.COMPARED_IMPORTS
         sends = [
             each.send
             for each in self.messages.values()
-            if each.send.history and not each.is_imported and (counts_deleted or not each.deleted)
+            if each.send.history and not each.is_imported and not each.deleted
         ]
         return any(
             {each.user, each.to} == {step.to, step.peer} if step.peer else each.to == step.to
@@ -272,8 +269,7 @@ class Model:
         if group and account not in group.members:
             if group.deleted:
                 return "GROUP_NOT_FOUND"
-            may_remove = self.level >= features.FORMER_MEMBER_REACTIONS and step.to in account.views
-            return ACCEPTED if may_remove and not step.value else "NOT_MEMBER"
+            return ACCEPTED if step.to in account.views and not step.value else "NOT_MEMBER"
         return ACCEPTED if not step.value or self.has_target(step) else "MESSAGE_NOT_FOUND"
 
     def has_target(self, step: steps.React) -> bool:
@@ -311,7 +307,7 @@ class Model:
         return None if are_members else "NOT_MEMBER"
 
     def _result_at_destination(self, step: steps.InConversation) -> str:
-        if isinstance(step, steps.Change) and not step.payload and self.level >= features.MESSAGE_LIFETIME:
+        if isinstance(step, steps.Change) and not step.payload:
             return ACCEPTED  # the application deletes any message
         if is_group(step.to) and self.groups[step.to].deleted:
             return "GROUP_NOT_FOUND"
@@ -322,17 +318,13 @@ class Model:
             return "USER_NOT_FOUND"
         if isinstance(step, steps.Change) and step.payload:
             message = self.messages[step.message]
-            if message.deleted or (message.is_canceled and self.level >= features.MESSAGE_LIFETIME):
+            if message.deleted or message.is_canceled:
                 return "MESSAGE_NOT_FOUND"
-        if isinstance(step, steps.Send) and step.large and not is_group(step.to) and self.needs_room(step):
+        if isinstance(step, steps.Send) and step.large and not is_group(step.to) and not step.history:
             recipient = self.accounts[step.to]
             if all(recipient.has_room(each, step.message) == {False} for each in recipient.devices):
                 return "QUEUE_FULL"
         return ACCEPTED
-
-    def needs_room(self, step: steps.Send) -> bool:
-        """Returns whether a message is refused if no queue can take it."""
-        return not step.history or self.level < features.QUOTAS
 
     def access(self, name: str, viewer: Account, *, eventually: bool = False) -> set[bool]:
         """Returns whether a user can read a file, now or once every effect has arrived."""
@@ -530,12 +522,12 @@ class Model:
 
     # --- messages ---------------------------------------------------------------------------------
 
-    def _participants(self, step: steps.InConversation, members: Iterable[Account]) -> Iterator[tuple]:
+    def _participants(self, step: steps.Send, members: Iterable[Account]) -> Iterator[tuple]:
         """Yields the author and each recipient, with whether their blocks let a message through."""
         sources = (step.to,) if is_group(step.to) else ()
         for account in members if is_group(step.to) else (self.accounts[step.to], self._author):
-            outcome = self._issue(account, *sources, is_awaited=getattr(step, "history", True))
-            yield account, outcome.given(partial(account.accepts, *self._send_of(step).judged_as))
+            outcome = self._issue(account, *sources, is_awaited=step.history)
+            yield account, outcome.given(partial(account.accepts, *step.judged_as))
 
     def _send(self, step: steps.Send, is_in_doubt: bool) -> None:
         def acceptance() -> set[bool]:
@@ -591,7 +583,6 @@ class Model:
             outcome = self._issue(account, step.to).given(partial(account.accepts, *message.send.judged_as))
             if view := account.views.get(step.to):
                 view.edits[step.message].append((step.payload, outcome))
-        has_one_lifetime = self.level >= features.MESSAGE_LIFETIME
         for account, outcome, notified in self._changed(step, message):
             view = account.views.get(step.to if account is self._author else step.user)
             if not group and view and outcome.is_possible:
@@ -603,9 +594,9 @@ class Model:
                 for copy in queue.values():
                     if copy.collapse_key is message:
                         copy.payload.set(queued, None)
-            name, key = change_name(step.message, step.payload), message if has_one_lifetime else None
+            name = change_name(step.message, step.payload)
             if message.send.due_s <= self.elapsed_s:
-                self._enqueue(account, queued.given(notified), name, skip=step.device, collapse_key=key)
+                self._enqueue(account, queued.given(notified), name, skip=step.device, collapse_key=message)
         if step.payload is None:
             message.deleted = self.effects.issue(message.send.file, step.to)
         return {} if step.payload else {"deleted": True}
@@ -613,10 +604,6 @@ class Model:
     def _changed(self, step: steps.Change, message: Message) -> Iterator[tuple]:
         """Yields the users whom a change may reach, whether it does, and whether they get an event."""
         group = message.group
-        if self.level < features.MESSAGE_LIFETIME:
-            members = [each for each in group.members if group.has_stayed(each, message)] if group else ()
-            yield from ((*each, lambda: {True}) for each in self._participants(step, members))
-            return
         for account in message.readers:
             is_absent = group and step.payload and account not in group.members
             if self.accounts.get(account.user) is account and not is_absent:
@@ -655,7 +642,7 @@ class Model:
             copy.payload.set(self._issue(self._author), None)
             if copy.send and copy.send.receipt and (is_group(copy.send.to) or copy.send.user != step.user):
                 is_inherited = self.messages[name].sender is not self.accounts.get(copy.send.user)
-                if not is_inherited or self.level < features.MESSAGE_LIFETIME:
+                if not is_inherited:
                     wanted[copy.send.user].append(name)
         for user, names in wanted.items():
             if sender := self.accounts.get(user):
@@ -765,8 +752,8 @@ class Model:
             outcome = self._issue(peer, step.user).given(partial(peer.accepts, step.user, step.to))
             is_listed = outcome.given(lambda: {step.user in peer.views})
             peer.markers[step.user].set(is_listed, step.message)
-            if self.level >= features.MESSAGE_LIFETIME:  # not those of an earlier owner of the ID
-                read = [each for each in read if each.counts and self.messages[each.name].sender is peer]
+            # Not those of an earlier owner of the ID.
+            read = [each for each in read if each.counts and self.messages[each.name].sender is peer]
             if any(each.counts and not each.is_trimmed for each in read):
                 yield peer, outcome
 
@@ -778,7 +765,6 @@ class Model:
             for name, each in group.log.entries.items()
             if name not in shown or not shown[name].is_certain
         }
-        first_certain = 0 if self.level >= features.RECEIPTS_ACROSS_GAPS else max(gaps, default=-1) + 1
 
         def is_notified(account: Account) -> set[bool]:
             """The receipt is optional for a message that the reader may have missed, and for one of an
@@ -789,7 +775,7 @@ class Model:
             if not own or account not in group.members or reader not in group.members:
                 return {False}
             is_current = group.has_stayed(account, self.messages[own[-1].name])
-            return {True, is_current and own[-1].index not in gaps and own[-1].index >= first_certain}
+            return {True, is_current and own[-1].index not in gaps}
 
         stored = self.effects.issue(group, step.user).given(lambda: {reader in group.members})
         group.markers[step.user].set(stored, step.message)

@@ -55,13 +55,12 @@ class Player:
 
     def __init__(self, world: World, faults: Faults, script: list[steps.Step], level: int) -> None:
         self._world, self._faults, self._script = world, faults, script
-        self._model = Model(has_delays=len(world.cells) > 1, level=level)
+        self._model = Model(has_delays=len(world.cells) > 1)
         self._client = Client(world)
         self._checker = Checker(self._model, self._client, self.report, self._record)
         self._skew_s = 2 * SKEW_MS_MAX / 1_000 if level < features.HELD_IDS else 0
         """The pause between the owners of an ID, whom receipts tell apart by time."""
-        has_directories = level >= features.DEVICE_DIRECTORY
-        self._directories = Directories(self._model, self._client, self.report) if has_directories else None
+        self._directories = Directories(self._model, self._client, self.report)
         self._index = 0
         self._start_s = world.epoch_ms // 1_000
         self._awaited = ""
@@ -129,8 +128,7 @@ class Player:
         await self._faults.drain()
         self._model.apply(steps.Drain())
         await self._checker.check_everybody()
-        if self._directories:
-            await self._directories.check()
+        await self._directories.check()
 
     def _note(self, index: int, result: str) -> None:
         step, cells = self._script[index], self._world.cells[0].leader.cells
@@ -189,7 +187,7 @@ class Player:
         if isinstance(step, steps.Send) and step.file and is_group(step.to) and self._is_unchecked(step):
             self._model.messages[step.message].is_unchecked = True
             self._world.note("unchecked grant")
-        if self._directories and isinstance(step, steps.Register):
+        if isinstance(step, steps.Register):
             await self._directories.upload(step.user, step.device, b"key %d" % self._index)
 
     def _is_unchecked(self, step: steps.Send) -> bool:

@@ -17,7 +17,6 @@ from functools import cache
 from itertools import count, permutations
 
 from kvraft.api.shards import shard_of
-from kvraft.machine import features
 from kvraft.v1.contact_pb2 import BLOCK_SCOPE_DIRECT, BLOCK_SCOPE_DIRECT_AND_GROUPS
 from tests.sim.differential import steps
 from tests.sim.differential.delays import Value
@@ -28,8 +27,7 @@ USER_NAMES = ("ann", "ben", "cy", "di")
 """The first owns the groups, and is never erased."""
 ROUNDS, ACTIONS_PER_ROUND = 3, 16
 LATE_ROUNDS = 2
-"""They also delete groups, remove devices and schedule messages, whose results the model knows from feature
-level 3. They follow the others, so that a seed's script at level 2 is a prefix of that at a higher level."""
+"""They also delete groups, remove devices and schedule messages."""
 REACTION_ROUNDS = 2
 FILES_MAX = 3
 """Each late round allows one more."""
@@ -52,8 +50,8 @@ def named(prefix: str, shard: int) -> str:
     return next(name for number in count() if shard_of(name := f"{prefix}{number}") == shard)
 
 
-def generate(seed: int, level: int) -> Script:
-    return _Generator(seed).run(level)
+def generate(seed: int) -> Script:
+    return _Generator(seed).run()
 
 
 def _are_exact(values: Iterable[Value]) -> bool:
@@ -72,7 +70,7 @@ class _Generator:
         self._files_max = FILES_MAX
         self._imported: dict[tuple[str, str], list[steps.Send]] = {}
 
-    def run(self, level: int) -> Script:
+    def run(self) -> Script:
         chance, owner = self._random, self._users[0]
         for user in self._users:
             for device in DEVICES[: chance.choice((1, 2, 2))]:
@@ -99,16 +97,14 @@ class _Generator:
         for _ in range(ROUNDS):
             self._round(actions)
         actions |= {self._schedule: 14, self._remove_device: 5, self._delete_group: 4, self._create_group: 4}
-        for _ in range(LATE_ROUNDS if level >= features.MESSAGE_LIFETIME else 0):
+        for _ in range(LATE_ROUNDS):
             self._files_max += 1
             self._round(actions)
             self._add(steps.Elapse())
-        if level >= features.MESSAGE_ROLES:
-            self._round(actions | {self._schedule: 0, self._reply: 15, self._send_key: 20, self._post: 10})
-        for _ in range(REACTION_ROUNDS if level >= features.REACTIONS else 0):
+        self._round(actions | {self._schedule: 0, self._reply: 15, self._send_key: 20, self._post: 10})
+        for _ in range(REACTION_ROUNDS):
             self._round(actions | {self._schedule: 0, self._react: 60, self._block: 8, self._erase: 6})
-        if level >= steps.IMPORT_LEVEL:
-            self._import_rounds(actions)
+        self._import_rounds(actions)
         return self._script
 
     def _import_rounds(self, actions: dict[Callable[[], None], float]) -> None:

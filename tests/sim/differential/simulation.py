@@ -89,7 +89,7 @@ class Result:
 
 def run(seed: int, level: int = features.LATEST, script: Script | None = None) -> Result:
     """Runs a seed at a feature level. `script` replaces the seed's own."""
-    script, events = script or generate(seed, level), Counter[str]()
+    script, events = script or generate(seed), Counter[str]()
     one, many = (_play(seed, level, cells, script, events) for cells in (1, steps.CELLS))
     findings = one.findings + many.findings
     for key in sorted(script.exact & one.observations.keys() & many.observations.keys()):

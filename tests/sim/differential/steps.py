@@ -10,7 +10,6 @@ CELLS, SHARDS_PER_CELL = 3, 4
 """Cell N starts with the shards from 4 N. The first of them has only background traffic."""
 QUEUE_BYTES, LARGE_BYTES = 100_000, 60_000
 """A queue has room for one large message, and for all others of a run."""
-IMPORT_LEVEL = 7
 PERIOD_S = 3_600
 """By how much `Elapse` advances the clocks. The other steps of a run together take far less."""
 
