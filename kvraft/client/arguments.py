@@ -2,8 +2,9 @@
 
 `@checked` before a class does it for each of its public methods, and for the constructor of a dataclass: a
 wrong type is a TypeError, a value that no message can hold a ValueError, both in words and before anything
-is queued or sent. What is right but not in its plain form (a bytearray, the text of an enum, any iterable
-for a sequence) is turned into that. A new method or field is covered by its annotation.
+is queued or sent. What is right but not in its plain form (a bytearray, UTF-8 bytes for text, an integer for
+a boolean, a Decimal, the text of an enum, any iterable for a sequence) is turned into that. A new method or
+field is covered by its annotation.
 """
 
 from __future__ import annotations
@@ -13,11 +14,13 @@ import functools
 import inspect
 import logging
 import math
+import numbers
 import operator
 import re
 import sys
 import types
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from decimal import Decimal
 from enum import Enum
 from typing import Any, TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
@@ -215,7 +218,7 @@ def _bytes(value: object, where: str) -> bytes:
 
 def _str(value: object, where: str) -> str:
     if isinstance(value, bytes):
-        raise _wrong(where, value, f"a str, such as {where.rpartition(' ')[2]}.decode()")
+        value = value.decode(errors="surrogateescape")  # invalid UTF-8 then fails the check below
     if not isinstance(value, str):
         raise _wrong(where, value, "a str")
     if not value.isascii():
@@ -241,6 +244,8 @@ def _int(value: object, where: str) -> int:
 
 
 def _float(value: object, where: str) -> float:
+    if isinstance(value, Decimal):
+        value = float(value)
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise _wrong(where, value, "a number")
     if not math.isfinite(value):
@@ -249,9 +254,9 @@ def _float(value: object, where: str) -> float:
 
 
 def _bool(value: object, where: str) -> bool:
-    if not isinstance(value, bool):
+    if not isinstance(value, int | numbers.Integral):
         raise _wrong(where, value, "True or False")
-    return value
+    return bool(value)
 
 
 _RULES: dict[Any, Rule] = {bytes: _bytes, str: _str, int: _int, float: _float, bool: _bool}
@@ -267,6 +272,7 @@ def _rule(annotation: Any) -> Rule:
     if origin in (Union, types.UnionType):
         kinds = [part for part in parts if part is not type(None)]
         words = " or ".join(map(_words, kinds))
+        kinds.sort(key=lambda kind: kind is not bytes)  # the rule for text would decode them
         rule = functools.partial(_one_of, tuple(map(_rule, kinds)), words)
         return functools.partial(_optional, rule) if len(kinds) < len(parts) else rule
     if origin is tuple and parts[1:] != (...,):

@@ -119,7 +119,7 @@ def wrong(hint: Any) -> list[Any]:
     if hint is bytes:
         found += ["k", 1, ["k"]]
     if hint is str:
-        found += [1, 1.5, True, b"k", ["k"]]
+        found += [1, 1.5, True, ["k"]]
     if hint is int:
         found += ["1", 1.5, True, b"1", [1]]
     if hint is float:
@@ -212,7 +212,7 @@ def test_a_wrong_type_is_a_type_error_that_names_the_argument(method: Found, nam
 def test_unencodable_argument_raises_value_error(method: Found, name: str, hint: Any) -> None:
     call = method.of(PLAIN)
     values: dict[Any, list[Any]] = {
-        str: ["half \ud83d"],
+        str: ["half \ud83d", b"\xff"],
         int: [-1, 1 << 64],
         float: [float("nan"), float("-inf" if name == "wait_s" else "inf")],
         Sequence[str]: [["\udc00"]],

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from decimal import Decimal
 from typing import Any
 from unittest.mock import create_autospec
 
 import pytest
 
-from kvraft.client import Client, OutgoingMessage, SyncClient
+from kvraft.client import Client, ContactUpdate, OutgoingMessage, SyncClient
 from kvraft.machine import machine
 from tests.unit.client.messaging.test_leaving import mail_for_bob
 
@@ -22,6 +23,41 @@ def test_an_iterator_and_an_infinite_wait_are_accepted() -> None:
             assert (await client.messages.pull("bob", "phone", wait_s=float("inf"))).deliveries
 
     asyncio.run(run())
+
+
+def test_the_other_types_that_the_manual_names_are_accepted() -> None:
+    async def run() -> None:
+        client: Any
+        async with mail_for_bob() as (_, client):
+            await client.kv.put(b"k", b"v")
+            assert (await client.kv.put(b"k", b"w", return_previous=1)).previous.value == b"v"
+            await client.contacts.update(b"bob", ContactUpdate(contact_id="zoë".encode(), favorite=1))
+            (contact,) = (await client.contacts.list("bob")).contacts
+            assert (contact.contact_id, contact.favorite) == ("zoë", True)
+            assert (await client.lease.grant(Decimal("2.5"))).lease.ttl_s == 2.5
+            assert len((await client.sessions.presence("bob", ["bob", b"ann"])).presences) == 2
+
+    asyncio.run(run())
+
+
+def test_bytes_stay_bytes_where_text_is_also_accepted() -> None:
+    async def run() -> None:
+        async with mail_for_bob() as (_, client):
+            sent = await client.messages.send("bob", to="bob", text="hi", keep_history=True)
+            revision = sent.header.revision
+            await client.history.react("bob", revision, b"\xff", peer="bob")
+            (reaction,) = (await client.history.reactions("bob", revision, peer="bob")).reactions
+            assert reaction.value == b"\xff"
+
+    asyncio.run(run())
+
+
+def test_ambiguous_arguments_are_refused() -> None:
+    client: Any = Client("h:1")
+    with pytest.raises(TypeError):
+        ContactUpdate(contact_id="ann", favorite="false")
+    with pytest.raises(ValueError, match="not valid Unicode"):
+        client.contacts.list(b"\xff")
 
 
 def test_autospec_sees_coroutine_functions() -> None:
