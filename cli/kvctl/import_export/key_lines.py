@@ -60,6 +60,11 @@ def parse(fields: Fields) -> Record:
         )
     ttl_s = fields.number("ttl_s")
     is_leased = ttl_s is None and fields.text("lease_id", "") not in ("", "0")
+    if is_leased and "mod_revision" in fields:  # an export of 0.9.0 has no such field, and still imports
+        raise BadLineError(
+            f"key {key[:80]!r} has a lease, whose TTL `ls` does not print; use 'kvctl export', or make such "
+            "keys permanent with --ignore-field lease_id"
+        )
     return Record(key, _data(fields, "value"), ttl_s, is_leased)
 
 

@@ -84,6 +84,18 @@ def test_an_exported_key_still_expires_after_its_import(served: Served) -> None:
     assert 590 <= _stored(served)[b"k"][1] <= 660
 
 
+def test_a_listed_key_with_a_lease_becomes_permanent_only_on_request(served: Served) -> None:
+    with served.client() as client:
+        client.kv.put(b"k", b"v", lease_id=client.lease.grant(600).lease_id)
+    listed = served.run("ls", "-o", "json").stdout_bytes
+    served.run("del", "k")
+    refused = served.run("import", "-", stdin=listed)
+    assert (refused.exit_code, _stored(served)) == (2, {})
+    assert "kvctl export" in refused.stderr
+    served.run("import", "-", "--ignore-field", "lease_id", stdin=listed)
+    assert _stored(served) == {b"k": (b"v", None)}
+
+
 # --- Redis ----------------------------------------------------------------------------------------
 
 
