@@ -6,7 +6,7 @@ import { check } from "./arguments.js";
 import { backoff, randomId } from "./async.js";
 import type { Engine, Link } from "./engine.js";
 import { ChatError } from "./errors.js";
-import { asChatError, errorOfRow, inDoubt, mayBeApplied } from "./failures.js";
+import { asChatError, errorOfRow, inDoubt, mayBeApplied, storageError } from "./failures.js";
 import type { BlockScope } from "./gen/kvraft/v1/contact_pb.js";
 import { ContentType } from "./gen/kvraft/v1/message_pb.js";
 import { isLoggedOut, revocationOf } from "./logout.js";
@@ -103,13 +103,15 @@ export class Commands {
     const { store, userId } = this.#engine.model;
     if (!store.isOpen(key)) await store.open([key]);
     const queued = store.get(OUTBOX, String(ref));
-    if (queued?.conversation === key) return store.set(OUTBOX, queued.id, { ...queued, reaction: value });
-    const row = store.entries(key).find(ref, userId);
-    if (!row?.body) throw new ChatError("MESSAGE_NOT_FOUND", "The timeline has no such message.");
-    store.set(UNSENT_REACTIONS, entryId(key, row.revision), {
-      value,
-      reactionKey: this.#plaintext(key, row)?.reactionKey,
-    });
+    if (queued?.conversation === key) store.set(OUTBOX, queued.id, { ...queued, reaction: value });
+    else {
+      const row = store.entries(key).find(ref, userId);
+      if (!row?.body) throw new ChatError("MESSAGE_NOT_FOUND", "The timeline has no such message.");
+      const reactionKey = this.#plaintext(key, row)?.reactionKey;
+      store.set(UNSENT_REACTIONS, entryId(key, row.revision), { value, reactionKey });
+    }
+    // The outbox may already be sending it.
+    if (!(await store.flush())) throw inDoubt(storageError("the reaction is only in memory"));
   }
 
   async listReactions(key: string, ref: Ref, pageToken: string): Promise<ReactionPage> {

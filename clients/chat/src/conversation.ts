@@ -102,7 +102,6 @@ export function createConversation(
       const isValid = isString(value) && utf8(value).length <= REACTION_BYTES_MAX;
       check(isValid, `A reaction is a string of at most ${REACTION_BYTES_MAX} bytes.`);
       await tabs.run("react", key, refOf(message), value);
-      await store.flush();
     },
     listReactions: async (message, { pageToken = "" } = {}) =>
       tabs.run("listReactions", key, refOf(message), pageToken),

@@ -280,7 +280,8 @@ export interface Conversation {
   quote(replyTo: MessageRef): Observable<Quote>;
   /**
    * Sets the user's one reaction to a message, such as an emoji, or removes it with `undefined`. It has at most 128
-   * bytes, and shows at once. If the server refuses it, it is undone and `status.error` has the reason for 5 s.
+   * bytes, and shows at once. If the server refuses it, it is undone and `status.error` has the reason for 5 s. If the
+   * storage fails, it rejects with `STORAGE_FAILED`, and the reaction is sent only while the app keeps running.
    */
   react(message: MessageRef, value: string | undefined): Promise<void>;
   /** Returns a page of the users who have reacted to a message, as the server has them. Needs a connection. */

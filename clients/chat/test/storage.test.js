@@ -180,6 +180,18 @@ test("a message is acknowledged and announced only once it is stored", async (t)
   assert.deepEqual([gateway.acknowledged, announced, chat.status.get().error], [2, ["a", "b"], undefined]);
 });
 
+test("a reaction that the storage refuses rejects, and is still sent from memory", async (t) => {
+  const gateway = new Gateway(t);
+  const storage = observed(gateway.storage);
+  const { bob } = await gateway.openBob({ storage });
+  await gateway.deliver(entry(1, "a"));
+  storage.isBroken = true;
+  const refusal = { reason: "STORAGE_FAILED", metadata: { applied: "unknown" } };
+  await assert.rejects(bob.react(bob.timeline.get().messages[0], "+"), refusal);
+  await settle();
+  assert.equal(gateway.requests("SetReaction").length, 1);
+});
+
 test("a full storage loses no message that has no history", async (t) => {
   const gateway = new Gateway(t);
   let isFull = false;
