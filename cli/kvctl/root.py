@@ -159,7 +159,7 @@ def kvctl() -> None:
       7    the command run by --exec or rolling-restart failed
       8    lock or leadership lost
       9    permission denied; the write was not applied
-      10   the backup is valid but partial: it lacks some cells
+      10   a backup lacks some cells, or an import of history is incomplete
       11   the lock was still busy after lock --wait
       129  terminal closed (SIGHUP)
       130  interrupted by Ctrl-C (SIGINT)

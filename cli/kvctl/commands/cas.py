@@ -66,9 +66,8 @@ def cas(
         raise click.UsageError("specify either --lease or --keep-lease, not both")
     name = from_typed(key, hexadecimal=settings.hex)
     stored = None if delete else value_of(value, file, hexadecimal=settings.hex)
-    if (
-        stored == b"" and value in (None, "-") and file is None
-    ):  # usually an unset variable or a failed producer
+    # Usually an unset variable or a failed producer.
+    if stored == b"" and value in (None, "-") and file is None:
         raise click.UsageError("no value: stdin is empty; specify VALUE, --file or --delete")
     with connect(settings) as client:
         if stored is None:

@@ -38,7 +38,7 @@ from kvraft.api.limits import NACK_DELAY_S_MAX
     type=Seconds(at_most=NACK_DELAY_S_MAX),
     metavar="SECONDS",
     help="If COMMAND fails, continue with other messages, and retry this one after the delay. Each message "
-    "becomes a dead letter on its 20th failure. Needs feature level 8.",
+    "becomes a dead letter on its 20th failure.",
 )
 @click.option(
     "--window",

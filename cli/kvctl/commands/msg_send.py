@@ -143,9 +143,8 @@ def send(
 
     The payload is read from stdin if TEXT is -, or without TEXT, --file and --device-payload.
 
-    The outcome is the one a service
-    sees, so it reveals whether the recipient has blocked the sender. Exits with code 1 if the user or group
-    does not exist.
+    The outcome is the one a service sees, so it reveals whether the recipient has blocked the sender. Exits
+    with code 1 if the user or group does not exist.
 
     \b
     kvctl msg send alice bob "hello"

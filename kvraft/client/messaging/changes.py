@@ -39,7 +39,7 @@ class ChangeKind(StrEnum):
     """A group was created, updated or deleted, or its members changed."""
     ERASURE = "erasure"
     REACTION = "reaction"
-    """A reaction was set or removed. A subscription must name this kind. Needs feature level 4."""
+    """A reaction was set or removed. A subscription must name this kind."""
     GAP = "gap"
     """Events were lost. Every subscription reports this."""
 

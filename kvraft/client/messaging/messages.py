@@ -258,7 +258,7 @@ class Messages:
 
         `actor_id` is the user who deletes it: its sender, or an admin or owner of the group. Any other raises
         PermissionDenied. Without it, the application can delete any message, and an end user acts as
-        themselves. Needs feature level 3.
+        themselves.
         """
         check_destination(to, group)
         request = message_pb2.DeleteMessageRequest(

@@ -34,7 +34,7 @@ class Device:
     """The device's tokens issued up to this time are revoked; None if it was never logged out
     individually."""
     last_seen_time: datetime | None = field(default=None, compare=False)
-    """When the device's last session ended; None if none has since feature level 4."""
+    """When the device's last session ended; None if that is not recorded."""
     connected: bool = field(default=False, compare=False)
     """Whether the device has a session. Set only by `list_devices`."""
 

@@ -155,7 +155,7 @@ class Settings:
         device_id: str = "",
     ) -> ConversationSettingsResult:
         """Changes the given settings of the conversation with either `peer` or `group`. None turns a setting
-        off. Needs feature level 3.
+        off.
 
         `mute_until` must be timezone-aware, and replaces `Contact.mute_until`. `disappear_after_s` (1 s to
         366 days) applies to new messages of both users; for a group, use `Groups.update`. The user's devices
@@ -189,8 +189,7 @@ class Settings:
         consistency: Consistency = LINEARIZABLE,
     ) -> ConversationSettingsPage:
         """Lists the conversations for which a user has settings, with or without history. Returns up to
-        `page_size` (1 to 1,000) items; pass the result's `next_page_token` as `page_token` to continue. Needs
-        feature level 3."""
+        `page_size` (1 to 1,000) items; pass the result's `next_page_token` as `page_token` to continue."""
         request = history_pb2.ListConversationSettingsRequest(
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
