@@ -113,7 +113,7 @@ def cells(
     ]
     try:
         # A new cell takes the highest level of its version in one step.
-        join_cells(layout, certificates.caller if certificates else None, timeout_s=2 * START_S, level=1)
+        join_cells(layout, certificates.caller if certificates else None, timeout_s=2 * START_S)
         yield Cells(layout, [process.pid for process in processes])
     finally:
         for process in processes:

@@ -158,7 +158,7 @@ def running(directory: Path, python: str, cells: int, gateways: int) -> Iterator
                 stack.callback(process.communicate)
                 stack.callback(process.kill)
                 pids.append(process.pid)
-        join_cells(layout, certificates.caller, timeout_s=_PATIENCE_S, level=1)
+        join_cells(layout, certificates.caller, timeout_s=_PATIENCE_S)
         _make_first_lead(layout[hub_cell], certificates.caller)
         nodes = kvraft_cluster.Cells(layout, pids)
         gateway = [*meter.on_clock(), *program, "-m", "kvraft"]

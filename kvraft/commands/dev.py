@@ -20,6 +20,7 @@ import click
 
 from kvraft import compiled
 from kvraft.api.addresses import AddressError, MemberAddresses, check_address
+from kvraft.api.reasons import Reason
 from kvraft.client import Client, DeadlineExceeded, KvraftError, Role, TlsFiles, Unavailable
 from kvraft.etcd.server import EtcdServer
 from kvraft.local.auth import LocalAuth
@@ -30,6 +31,7 @@ from kvraft.local.issuer import LocalIssuer
 from kvraft.process import exit_codes, signals
 from kvraft.process.usage import refuse
 from kvraft.proxy.backend import Backend
+from kvraft.storage.data_directory import ADMIN_SOCKET
 from kvraft.storage.log import read_identity
 
 STOP_TIMEOUT_S = 15.0
@@ -250,13 +252,20 @@ async def _run(
 async def _enable_rbac(
     credentials: LocalAuth, endpoints: str, directory: Path, nodes: list[_Child], stopping: asyncio.Event
 ) -> bool:
-    """Enables RBAC as soon as there is a leader. Returns False after a stop signal. Exits on failure."""
+    """Enables RBAC as soon as the cluster serves. Returns False after a stop signal. Exits on failure."""
+    has_asked = False
     while not stopping.is_set():
         try:
             await asyncio.to_thread(credentials.provision, endpoints, timeout_s=AUTH_STEP_S)
         except KvraftError as error:
             has_quorum = 2 * sum(node.process.poll() is None for node in nodes) > len(nodes)
-            if not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
+            if has_quorum and error.reason == Reason.FEATURE_LEVEL.name:
+                if not has_asked:
+                    socket = quote(f"unix:{directory / 'node1' / ADMIN_SOCKET}")
+                    click.echo(f"# to open this old data, run: kvctl upgrade finalize --endpoints {socket}")
+                has_asked = True
+                await asyncio.sleep(POLL_INTERVAL_S)
+            elif not has_quorum or not isinstance(error, Unavailable | DeadlineExceeded):
                 problem = f"cannot enable RBAC: {error}; the node logs are in {directory}"
                 refuse(problem, exit_codes.UNEXPECTED)
         else:

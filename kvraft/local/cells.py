@@ -10,7 +10,6 @@ from kvraft.api.addresses import MemberAddresses
 from kvraft.api.shards import MOVE_SHARDS_MAX, SHARDS
 from kvraft.client import CellState, DeadlineExceeded, ShardMap, SyncClient
 from kvraft.local.child_nodes import loopback_members
-from kvraft.machine import features
 from kvraft.tls.files import TlsFiles
 
 Members = Mapping[int, MemberAddresses]
@@ -39,13 +38,11 @@ def even_moves(owners: Sequence[int], cell_ids: Sequence[int]) -> Iterator[tuple
                 yield first, min(MOVE_SHARDS_MAX, end - first), destination
 
 
-def join_cells(
-    cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: float, level: int = features.LATEST
-) -> ShardMap:
+def join_cells(cells: Sequence[Members], tls: TlsFiles | None, *, timeout_s: float) -> ShardMap:
     """Adds the cells to cell 0, and spreads the shards evenly if an open cell has none. Idempotent.
-    It first waits for the feature `level`. `timeout_s` applies to each step. Raises KvraftError."""
+    It first waits until each has a feature level. `timeout_s` applies to each step. Raises KvraftError."""
     for members in cells:
-        _await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level >= level)
+        _await_nodes(members, tls, timeout_s, lambda node: node.cluster.status().feature_level > 0)
     with SyncClient(endpoints_of(cells[0]), tls=tls, timeout_s=timeout_s) as client:
         removed = {cell.cell_id for cell in client.cells.shard_map().cells if cell.state is CellState.REMOVED}
         live = {cell_id: members for cell_id, members in enumerate(cells) if cell_id not in removed}
