@@ -128,3 +128,15 @@ def test_a_misdirected_receipt_is_detected(
         assert await gets_receipt(site, is_own_message=is_own_message) != is_own_message
 
     on_three_cells(skewed)
+
+
+def test_a_send_just_after_its_senders_erasure_is_not_repeated_for_the_new_owner() -> None:
+    async def retried(site: ThreeCells) -> None:
+        sender, recipient = site.user(1), site.user(1, 1)
+        await site.apply(1, erase_user={"user_id": sender})
+        assert succeeded(await site.write(0, send(recipient, "notice", sender)))
+        await site.apply(1, register_device={"user_id": sender, "device_id": "phone"})
+        assert succeeded(await site.write(0, send(recipient, "notice", sender)))
+        assert site.queue(recipient) == ["notice"]
+
+    on_three_cells(retried)

@@ -143,7 +143,9 @@ class SendRecord:
         sender, read_at = revocations.find(state, message.sender_id), self._space.foreign_revision
         # An attempt that read its sender before the erasure was only delayed, and is not the new owner's.
         is_late = self._space.level >= features.LATE_ATTEMPTS and 0 < read_at < sender.erase_revision
-        return is_other or (sender.reuse_time_ms >= result.accept_ms and not is_late)
+        # The allowance for clock skew must not turn the retry of a send after the erasure into a new message.
+        is_earlier = accepted < (sender.erase_time_ms, sender.erase_revision)
+        return is_other or (is_earlier and sender.reuse_time_ms >= result.accept_ms and not is_late)
 
     def _migrated_row(self, migrated_ms: int) -> bytes | None:
         """Returns the row under the key of data format 2: a migration cannot recompute a hash."""
