@@ -401,13 +401,7 @@ def _send_to_group(
     if route.is_full():
         return Failed(Reason.OUTBOX_FULL)
     pending = route.remote_count()
-    omitted: list[str] = []
-    if pending and message.attachment is not None and media_grants.has_read_blocks(space):
-        # They get no access to the file, so a block that ends in transit must not let the message through.
-        omitted = [
-            each for each in media_grants.group_blockers(space.foreign, message) if each not in route.local
-        ]
-        route.omit(omitted)
+    omitted = _omit_blockers(space, message, route) if pending and message.attachment is not None else []
     if full and not with_room and not pending and not _needs_no_queue(space, message):
         return Failed(Reason.QUEUE_FULL)
     # After the checks for room, so that no refusal reveals a block.
@@ -455,6 +449,17 @@ def _local_members(
             yield fanout.BATCH_SIZE if first else work.ahead_for_queues(len(member_ids))
             found += fanout.recipients(space.state, message, member_ids[first : first + fanout.BATCH_SIZE])
     return found
+
+
+def _omit_blockers(space: UserSpace, message: Outgoing, route: Route) -> list[str]:
+    """Takes the other cells' members who block the sender off the route of a file, and returns them. They get
+    no access to the file, so a block that ends in transit must not let the message through."""
+    if not media_grants.has_read_blocks(space):
+        return []
+    blockers = media_grants.group_blockers(space.foreign, message)
+    omitted = [each for each in blockers if each not in route.local]
+    route.omit(omitted)
+    return omitted
 
 
 def _record_blocks(space: UserSpace, sent: Effect, local: list[str], omitted: list[str]) -> Iterator[int]:
