@@ -20,6 +20,12 @@ def has_damage(seed: int) -> bool:
     return seed % 11 in (0, 7)
 
 
+def _knows_a_mismatch(host: Host) -> bool:
+    """Returns whether a leader has yet to learn of a repair. It would take a second mismatch for one that the
+    voters share, which `lasting` simulates."""
+    return host.leads and any(each.offset for each in host.replica.scan_results.reported.values())
+
+
 class _Reader:
     """A reader of an engine whose damage may come and go."""
 
@@ -73,7 +79,8 @@ class DamageFaults:
         hosts = list(world.hosts.values())
         host = chance.choice([each for each in hosts if each.leads and chance.random() < 0.6] or hosts)
         engine = host.disk.generations.get(host.disk.generation)
-        if host.replica is None or host.is_paused or engine is None or not engine._rows:
+        is_usable = host.replica is not None and not host.is_paused and engine is not None and engine._rows
+        if not is_usable or any(map(_knows_a_mismatch, hosts)):
             self._begin_later()
             return
         host.may_be_damaged = True

@@ -36,7 +36,7 @@ MUTANTS = {
         leader_transfers.LeaderTransfers, "tick", "and self._replica.awaited_write", ""
     ),
     "a slow follower refuses calls": _edit(
-        Health, "_update_refusal", "rejects = avoids and self._lag", "rejects = True or self._lag"
+        Health, "_update_refusal", "rejects = self._lag", "rejects = True or self._lag"
     ),
     "a disk's delay is a median": lambda patch: patch.setattr(
         leader_transfers, "fmean", leader_transfers.median_high

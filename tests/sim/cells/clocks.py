@@ -1,4 +1,4 @@
-"""A cell's clock jumps by hours or a year, in either direction, and is then set right. The cell must heal.
+"""A cell's clock jumps by hours or years, in either direction, and is then set right. The cell must heal.
 
 The cells run the production `LeaderClock`, and tokens go through the production `JwtCache`.
 
@@ -60,6 +60,7 @@ JUMPS = [
         (HOURS_MS, YEAR_MS, -HOURS_MS, -YEAR_MS), ("birth", "restart", "live"), ("restart", "live")
     )
 ]
+JUMPS.append(Jump(3 * YEAR_MS, "restart", "restart"))  # beyond the two years for which a logout is kept
 
 
 def real_ms(world: World) -> int:

@@ -26,6 +26,8 @@ from tests.sim.history import Violation
 
 _QUEUES = {keys.entry_key(keys.queue_key(*device), 0)[:-8]: device for device in DEVICES}
 _NOT_FINAL = (Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
+_SKEW_MS = 1_000
+"""An erasure in a sharded cluster also covers the messages that are dated this much later."""
 _OF_EACH_CELL = ("lease_push_entries", "acknowledge_push_entries", "renew_gateway_lease")
 
 
@@ -282,7 +284,8 @@ class Mail:
         if not (sender_id := self._scheduled.get(name)):
             return False
         sent = self.sent[name]
-        is_erased = sent.time < self._erased.get(sender_id, ())
+        erased = self._erased.get(sender_id, (0, 0))
+        is_erased = sent.time < erased or (self.last_erase_ms > 0 and sent.time[0] < erased[0] + _SKEW_MS)
         return is_erased or sender_id in sent.departed or user_id not in sent.followers
 
     def check_at_rest(self) -> None:

@@ -458,7 +458,7 @@ CLOCK_MUTANTS = {
         "a jump sweeps revocations",
         _edit(calendar_time.Calendar, "is_unsettled", "self.step_ms > 0", "False"),
         _edit(calendar_time, "correct", "0 if has_missed else ", ""),
-    ): "+8760h-restart-restart",
+    ): "+26280h-restart-restart",
     _mutant(
         "a logout keeps the time of a slow clock", _edit(JwtCache, "_needs_refresh", "cutoff_ms > 0", "False")
     ): "-2h-birth-live",
