@@ -56,6 +56,8 @@ class Entry:
     is_trimmed: bool = False
     reactions: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
     """By user."""
+    imported_reactions: set[str] = field(default_factory=set)
+    """The users whose reaction an import has named."""
 
     @property
     def counts(self) -> bool:
@@ -157,6 +159,8 @@ class Group:
     members: dict[Account, int] = field(default_factory=dict)
     log: Log = field(default_factory=Log)
     markers: dict[str, Value] = field(default_factory=lambda: defaultdict(Value))
+    listed: frozenset[str] = frozenset()
+    """The members that its import has named."""
     has_departures: bool = False
     """Whether it may still list an erased member."""
     deleted: Outcome | None = None
@@ -411,11 +415,12 @@ class Model:
                 self._create_group(step)
             case steps.ImportGroup():
                 group = self.groups[step.to] = Group(step.to, step.members[0], False, 0)
+                group.listed = frozenset(step.members)
                 for account in map(self._imported_account, step.members):
                     group.members[account] = len(self.messages)
                     account.groups[step.to].set(self.effects.issue(account), True)
             case steps.Import():
-                response = {"imported": 0 if self._is_live(step) else self._import(step)}
+                response = {"imported": self._import(step)}
             case steps.DeleteGroup():
                 response = {"deleted": self._delete_group(step)}
             case steps.AddMember():
@@ -664,6 +669,7 @@ class Model:
         sides = dict.fromkeys(group.members, step.to) if group else {}
         for user, name in () if group else ((step.to, step.peer), (step.peer, step.to)):
             sides[self._imported_account(user)] = name
+        filled = [each for each in sides if group and self._show_earlier(step, group, each)]
         for send in new:
             author = self.accounts.get(send.user) or Account(send.user, None)
             message = Message(
@@ -687,9 +693,28 @@ class Model:
         for account, name in sides.items():
             if view := account.views.get(name):
                 # A blocked peer's messages do not reach the view, so they do not move its marker.
-                has_grown = any(each.message in view.shown for each in new)
+                has_grown = account in filled or any(each.message in view.shown for each in new)
                 self._import_into_view(step, account, name, view, has_grown=has_grown)
         return len(new)
+
+    def _show_earlier(self, step: steps.Import, group: Group, account: Account) -> bool:
+        """Gives a member the messages of an import that precede their joining. Returns whether any did."""
+        if self._is_live(step) and account.user not in group.listed:
+            return False
+        known = [self.messages[each.message] for each in step.messages if each.message in self.messages]
+        missed = [each for each in known if not group.has_stayed(account, each)]
+        view, has_grown = account.views.get(step.to) or View(group.log), False
+        for message in missed:
+            name, outcome = message.send.message, self.effects.issue(account)
+            is_shown = name in view.shown and view.shown[name].is_possible
+            if not is_shown and True in account.accepts(*message.send.judged_as):
+                view.shown[name] = message.readers[account] = outcome
+                view.edits[name].append((group.log.entries[name].payload, outcome))
+                has_grown = True
+        if has_grown:
+            view.shown = {name: view.shown[name] for name in group.log.entries if name in view.shown}
+            account.views[step.to] = view
+        return has_grown
 
     def _import_into_view(
         self, step: steps.Import, account: Account, name: str, view: View, *, has_grown: bool
@@ -699,10 +724,12 @@ class Model:
             return read[-1] if read else None
 
         group, read, logged = self.groups.get(name), dict(step.read), view.log.entries.values()
-        for message, user, value in step.reactions:
-            is_shown = user not in self.erased and (group or user not in account.blocks)
-            if is_shown and (entry := view.log.entries.get(message)):
-                entry.reactions[user].set(self.effects.issue(object()), value)
+        for message, user, value in () if self._is_live(step) else step.reactions:
+            if (entry := view.log.entries.get(message)) and user not in entry.imported_reactions:
+                entry.imported_reactions.add(user)
+                is_shown = user not in self.erased and (group or user not in account.blocks)
+                if is_shown and not any(entry.reactions[user].possible(eventually=True)):
+                    entry.reactions[user].set(self.effects.issue(object()), value)
         through = read.get(account.user, step.messages[-1].message if has_grown else "m0")
         if (entry := last_entry(through, logged)) and (seen := view.entries()):
             # A marker cannot be beyond the last entry that the user sees.

@@ -54,7 +54,7 @@ class Player:
     """Continues after a finding for as long as the model can follow."""
 
     def __init__(self, world: World, faults: Faults, script: list[steps.Step], level: int) -> None:
-        self._world, self._faults, self._script = world, faults, script
+        self._world, self._faults, self._script, self._level = world, faults, script, level
         self._model = Model(has_delays=len(world.cells) > 1)
         self._client = Client(world)
         self._checker = Checker(self._model, self._client, self.report, self._record)
@@ -284,6 +284,8 @@ class Player:
 
     def _import_request(self, step: steps.Import) -> message_pb2.ImportHistoryRequest:
         request = message_pb2.ImportHistoryRequest(peer_id=step.peer, **destination(step.to))
+        if self._level < features.SAFE_IMPORTS:  # as kvctl does
+            request.update_views = request.keep_user_reactions = True
         for send in step.messages:
             message = {"message_id": send.message, "sender_id": send.user, **destination(send.to)}
             message |= {"content_type": message_pb2.CONTENT_TYPE_TEXT, "payload": send.message.encode()}
