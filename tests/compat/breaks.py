@@ -16,6 +16,7 @@ BREAKS: Breaks = {
         "protos": r"StatusResponse.RecommendedSettingsEntry",
         "python": r"client.Status.*_REMOVED recommended_settings",
         "go": r"StatusResponse\)?\.(Get)?RecommendedSettings: removed",
+        "json": r"^\[\]\[\]\.recommended_settings: dict$",
         "transcripts": r'(?s)^cluster.txt: kvctl status -o json.*"recommended_settings"',
     },
     "Beyond loopback": {"transcripts": r"\n- .*full access, unless require_auth is set"},
@@ -29,7 +30,6 @@ BREAKS: Breaks = {
         "python": r"(Auth.update_(issuer|principal)|Changes.subscribe): PARAMETER_CHANGED_DEFAULT "
     },
     "`keep_removed_out`": {"go": r"MultiplexRequest_Open\)?\.(Get)?AdmitsLaterTokens: removed"},
-    "`retryNow`": {"chat": r"^Chat_input: .*\n  Property 'retryNow' is optional"},
     "`ttl_s`": {"transcripts": r"\n- 1 keys were attached to leases"},
     "`kvctl user audit`": {"surface": r"^removed: command kvctl user audit\b"},
     "`--member`": {"surface": r" kvraft .* --member (VALUE|REPEATED)$|config members$|KVRAFT_MEMBERS$"},

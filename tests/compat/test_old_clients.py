@@ -17,6 +17,7 @@ from tests.cluster.support.cells import Cells
 from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import secured_front
 from tests.cluster.support.harness import PATIENCE_S, Cluster
+from tests.compat.breaks import is_listed
 from tests.compat.releases import CURRENT, ROOT, Tree
 from tests.unit.cli.served import serving
 from tests.unit.cli.test_scripts import _commands
@@ -139,7 +140,8 @@ def test_kvctl_keeps_exit_codes_and_json_fields(last: Tree, script: str) -> None
     assert any(code == 0 for _, (code, _) in known)
     new = _run(CURRENT, [command for command, _ in known])
     for (command, (old_code, old_fields)), (code, fields) in zip(known, new, strict=True):
-        assert (code, old_fields - fields) == (old_code, set()), command
+        removed = {each for each in old_fields - fields if not is_listed("json", each)}
+        assert (code, removed) == (old_code, set()), command
 
 
 def _run(tree: Tree, commands: list) -> list[tuple[int, set[str]]]:

@@ -227,7 +227,10 @@ def test_values_beyond_the_response_limit_must_be_requested_again(service: Servi
     assert response.ByteSize() < 4 << 20
 
 
-def test_writes_beyond_the_response_limit_are_not_applied(service: Service) -> None:
+@pytest.mark.parametrize(("allow_partial", "applied"), [(True, 1), (False, 3)])
+def test_writes_beyond_the_response_limit_are_not_applied(
+    service: Service, allow_partial: bool, applied: int
+) -> None:
     """What is left is to come again: nobody could give back a value that was deleted without an answer."""
     for number in range(4):
         pipeline(service, writes(1, put(b"%d" % number, bytes(1 << 20))))
@@ -235,11 +238,13 @@ def test_writes_beyond_the_response_limit_are_not_applied(service: Service) -> N
         pipeline_pb2.WriteCommand(delete=kv_pb2.DeleteRequest(key=b"%d" % number, return_previous=True))
         for number in range(4)
     ]
-    (response,) = pipeline(service, writes(1, *taken))
-    assert [result.error.reason for result in response.results] == ["", *["TOO_MUCH_WORK"] * 3]
-    assert not response.results[1].error.maybe_applied
+    request, left = writes(1, *taken), 4 - applied
+    request.writes.allow_partial = allow_partial
+    (response,) = pipeline(service, request)
+    assert [result.error.reason for result in response.results] == [""] * applied + ["TOO_MUCH_WORK"] * left
+    assert not response.results[applied].error.maybe_applied
     (response,) = pipeline(service, reads(2, *(b"%d" % number for number in range(4))))
-    assert [value.HasField("kv") for value in response.values] == [False, True, True, True]
+    assert [value.HasField("kv") for value in response.values] == [False] * applied + [True] * left
 
 
 def test_pipeline_responds_out_of_order_within_a_bounded_window(

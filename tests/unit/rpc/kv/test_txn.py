@@ -75,7 +75,7 @@ def test_each_txn_operation_gets_a_result_of_its_kind(service: Service) -> None:
             Operation(delete=kv_pb2.DeleteRequest(key=b"key000001", return_previous=True)),
             Operation(range=kv_pb2.RangeRequest(page_size=1, reverse=True)),
             Operation(range=kv_pb2.RangeRequest(count_only=True)),
-            Operation(delete_range=kv_pb2.DeleteRangeRequest(limit=1)),
+            Operation(delete_range=kv_pb2.DeleteRangeRequest(range=kv_pb2.KeyRange(), limit=1)),
             nested(put(b"never"), compares=[EXISTS], failure=[put(b"new")]),
         ],
     )
@@ -246,8 +246,12 @@ OPERATIONS = {
         Operation(delete_range=kv_pb2.DeleteRangeRequest(range=SWAPPED)),
         ".delete_range.range.end",
     ),
+    "delete_range no range": (
+        Operation(delete_range=kv_pb2.DeleteRangeRequest(limit=1)),
+        ".delete_range.range",
+    ),
     "delete_range limit": (
-        Operation(delete_range=kv_pb2.DeleteRangeRequest(limit=10_001)),
+        Operation(delete_range=kv_pb2.DeleteRangeRequest(range=kv_pb2.KeyRange(), limit=10_001)),
         ".delete_range.limit",
     ),
     "delete_range number": (
