@@ -181,9 +181,16 @@ def test_workers_notify_every_device_through_crashes(tmp_path: Path, webhook: We
         await asyncio.gather(*(client.messages.send("ann", to=user, text="again") for user in USERS))
         await drained(client, USERS)
         assert {(entry["user_id"], entry["waiting_messages"]) for entry in webhook.notified()} == {
-            (user, 2) for user in USERS
+            (user, 2) for user in USERS[1:]
         }
-        assert {entry["user_id"] for entry in webhook.notified() if entry["alert"] is None} == {USERS[0]}
+        assert all(entry["alert"] for entry in webhook.notified())
+
+        # The muted chat's update is due in a minute, unless it has to retract a text.
+        webhook.requests.clear()
+        await client.messages.delete("ann", "first", to=USERS[0])
+        await drained(client, USERS)
+        updates = [(entry["user_id"], entry["alert"], entry["unread_count"]) for entry in webhook.notified()]
+        assert updates == [(USERS[0], None, 0)]
         assert [process.poll() for process in competing] == [None, None]
 
     async def run() -> None:
