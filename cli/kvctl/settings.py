@@ -14,7 +14,6 @@ import click
 
 from kvctl.aliases import option_hint
 from kvctl.arguments.parameters import TEXT, TIMEOUT
-from kvctl.printing.output import warn
 from kvraft.api import removed, text_files
 from kvraft.process import ignored_flags
 from kvraft.process.usage import UserPath
@@ -182,7 +181,7 @@ class Command(click.Command):
         if settings.token_from_environment and settings.uses_admin_socket:
             settings.token_file = None  # the admin socket must work when that token is no longer valid
         for flag in ignored_flags.given():
-            warn(removed.notice(flag))
+            click.echo(f"kvctl: warning: {removed.notice(flag)}", err=True)
         return super().invoke(ctx)
 
 
