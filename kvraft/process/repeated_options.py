@@ -1,4 +1,4 @@
-"""Refuses repeated options that take one value, of which click would silently keep the last."""
+"""Refuses an option with two values, or both halves of a flag, because click would keep only the last."""
 
 from __future__ import annotations
 
@@ -33,6 +33,8 @@ def check(root: click.Context, args: Sequence[str], is_refused: Callable[[str], 
         return
     for option in _repeated(root, list(args)):
         name = max(option.opts, key=len)
+        if is_refused(name) and option.is_flag:
+            raise click.UsageError(f"{name} and {option.secondary_opts[0]} contradict each other", root)
         if is_refused(name):
             raise click.UsageError(f"{name} was given more than once; {_ADVICE.get(name, _ONE)}", root)
 
@@ -43,7 +45,8 @@ def _repeated(context: click.Context, args: list[str]) -> Iterator[click.Option]
     single = [
         param
         for param in command.params
-        if isinstance(param, click.Option) and not (param.multiple or param.is_flag or param.count)
+        if isinstance(param, click.Option) and not (param.multiple or param.count)
+        if not param.is_flag or (param.secondary_opts and param.expose_value)
     ]
     reader = click.Command(
         command.name, params=[_as_list(param) if param in single else param for param in command.params]

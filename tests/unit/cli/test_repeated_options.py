@@ -48,6 +48,20 @@ def test_an_option_with_two_values_is_refused(run: Run, line: str) -> None:
     assert (result.exit_code, "was given more than once" in result.stderr) == (2, True)
 
 
+@pytest.mark.parametrize(
+    ("command", "first", "second"),
+    [
+        ("msg import --history f", "--no-evict", "--evict"),
+        ("quota set", "--evict-history", "--no-evict-history"),
+        ("change subscribe s", "--no-payloads", "--payloads"),
+    ],
+)
+def test_both_halves_of_a_flag_are_refused(run: Run, command: str, first: str, second: str) -> None:
+    result = run(*command.split(), first, second)
+    assert (result.exit_code, "contradict each other" in result.stderr) == (2, True)
+    assert "contradict" not in run(*command.split(), first, first).stderr
+
+
 def test_a_deletion_with_two_prefixes_deletes_nothing(run: Run) -> None:
     for key in ("tmp/k", "old/k"):
         run("put", key, "v")
