@@ -129,15 +129,24 @@ def edit(space: UserSpace, request: message_pb2.EditMessageRequest) -> Steps:
         order.is_kept = target.lifetime.is_kept or any(_direct_entries(space, request, target.revision))
         if order.is_kept and request.group_id:
             order.max_age_ms = retention.max_age_ms(space, "", request.group_id)
-    if order.is_kept and (refusal := _history_refusal(space, request)) is not None:
+    if order.is_kept and (refusal := _history_refusal(space, request, target.revision)) is not None:
         return refusal
     yield from _change(space, target, route, event, order)
     return message_pb2.EditMessageResponse(edit_time=event.edit_time)
 
 
-def _history_refusal(space: UserSpace, request: message_pb2.EditMessageRequest) -> Failed | None:
-    """The whole payload must fit, because a group may keep the earlier one."""
-    return fullness.refusal(space, request.sender_id, request.user_id, request.group_id, len(request.payload))
+def _history_refusal(
+    space: UserSpace, request: message_pb2.EditMessageRequest, revision: int
+) -> Failed | None:
+    """In a group the whole payload must fit, because the earlier one may be kept. A direct message needs
+    space for its growth over the sender's entry; the recipient's would reveal whether they still have it."""
+    growth, log = len(request.payload), history_rows.direct(request.sender_id, request.user_id)
+    if space.level >= features.LASTING_HISTORY and not request.group_id:
+        entry = revisions.sent_entry(space.foreign, log, revision, request.sender_id, request.message_id)
+        growth -= 0 if entry is None else len(message_pb2.Message.FromString(entry.message).payload)
+        if growth <= 0:
+            return None
+    return fullness.refusal(space, request.sender_id, request.user_id, request.group_id, growth)
 
 
 def _direct_entries(space: UserSpace, request: Request, revision: int) -> Iterator[history_rows.Entry]:

@@ -187,6 +187,19 @@ def test_a_full_history_refuses_an_edit(small: Store, to: str) -> None:
     assert small.edit("ada", to, "short", "long", LARGE) is Reason.HISTORY_FULL
 
 
+@pytest.mark.parametrize("size", [10, LARGE])
+def test_a_full_history_accepts_a_direct_edit_that_does_not_grow(small: Store, size: int) -> None:
+    first = small.fill("ada", "bob")[0]
+    small.set_quota(QUOTA // 2)
+    small.edit("ada", "bob", first, "edited", size)
+    assert small.of_bob("bob")[0] == "edited"
+
+
+def test_a_direct_edit_needs_space_only_for_its_growth(small: Store) -> None:
+    small.edit("ada", "bob", small.fill("ada", "bob")[0], "edited", LARGE + 100)
+    assert small.of_bob("bob")[0] == "edited"
+
+
 @in_both_kinds
 def test_a_deletion_makes_room(small: Store, to: str) -> None:
     small.delete("ada", to, small.fill("ada", to)[0])
