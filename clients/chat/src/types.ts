@@ -189,6 +189,7 @@ export interface Chat {
   /**
    * Finishes writing to the storage and disconnects. Another tab takes over the connection. If the storage is memory, it
    * first sends what is pending. If that fails, or makes no progress for 10 s, it closes the chat and rejects.
+   * It also rejects for a `failed` message whose `send` did not reject, unless it was discarded.
    */
   close(): Promise<void>;
   /**

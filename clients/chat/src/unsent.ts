@@ -29,14 +29,25 @@ export function countUnsent(store: Store): { pending: number; failed: number } {
 export class Unsent {
   readonly #store: Store;
   readonly #status: Observable<Status>;
+  /** The errors with which `deliverOne` has rejected. A retry that fails has a new one. */
+  readonly #reported = new Set<ErrorRow>();
 
   constructor(store: Store, status: Observable<Status>) {
     this.#store = store;
     this.#status = status;
   }
 
-  /** Whether anything is pending, including a push token. */
+  /** Whether anything is pending, or a message has failed without a rejection. */
   get exists(): boolean {
+    return this.#isPending() || this.#failure(this.#reported) !== undefined;
+  }
+
+  #failure(known: Set<ErrorRow>): ErrorRow | undefined {
+    return [...this.#store.rows(OUTBOX).values()].find(({ error }) => error && !known.has(error))?.error;
+  }
+
+  /** Whether anything is pending, including a push token. */
+  #isPending(): boolean {
     const push = this.#store.get(PUSH);
     return countUnsent(this.#store).pending > 0 || (push !== undefined && push.sentTo === undefined);
   }
@@ -46,16 +57,16 @@ export class Unsent {
     const row = () => this.#store.get(OUTBOX, id);
     await this.#waitWhile(() => row() !== undefined && !row()?.error).catch((error) => Promise.reject(inDoubt(error)));
     const error = row()?.error;
-    if (error) throw errorOfRow(error);
+    if (!error) return;
+    this.#reported.add(error);
+    throw errorOfRow(error);
   }
 
-  /** Resolves when nothing is pending. It rejects if a message fails meanwhile, or if something remains. */
+  /** Resolves when nothing is pending. It rejects if something remains, except for failures reported earlier. */
   async deliverAll(): Promise<void> {
-    let failure: ErrorRow | undefined;
-    const unlisten = this.#store.listen((table, id) => {
-      if (table === OUTBOX) failure ??= this.#store.get(OUTBOX, id)?.error;
-    });
-    await this.#waitWhile(() => this.exists).finally(unlisten);
+    const known = new Set(this.#reported);
+    await this.#waitWhile(() => this.#isPending());
+    const failure = this.#failure(known);
     if (failure) throw errorOfRow(failure);
   }
 

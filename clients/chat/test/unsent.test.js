@@ -121,3 +121,31 @@ test("a logout does not wait for the outbox", async (t) => {
   await settle();
   assert.equal(outcome(), "CLOSED");
 });
+
+test("with memoryStorage, close rejects for a message that failed earlier, unless it was discarded", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.handlers.SendMessage = () => Promise.reject(refusal("USER_NOT_FOUND"));
+  for (const isDiscarded of [false, true]) {
+    const { chat, bob } = await gateway.openBob({ storage: memoryStorage() });
+    const id = await bob.send("a");
+    await gateway.advance(1_500);
+    if (isDiscarded) await bob.discard(id);
+    const outcome = watch(chat.close());
+    await gateway.advance(100);
+    assert.deepEqual([outcome(), chat.status.get().state], [isDiscarded ? "resolved" : "USER_NOT_FOUND", "closed"]);
+  }
+});
+
+test("close does not repeat the rejection of a send, but reports the failure of its retry", async (t) => {
+  const gateway = new Gateway(t);
+  gateway.handlers.SendMessage = () => Promise.reject(refusal("USER_NOT_FOUND"));
+  for (const isRetried of [false, true]) {
+    const { chat, bob } = await gateway.openBob(NO_STORAGE);
+    await assert.rejects(bob.send("a"), { reason: "USER_NOT_FOUND" });
+    if (isRetried) await bob.retry(bob.timeline.get().messages[0].id);
+    await gateway.advance(1_500);
+    const outcome = watch(chat.close());
+    await gateway.advance(100);
+    assert.equal(outcome(), isRetried ? "USER_NOT_FOUND" : "resolved");
+  }
+});
