@@ -21,18 +21,6 @@ from tests.clients.driver import Driver, Refused
 from tests.clients.secured import PATIENCE_S
 
 REFUSALS = ("OVERLOADED", "NO_SPACE", "NO_LEADER", "NOT_MEMBER", "TIME_NOT_AHEAD", "LEASE_NOT_FOUND")
-UNSTORED = (
-    "NO_LEADER",
-    "OVERLOADED",
-    "NO_SPACE",
-    "RATE_LIMITED",
-    "HOOK_REFUSED",
-    "UNKNOWN_CLIENT",
-    "STALE_SEQUENCE",
-    "TOO_MANY_UNACKNOWLEDGED",
-    "REQUEST_ID_REUSED",
-    "IDEMPOTENCY_KEY_REUSED",
-)
 LOST = None
 Attempt = dict[str, Any] | None
 """The fields of a command's error, or `LOST`."""
@@ -49,7 +37,6 @@ class Server(stream_ends.Server, message_pb2_grpc.MessageServiceServicer):
 
     def __init__(self) -> None:
         self.script = deque[Attempt]()
-        self.reports_stored = True
 
     async def _next_error(self, context: Any) -> dict[str, Any]:
         if (error := self.script.popleft()) is LOST:
@@ -60,7 +47,7 @@ class Server(stream_ends.Server, message_pb2_grpc.MessageServiceServicer):
         async for request in requests:
             error = await self._next_error(context)
             response = PipelineResponse(tag=request.tag, header={}, results=[{"error": error}])
-            if request.writes.tracks_attempts and self.reports_stored:
+            if request.writes.tracks_attempts:
                 response.results[0].error.stored = error.get("stored", False)
             else:
                 response.results[0].error.ClearField("stored")
@@ -103,10 +90,5 @@ async def unknown_outcomes_stay_unknown(driver: Driver) -> None:
             await expect(applied, "send", LOST, skipped, refusal("QUEUE_FULL", stored=True))
         for name in ("NO_SPACE", "FORBIDDEN", "INVALID_ARGUMENT"):
             await expect("unknown", "send_batch", LOST, refusal(name, fails_call=True))
-        servicer.reports_stored = False  # as before 0.9.0
-        for name in ("QUEUE_FULL", "USER_NOT_FOUND", "LEASE_NOT_FOUND"):
-            await expect("no", "send", LOST, refusal(name))
-        for name in UNSTORED:
-            await expect("unknown", "send", LOST, refusal(name))
     finally:
         await server.stop(None)

@@ -92,6 +92,4 @@ def _scan(settings: Settings, name: str, endpoint: str, status: Status) -> tuple
                 with suppress(KvraftError):  # the error also names the damage
                     problem = fencing_alarm(client.with_timeout(PROBE_S).cluster.status())
                 return 0, problem or str(error)
-            if error.reason == "UNIMPLEMENTED":
-                raise unavailable_error(f"version {status.version} cannot scan; upgrade it") from error
             raise

@@ -275,7 +275,7 @@ func (b *batch) complete(c *call, header *kvraftv1.ResponseHeader, result *kvraf
 	}
 	var failure *Error
 	if reported := result.GetError(); reported != nil {
-		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !isStored(reported))
+		c.isInDoubt = c.isInDoubt || (b.maybeApplied && !reported.GetStored())
 		if failure = batchError(reported); failure.Reason == TooMuchWork {
 			return false
 		}

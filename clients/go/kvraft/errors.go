@@ -132,19 +132,6 @@ func batchError(e *kvraftv1.PipelineError) *Error {
 	return found
 }
 
-// isStored reports whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag.
-func isStored(e *kvraftv1.PipelineError) bool {
-	if e.Stored != nil {
-		return *e.Stored
-	}
-	switch Reason(e.Reason) {
-	case Overloaded, NoSpace, RateLimited, HookRefused,
-		UnknownClient, StaleSequence, TooManyUnacknowledged, RequestIdReused, IdempotencyKeyReused:
-		return false
-	}
-	return codes.Code(e.Code) != codes.Unavailable
-}
-
 // isRetryable reports whether another attempt may succeed. For a reason that is newer than this package, the status
 // code decides.
 func (e *Error) isRetryable() bool {

@@ -118,24 +118,6 @@ export function batchError(reported: PipelineError): KvraftError {
   return itemError(reported, reported.maybeApplied, Number(reported.retryAfterMs));
 }
 
-/** Reasons for which a cell or a gateway refuses one attempt of a command. */
-const UNSTORED = [
-  "OVERLOADED",
-  "NO_SPACE",
-  "RATE_LIMITED",
-  "HOOK_REFUSED",
-  "UNKNOWN_CLIENT",
-  "STALE_SEQUENCE",
-  "TOO_MANY_UNACKNOWLEDGED",
-  "REQUEST_ID_REUSED",
-  "IDEMPOTENCY_KEY_REUSED",
-];
-
-/** Whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag. */
-export function isStored({ stored, code, reason }: PipelineError): boolean {
-  return stored ?? (code !== Code.Unavailable && !UNSTORED.includes(reason));
-}
-
 /** Returns the error of a call that timed out or was canceled. `last` is the previous failure. */
 export function expiredError(
   signal: AbortSignal | undefined,

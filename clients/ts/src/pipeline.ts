@@ -5,7 +5,7 @@ import { Code, createClient } from "@connectrpc/connect";
 import { Batch, type Call, causedError, type Kind } from "./batch.js";
 import { LimitsByTimeout } from "./batch_limits.js";
 import { type Part, responseOf } from "./calls.js";
-import { batchError, closed, expiredError, isStored, isUnread, KvraftError, type Reason, rpcError } from "./errors.js";
+import { batchError, closed, expiredError, isUnread, KvraftError, type Reason, rpcError } from "./errors.js";
 import { ClientService } from "./gen/kvraft/v1/client_pb.js";
 import { type RequestId, RequestIdSchema } from "./gen/kvraft/v1/common_pb.js";
 import {
@@ -332,7 +332,7 @@ export class Pipeline {
     calls.forEach((call, index) => {
       const result = kind === "writes" ? response.results[index]! : response.values[index]!;
       const error = "result" in result && result.result.case === "error" ? result.result.value : undefined;
-      if (error && maybeAppliedBefore && !isStored(error)) call.isInDoubt = true;
+      if (error && maybeAppliedBefore && !error.stored) call.isInDoubt = true;
       if (("omitted" in result && result.omitted) || error?.reason === "TOO_MUCH_WORK") toResend.push(call);
       else if (error) call.fail(batchError(error));
       else call.complete(response.header!, result);

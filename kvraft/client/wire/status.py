@@ -50,18 +50,6 @@ NOT_SENT = frozenset({Reason.CONNECT_FAILED.name, UNIMPLEMENTED})
 """Reasons for which no request of a stream can have reached a service."""
 ANSWER_GONE = frozenset({Reason.ANSWER_ERASED.name, Reason.ANSWER_TOO_LARGE.name})
 """Reasons for which the response to a request ID is lost for good, so that a retry cannot help."""
-_UNSTORED = (
-    Reason.OVERLOADED.name,
-    Reason.NO_SPACE.name,
-    Reason.RATE_LIMITED.name,
-    Reason.HOOK_REFUSED.name,
-    Reason.UNKNOWN_CLIENT.name,
-    Reason.STALE_SEQUENCE.name,
-    Reason.TOO_MANY_UNACKNOWLEDGED.name,
-    Reason.REQUEST_ID_REUSED.name,
-    Reason.IDEMPOTENCY_KEY_REUSED.name,
-)
-"""Reasons for which a cell or a gateway refuses one attempt of a command."""
 
 # What gRPC says of a call that broke before its status was known; the second, where a proxy has lost the node
 # behind it.
@@ -181,10 +169,8 @@ def in_doubt(error: KvraftError, *, maybe_applied: bool) -> KvraftError:
 
 
 def is_stored(error: pipeline_pb2.PipelineError) -> bool:
-    """Returns whether a command's error is the result of every attempt. Nodes before 0.9.0 do not say."""
-    if error.HasField("stored"):
-        return error.stored
-    return CODES.get(error.code) is not grpc.StatusCode.UNAVAILABLE and error.reason not in _UNSTORED
+    """Returns whether a command's error is the result of every attempt."""
+    return error.stored
 
 
 def doubt_results(response: Message) -> None:

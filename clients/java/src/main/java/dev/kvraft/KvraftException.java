@@ -15,18 +15,6 @@ import java.util.concurrent.CompletionException;
 
 /** A failed call. A future's {@code join} and {@code get} throw a wrapper with this exception as its cause. */
 public final class KvraftException extends RuntimeException {
-    /** Reasons for which a cell or a gateway refuses one attempt of a command. */
-    private static final List<String> UNSTORED = List.of(
-            Reason.OVERLOADED,
-            Reason.NO_SPACE,
-            Reason.RATE_LIMITED,
-            Reason.HOOK_REFUSED,
-            Reason.UNKNOWN_CLIENT,
-            Reason.STALE_SEQUENCE,
-            Reason.TOO_MANY_UNACKNOWLEDGED,
-            Reason.REQUEST_ID_REUSED,
-            Reason.IDEMPOTENCY_KEY_REUSED);
-
     private static final long serialVersionUID = 1;
 
     private final String reason;
@@ -167,14 +155,6 @@ public final class KvraftException extends RuntimeException {
                 error.getMaybeApplied(),
                 retryAfter,
                 error.getMetadataMap());
-    }
-
-    /** Returns whether a command's error is the result of every attempt. Nodes before 0.9.0 omit the flag. */
-    static boolean isStored(PipelineError error) {
-        if (error.hasStored()) {
-            return error.getStored();
-        }
-        return error.getCode() != Status.Code.UNAVAILABLE.value() && !UNSTORED.contains(error.getReason());
     }
 
     /** Returns the error of a call that timed out. {@code last} is the previous failure, or null. */

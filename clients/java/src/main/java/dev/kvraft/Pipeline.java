@@ -271,7 +271,7 @@ final class Pipeline {
                 call.complete(response.getHeader(), result);
                 continue;
             }
-            call.isInDoubt |= batch.wasMaybeApplied && !KvraftException.isStored(result.getError());
+            call.isInDoubt |= batch.wasMaybeApplied && !result.getError().getStored();
             if (result.getError().getReason().equals(Reason.TOO_MUCH_WORK)) {
                 toResend.add(call);
             } else {
