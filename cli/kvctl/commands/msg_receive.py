@@ -66,8 +66,9 @@ def receive(
     queued at its start are gone. Opens a session for the device, replacing any existing one, and exits with
     code 1 if the device then connects elsewhere.
 
-    A message is acknowledged once it is printed and, except on Windows, has been read from the pipe. With
-    --exec, it is acknowledged only once it has been processed.
+    A message is acknowledged once it is printed and, except on Windows, has been read from the pipe, or on
+    Linux from the Unix socket. A reader that buffers its input, as Node does, can still lose it. With --exec,
+    it is acknowledged only once it has been processed.
 
     The --exec command runs without a shell and receives the raw payload on stdin. Its environment contains
     KVRAFT_MESSAGE_ID, KVRAFT_MESSAGE_SENDER, KVRAFT_MESSAGE_SEQ, KVRAFT_MESSAGE_ATTEMPT and

@@ -71,34 +71,35 @@ def is_broken_pipe(error: Exception) -> bool:
 
 
 def pauses_until_read() -> Iterator[float]:
-    """Yields the times to sleep until the reader of stdout's pipe has taken everything that was flushed. No
-    system call waits for that. Raises BrokenPipeError if the reader leaves first."""
-    pause_s = _PAUSE_S_MIN
-    while _unread_bytes():
-        events = select.poll()
-        events.register(sys.stdout, select.POLLOUT)
-        is_closed = any(event & (select.POLLERR | select.POLLHUP) for _, event in events.poll(0))
-        if is_closed and _unread_bytes():  # it may have read them just before it left
-            raise BrokenPipeError(errno.EPIPE, "the reader of stdout has exited")
-        yield pause_s
-        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
-
-
-def _unread_bytes() -> int:
-    """Returns the bytes in the pipe of stdout. It is 0 for anything else, and on Windows."""
+    """Yields the times to sleep until the reader of stdout's pipe or socket has taken everything that was
+    flushed. No system call waits for that. Raises BrokenPipeError if the reader leaves first."""
     try:
         import fcntl
         import termios
 
-        status = os.fstat(sys.stdout.fileno())
-    except (ImportError, io.UnsupportedOperation):
-        return 0
-    if not stat.S_ISFIFO(status.st_mode):
-        return 0
-    # At the writing end, macOS reports them as the size.
-    return status.st_size or int.from_bytes(
-        fcntl.ioctl(sys.stdout, termios.FIONREAD, bytes(4)), sys.byteorder
-    )
+        mode = os.fstat(number := sys.stdout.fileno()).st_mode
+    except (ImportError, io.UnsupportedOperation):  # Windows, or no file
+        return
+    is_socket = stat.S_ISSOCK(mode) and sys.platform == "linux"
+    if not (is_socket or stat.S_ISFIFO(mode)):
+        return
+
+    def unread_bytes() -> int:
+        request = termios.TIOCOUTQ if is_socket else termios.FIONREAD
+        # At the writing end of a pipe, macOS reports them as the size.
+        return os.fstat(number).st_size or int.from_bytes(
+            fcntl.ioctl(number, request, bytes(4)), sys.byteorder
+        )
+
+    events, pause_s = select.poll(), _PAUSE_S_MIN
+    events.register(number, select.POLLOUT)
+    while unread_bytes() and not any(each & (select.POLLERR | select.POLLHUP) for _, each in events.poll(0)):
+        yield pause_s
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+    # The reader may have read everything just before it left. Closing a socket discards the unread bytes, but
+    # first sets an error at the other end.
+    if unread_bytes() or (is_socket and any(each & select.POLLERR for _, each in events.poll(0))):
+        raise BrokenPipeError(errno.EPIPE, "the reader of stdout has exited")
 
 
 def give_up_stdout() -> None:

@@ -6,6 +6,8 @@ import json
 import re
 import select
 import signal
+import socket
+import subprocess
 import sys
 from typing import Any
 
@@ -92,6 +94,27 @@ def test_receive_acknowledges_only_what_has_left_the_pipe(served: Served, read: 
         assert select.select([receiving.stdout], [], [], PATIENCE_S)[0]
         receiving.stdout.close()
         assert receiving.wait(PATIENCE_S) == 141
+    assert len(objects(served, "msg", "pull", "bob", "phone")) == 5 - read
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reports a socket's unread bytes")
+@pytest.mark.parametrize(("read", "exit_code"), [(0, 141), (2, 141), (5, 0)])
+def test_receive_acknowledges_only_what_has_left_the_socket(
+    served: Served, read: int, exit_code: int
+) -> None:
+    for number in range(5):
+        served.run("msg", "send", "alice", "bob", str(number))
+    command = [sys.executable, "-m", "kvctl", "msg", "receive", "bob", "phone"]
+    environment = served.environment | {"PYTHONUNBUFFERED": ""}  # a line is then one write
+    ours, theirs = socket.socketpair()
+    with theirs, subprocess.Popen(command, env=environment, stdout=theirs) as receiving:
+        with ours:
+            ours.settimeout(PATIENCE_S)
+            for _ in range(read):
+                ours.recv(4096)
+            if read < 5:
+                ours.recv(1, socket.MSG_PEEK)
+        assert receiving.wait(PATIENCE_S) == exit_code
     assert len(objects(served, "msg", "pull", "bob", "phone")) == 5 - read
 
 
