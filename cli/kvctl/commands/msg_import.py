@@ -90,7 +90,7 @@ def _zone(name: str) -> tzinfo:
     default="stop",
     show_default=True,
     help="Action on a full queue: stop with exit code 5, skip the message, or wait for free space. A "
-    "message that only some of its devices have received cannot wait, and stops the import.",
+    "group message that misses some devices cannot wait: it is named, and stops the import.",
 )
 @click.option(
     "--patience",
@@ -147,8 +147,7 @@ def import_(
         from kvctl.commands.msg_import_history import import_history
         from kvctl.import_export.history_import import Options
 
-        skips = Policy(bad_lines) is Policy.SKIP
-        options = Options(skips_bad_lines=skips, concurrency=concurrency, patience_s=patience, **flags)
+        options = Options(bad_lines=Policy(bad_lines), concurrency=concurrency, patience_s=patience, **flags)
         import_history(settings, options, file, time_zone, ignored_fields)
         return
     plan = Plan(

@@ -18,6 +18,7 @@ from kvctl.import_export.history_import import HistoryImporter, Options
 from kvctl.import_export.history_report import Counts
 from kvctl.import_export.history_spool import Spool
 from kvctl.import_export.json_lines import BadLineError, Fields, open_lines
+from kvctl.import_export.message_import import Policy
 from kvctl.printing.output import print_note, show, warn
 from kvctl.printing.progress import bar, polled_bar, position_in, size_of
 from kvctl.process.signals import run as run_async
@@ -59,7 +60,7 @@ def import_history(
 
 
 def _check_bad_lines(bad: int, options: Options) -> None:
-    if not bad or (options.skips_bad_lines and not options.prune):
+    if not bad or (options.bad_lines is Policy.SKIP and not options.prune):
         return
     remedy = ", because --prune would delete their messages" if options.prune else ", or use --bad-lines skip"
     message = f"{bad:,} lines are invalid, so nothing was imported; fix them{remedy}"

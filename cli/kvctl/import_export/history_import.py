@@ -18,7 +18,7 @@ from kvctl.import_export.history_former_ids import FormerIds
 from kvctl.import_export.history_order import Turn, Turns
 from kvctl.import_export.history_report import PROBLEMS, Counts, Demand, Note, Scope
 from kvctl.import_export.history_spool import Spool
-from kvctl.import_export.message_import import RETRY_S, RETRY_S_MAX
+from kvctl.import_export.message_import import RETRY_S, RETRY_S_MAX, Policy
 from kvraft.api import limits, media_uris
 from kvraft.client import Client, errors
 from kvraft.client.users.commands import write
@@ -52,7 +52,7 @@ class Options:
     update: bool = False
     prune: bool = False
     no_evict: bool = True
-    skips_bad_lines: bool = False
+    bad_lines: Policy = Policy.STOP
     concurrency: int
     """It bounds the messages in flight, so that live traffic waits little."""
     patience_s: float
@@ -207,7 +207,7 @@ class HistoryImporter:
                 partial(upload, user_id, line.path, mime_type=media.mime_type, media_id=media_id)
             )
         except errors.KvraftError as error:
-            if error.reason != "MEDIA_TOO_LARGE" or not self._options.skips_bad_lines:
+            if error.reason != "MEDIA_TOO_LARGE" or self._options.bad_lines is not Policy.SKIP:
                 self._note(f"kvctl: line {number:,}: cannot upload {line.path!r}")
                 raise
             self._note(f"kvctl: line {number:,}: skipped {line.path!r}: {error}")
@@ -239,7 +239,7 @@ class HistoryImporter:
         self._is_sharded |= response.is_sharded
         for (number, line), outcome in zip(batch.lines, response.outcomes, strict=True):
             # An earlier run may have skipped the file, and then imported later messages.
-            may_be_skipped = line.path and options.skips_bad_lines and not options.dry_run
+            may_be_skipped = line.path and options.bad_lines is Policy.SKIP and not options.dry_run
             if (
                 outcome == _Response.OUTCOME_OUT_OF_ORDER
                 and may_be_skipped

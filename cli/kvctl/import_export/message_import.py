@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import math
 import time
 import zlib
 from bisect import bisect_left
@@ -26,9 +27,10 @@ from kvctl.cluster.connection import mark_partial
 from kvctl.import_export.json_lines import BadLineError, Fields
 from kvctl.import_export.message_lines import FIELDS, parse
 from kvraft.api.copyable import Copyable
+from kvraft.api.limits import QUEUE_BYTES_MAX, QUEUE_MESSAGES_MAX
 
 if TYPE_CHECKING:
-    from kvraft.client import Client, KvraftError, OutgoingMessage, SendResult
+    from kvraft.client import Client, KvraftError, OutgoingMessage, Queue, SendResult
 
 MARK_PREFIX = b"kvctl/import/"
 MARK_EVERY_S = 1.0
@@ -40,6 +42,10 @@ CALL_MESSAGES_MAX = 100
 CALL_BYTES_MIN = 8 << 10
 CALL_BYTES_MAX = 2 << 20
 """A call ends with the message that reaches it."""
+_SLOT_BYTES, _OVERHEAD_BYTES = QUEUE_BYTES_MAX / QUEUE_MESSAGES_MAX, 256
+"""A queue's room is counted in slots. A message takes at least one, so one number covers both limits."""
+_SHARE_PERCENT_DEFAULT = 25
+_NO_ROOM = "a queue of the recipient may be full; --full-queues skip sends to the devices that have room"
 _OTHER_INPUT = (
     "the input does not start with the {:,} lines that were imported under this name; "
     "use another --name, or --from-start"
@@ -163,6 +169,9 @@ class Importer:
         self._checksums: dict[int, int] = {}
         """The CRC-32 of the input up to each line, from the last one that is done."""
         self._room = asyncio.Semaphore(plan.concurrency)
+        self._slots: dict[str, float] = {"": math.inf}
+        """The room left in each user's fullest queue. Group messages have no user, and are not checked."""
+        self._share_percent = 0
         self._lanes = [_Lane() for _ in range(LANES)]
         self._users: dict[str, asyncio.Task[None]] = {}
         self._done: set[int] = set()
@@ -291,6 +300,10 @@ class Importer:
                 if self._plan.register:
                     users = {user for each in messages for user in (each.sender_id, each.to) if user}
                     await asyncio.gather(*map(self._known, users))
+                # Messages in doubt may be queued already, and only a retry settles them.
+                is_checked = self._plan.full_queues is not Policy.SKIP and not maybe_applied
+                if is_checked and not (messages := await self._fitting(messages)):
+                    return [ResourceExhausted(_NO_ROOM, reason="QUEUE_FULL")]
                 results = await self._client.messages.send_in_order(messages)
                 _check_settled(results, maybe_applied=maybe_applied)
             except (Unavailable, DeadlineExceeded, OutcomeUnknown, ResourceExhausted) as error:
@@ -308,6 +321,33 @@ class Importer:
             await asyncio.sleep(max(0.0, min(backoff_s, gives_up_s - time.monotonic())))
             backoff_s = min(2 * backoff_s, RETRY_S_MAX)
 
+    async def _fitting(self, messages: list[OutgoingMessage]) -> list[OutgoingMessage]:
+        """Returns the first messages that no device will miss. The cluster accepts one if any has room."""
+        sizes = [math.ceil((_OVERHEAD_BYTES + len(each.payload)) / _SLOT_BYTES) for each in messages]
+        needed = sum(sizes)
+        users = list({each.to for each in messages if self._slots.get(each.to, 0) < needed})
+        fill_together = dict(zip(users, await asyncio.gather(*map(self._read_room, users)), strict=True))
+        for count, message in enumerate(messages):
+            if self._slots[message.to] < sizes[count] and not fill_together[message.to]:
+                return messages[:count]
+            self._slots[message.to] -= sizes[count]
+        return messages
+
+    async def _read_room(self, user_id: str) -> bool:
+        """Updates `_slots`, and returns whether the user's queues are equally full. A queue does not show
+        whose messages it holds, so all of them count toward the sender's share."""
+        from kvraft.client import InvalidArgument, NotFound, PermissionDenied
+
+        queues: tuple[Queue, ...] = ()
+        with contextlib.suppress(InvalidArgument, NotFound, PermissionDenied):
+            queues = (await self._client.messages.queues(user_id)).queues
+            if len(queues) > 1 and not self._share_percent:
+                self._share_percent = (await self._client.admin.quotas()).quotas.queue_share_percent or 100
+        used = {(q.live + q.scheduled + q.dead_letters, q.live_bytes / _SLOT_BYTES) for q in queues}
+        share = QUEUE_MESSAGES_MAX * (self._share_percent or _SHARE_PERCENT_DEFAULT) / 100
+        self._slots[user_id] = share - max(map(max, used)) if len(queues) > 1 else math.inf
+        return len(used) == 1
+
     async def _known(self, user_id: str) -> None:
         """Every user has a device from now on."""
         task = self._users.get(user_id)
@@ -321,8 +361,10 @@ class Importer:
 
         with contextlib.suppress(InvalidArgument):  # the send fails too, and reports the line
             with contextlib.suppress(NotFound):
-                if (await self._client.sessions.list_devices(user_id)).devices:
+                if devices := (await self._client.sessions.list_devices(user_id)).devices:
+                    self._slots[user_id] = 0 if len(devices) > 1 else math.inf
                     return
+            self._slots[user_id] = math.inf
             registered = await self._client.sessions.register_device(user_id, self._plan.device_id)
             self.counts.users += registered.created
 
@@ -339,13 +381,13 @@ class Importer:
 
     def _check_queued(self, number: int, result: SendResult) -> None:
         """Reports an accepted message that has missed queues. Sending it again would be a duplicate, so the
-        import cannot wait for a full one. It stops at once, before further messages miss it."""
+        import cannot wait for a full one. It makes no further call, but those in flight may miss it too."""
         if result.duplicate:
             return
         if full := [
             f"{each.user_id}/{each.device_id}" for each in result.device_results or () if each.queue_full
         ]:
-            why = f"it was accepted, but has missed the full queues of {', '.join(full)}"
+            why = f"it was accepted, but has missed the full queues of {', '.join(full)}; no rerun resends it"
             if self._plan.full_queues is Policy.SKIP or isinstance(self._stopped, MissedQueueError):
                 self._tell(f"line {number:,}: {why}")
             else:

@@ -190,6 +190,60 @@ def test_a_device_with_a_full_queue_is_skipped_only_on_request(
 
 
 @pytest.mark.usefixtures("small_queues")
+def test_every_line_that_has_missed_a_queue_is_named(served: Served, tmp_path: Path) -> None:
+    served.run("device", "add", "bob", "tablet")
+    imported(served, write(tmp_path / "f", line(1), line(2)))
+    served.run("device", "add", "bob", "main")
+    result = served.run("msg", "import", write(tmp_path / "f", line(3), line(4)))
+    assert result.exit_code == 5
+    assert all(f"line {number}: it was accepted" in result.stderr for number in (1, 2))
+    assert result.stderr.count("no rerun resends it") == 2
+
+
+def queues_of_bob(served: Served) -> dict[str, dict[str, Any]]:
+    lines = served.run("-o", "json", "msg", "queues", "bob").stdout.splitlines()
+    return {each["device_id"]: each for each in map(json.loads, lines)}
+
+
+@pytest.fixture
+def small_share(served: Served) -> None:
+    """A sender's share is 300 messages or 1.9 MiB."""
+    served.node.node.told.feature_level = features.LATEST
+    assert served.run("quota", "set", "--queue-share", "3").exit_code == 0
+    served.run("device", "add", "bob", "tablet")
+
+
+@pytest.mark.usefixtures("small_share")
+@pytest.mark.parametrize(("count", "size"), [(700, 10), (70, 60_000)])
+def test_no_line_misses_the_fuller_of_two_devices(
+    served: Served, tmp_path: Path, count: int, size: int
+) -> None:
+    imported(served, write(tmp_path / "f", line(0, text="x" * size)))
+    served.run("device", "add", "bob", "main")
+    file = write(tmp_path / "f", *(line(number, text="x" * size) for number in range(1, count + 1)))
+    for options in ([], ["--no-register"]):
+        result = served.run("-o", "json", "msg", "import", file, *options)
+        error = json.loads(result.stderr)["error"]
+        assert (result.exit_code, error["reason"], error["applied"]) == (5, "QUEUE_FULL", "no")
+        assert queues_of_bob(served)["tablet"]["live"] == error["line"] == error["done"] + 1
+
+    with served.process("msg", "import", file, "--full-queues", "wait") as process:
+        while process.poll() is None:
+            for device_id, queue in queues_of_bob(served).items():
+                served.run("msg", "ack", "bob", device_id, "--through", str(queue["next_seq"] - 1))
+    assert process.returncode == 0
+    totals = {name: (each["next_seq"] - 1, each["dropped"]) for name, each in queues_of_bob(served).items()}
+    assert totals == {"tablet": (count + 1, 0), "main": (count, 0)}
+
+
+@pytest.mark.usefixtures("small_share")
+def test_equal_queues_take_more_than_a_share_from_many_senders(served: Served, tmp_path: Path) -> None:
+    served.run("device", "add", "bob", "main")
+    lines = (line(number) | {"from": f"sender{number % 10}"} for number in range(500))
+    assert imported(served, write(tmp_path / "f", *lines))["sent"] == 500
+
+
+@pytest.mark.usefixtures("small_queues")
 def test_import_can_wait_for_a_full_queue(served: Served, tmp_path: Path) -> None:
     file = write(tmp_path / "f", *map(line, range(1, 6)))
     got: list[str] = []
