@@ -122,14 +122,16 @@ class RemoveDeviceRequest(_message.Message):
     def __init__(self, user_id: _Optional[str] = ..., device_id: _Optional[str] = ..., request_id: _Optional[_Union[_common_pb2.RequestId, _Mapping]] = ..., may_return: _Optional[bool] = ..., login_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class RemoveDeviceResponse(_message.Message):
-    __slots__ = ("header", "purged_messages", "device_set_revision")
+    __slots__ = ("header", "purged_messages", "device_set_revision", "login_unknown")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     PURGED_MESSAGES_FIELD_NUMBER: _ClassVar[int]
     DEVICE_SET_REVISION_FIELD_NUMBER: _ClassVar[int]
+    LOGIN_UNKNOWN_FIELD_NUMBER: _ClassVar[int]
     header: _common_pb2.ResponseHeader
     purged_messages: int
     device_set_revision: int
-    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., purged_messages: _Optional[int] = ..., device_set_revision: _Optional[int] = ...) -> None: ...
+    login_unknown: bool
+    def __init__(self, header: _Optional[_Union[_common_pb2.ResponseHeader, _Mapping]] = ..., purged_messages: _Optional[int] = ..., device_set_revision: _Optional[int] = ..., login_unknown: _Optional[bool] = ...) -> None: ...
 
 class OpenSessionRequest(_message.Message):
     __slots__ = ("user_id", "device_id", "lease_id", "gateway_address", "mode", "info", "request_id")

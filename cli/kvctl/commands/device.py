@@ -14,7 +14,7 @@ from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import device_arguments
 from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
-from kvctl.printing.output import Columns, Table, show
+from kvctl.printing.output import Columns, Table, show, warn
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -143,3 +143,13 @@ def rm(settings: Settings, *, user_id: str, device_id: str) -> None:
     with connect(settings) as client:
         removed = client.sessions.remove_device(user_id, device_id)
     show(settings, removed, f"purged {removed.purged_messages}")
+    if removed.login_unknown:
+        warn_of_unknown_login(device_id)
+
+
+def warn_of_unknown_login(device_id: str) -> None:
+    """Says that a logout or removal could not revoke the device's login."""
+    warn(
+        f"no login time is known for the device {device_id!r}, so its refreshed tokens are accepted. Unless "
+        "you have ended its login at the identity provider, do so and then run `kvctl session revoke`."
+    )

@@ -12,9 +12,10 @@ from kvctl.arguments.encoding import to_cell
 from kvctl.arguments.options import device_arguments, lease_id_option
 from kvctl.arguments.parameters import BYTES, POSITIVE
 from kvctl.cluster.connection import connect
+from kvctl.commands.device import warn_of_unknown_login
 from kvctl.groups import CommandGroup
 from kvctl.input_output import typed_value
-from kvctl.printing.output import Columns, Table, show, show_each, warn
+from kvctl.printing.output import Columns, Table, show, show_each
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import fail_if_incomplete, reachable_pages
 from kvraft.api import removed
@@ -140,10 +141,7 @@ def revoke(settings: Settings, *, user_id: str, device_id: str) -> None:
     until = revoked.revoke_time.isoformat()
     show(settings, revoked, f"closed {revoked.closed_sessions}; revoked tokens issued up to {until}")
     if revoked.login_unknown:
-        warn(
-            f"no login time is known for the device {device_id!r}, so its refreshed tokens are accepted. "
-            "Unless you have ended its login at the identity provider, do so and revoke again."
-        )
+        warn_of_unknown_login(device_id)
 
 
 @session.command(cls=Command)

@@ -92,6 +92,8 @@ class RemoveDeviceResult:
     """Number of queued messages deleted with the device."""
     device_set_revision: int
     """The revision at which the user's set of devices last changed."""
+    login_unknown: bool = False
+    """Whether the device had no login time, so its refreshed tokens are still accepted."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,7 +88,9 @@ class Sessions:
         (LAST_DEVICE) if it is the user's last one."""
         request = session_pb2.RemoveDeviceRequest(user_id=user_id, device_id=device_id)
         header, response = await write(self._pipeline, "remove_device", request)
-        return RemoveDeviceResult(header, response.purged_messages, response.device_set_revision)
+        return RemoveDeviceResult(
+            header, response.purged_messages, response.device_set_revision, response.login_unknown
+        )
 
     # --- sessions -----------------------------------------------------------------------------
 

@@ -617,11 +617,12 @@ request_id (\v2.kvraft.v1.RequestId
 
 may_return (\b.
 
-login_time (\v2.google.protobuf.Timestamp"w
+login_time (\v2.google.protobuf.Timestamp"\x8E
 RemoveDeviceResponse)
 header (\v2.kvraft.v1.ResponseHeader
 purged_messages (\r\x1B
-device_set_revision ("y
+device_set_revision (
+\rlogin_unknown (\b"y
 RevokeSessionsRequest
 \x07user_id (	
 	device_id (	(

@@ -73,7 +73,7 @@ class RevocationRow(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., write_time_ms: _Optional[int] = ..., user_time_ms: _Optional[int] = ..., devices: _Optional[_Iterable[_Union[RevocationRow.Device, _Mapping]]] = ..., suspension_end_ms: _Optional[int] = ..., suspension_change_ms: _Optional[int] = ..., keep_until_ms: _Optional[int] = ..., erase_time_ms: _Optional[int] = ..., erase_revision: _Optional[int] = ..., reuse_time_ms: _Optional[int] = ..., removals: _Optional[_Iterable[_Union[RevocationRow.Removal, _Mapping]]] = ..., stolen_logins_ms: _Optional[_Iterable[int]] = ..., refresh_time_ms: _Optional[int] = ..., erased_through_ms: _Optional[int] = ...) -> None: ...
 
 class UserRow(_message.Message):
-    __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings", "create_ms", "unqueued_receipt_device_ids", "receipt_marker_device_ids", "receipt_time_device_ids", "keys_revision")
+    __slots__ = ("devices", "device_set_revision", "revoke_time_ms", "last_seen_day_ms", "contacts", "deleted_contacts", "contacts_floor_revision", "blocked", "groups", "settings", "create_ms", "unqueued_receipt_device_ids", "receipt_marker_device_ids", "receipt_time_device_ids", "keys_revision", "earlier_logins")
     DEVICES_FIELD_NUMBER: _ClassVar[int]
     DEVICE_SET_REVISION_FIELD_NUMBER: _ClassVar[int]
     REVOKE_TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -89,6 +89,7 @@ class UserRow(_message.Message):
     RECEIPT_MARKER_DEVICE_IDS_FIELD_NUMBER: _ClassVar[int]
     RECEIPT_TIME_DEVICE_IDS_FIELD_NUMBER: _ClassVar[int]
     KEYS_REVISION_FIELD_NUMBER: _ClassVar[int]
+    EARLIER_LOGINS_FIELD_NUMBER: _ClassVar[int]
     devices: _containers.RepeatedCompositeFieldContainer[_session_pb2.Device]
     device_set_revision: int
     revoke_time_ms: int
@@ -104,7 +105,8 @@ class UserRow(_message.Message):
     receipt_marker_device_ids: _containers.RepeatedScalarFieldContainer[str]
     receipt_time_device_ids: _containers.RepeatedScalarFieldContainer[str]
     keys_revision: int
-    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.UserSettings, _Mapping]] = ..., create_ms: _Optional[int] = ..., unqueued_receipt_device_ids: _Optional[_Iterable[str]] = ..., receipt_marker_device_ids: _Optional[_Iterable[str]] = ..., receipt_time_device_ids: _Optional[_Iterable[str]] = ..., keys_revision: _Optional[int] = ...) -> None: ...
+    earlier_logins: _containers.RepeatedCompositeFieldContainer[_session_pb2.Device]
+    def __init__(self, devices: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ..., device_set_revision: _Optional[int] = ..., revoke_time_ms: _Optional[int] = ..., last_seen_day_ms: _Optional[int] = ..., contacts: _Optional[int] = ..., deleted_contacts: _Optional[int] = ..., contacts_floor_revision: _Optional[int] = ..., blocked: _Optional[int] = ..., groups: _Optional[int] = ..., settings: _Optional[_Union[_common_pb2.UserSettings, _Mapping]] = ..., create_ms: _Optional[int] = ..., unqueued_receipt_device_ids: _Optional[_Iterable[str]] = ..., receipt_marker_device_ids: _Optional[_Iterable[str]] = ..., receipt_time_device_ids: _Optional[_Iterable[str]] = ..., keys_revision: _Optional[int] = ..., earlier_logins: _Optional[_Iterable[_Union[_session_pb2.Device, _Mapping]]] = ...) -> None: ...
 
 class PushRow(_message.Message):
     __slots__ = ("token", "create_ms", "ready_ms", "return_ms", "lease_revision", "leased_seq", "notified_seq", "attempts", "voip_token", "registration", "voip_registration", "last_attempt_ms", "last_outcome", "last_alerted", "notified_revision", "is_unreachable", "last_dropped", "notifications")

@@ -116,6 +116,8 @@ def test_revoking_a_device_warns_if_its_login_is_unknown(served: Served, device_
     result = served.run("session", "revoke", "alice", device_id)
     assert result.exit_code == 0, result.output
     assert "identity provider" in result.stderr
+    served.run("device", "add", "alice", "laptop")
+    assert "identity provider" in served.run("device", "rm", "alice", "laptop").stderr
 
 
 def test_the_removed_flag_stolen_is_ignored_with_a_notice(served: Served) -> None:

@@ -171,8 +171,8 @@ type Device struct {
 	LastSeenTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=last_seen_time,json=lastSeenTime,proto3" json:"last_seen_time,omitempty"`
 	// Whether the device has a session. Set only by ListDevices.
 	Connected bool `protobuf:"varint,7,opt,name=connected,proto3" json:"connected,omitempty"`
-	// The login time of the token with which the device last sent a hello or was registered. A
-	// RegisterDevice that changes the label keeps it, because it may come from another device.
+	// The login time of the token with which the device last sent a hello or was registered. A repeated
+	// RegisterDevice with the login of another device keeps it.
 	LoginTime     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=login_time,json=loginTime,proto3" json:"login_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -751,8 +751,11 @@ type RemoveDeviceResponse struct {
 	PurgedMessages uint32 `protobuf:"varint,2,opt,name=purged_messages,json=purgedMessages,proto3" json:"purged_messages,omitempty"`
 	// Revision of the last change to the user's set of devices.
 	DeviceSetRevision uint64 `protobuf:"varint,3,opt,name=device_set_revision,json=deviceSetRevision,proto3" json:"device_set_revision,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Whether the device had no `login_time`, so that its refreshed tokens are still accepted. From
+	// feature level 9.
+	LoginUnknown  bool `protobuf:"varint,4,opt,name=login_unknown,json=loginUnknown,proto3" json:"login_unknown,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RemoveDeviceResponse) Reset() {
@@ -804,6 +807,13 @@ func (x *RemoveDeviceResponse) GetDeviceSetRevision() uint64 {
 		return x.DeviceSetRevision
 	}
 	return 0
+}
+
+func (x *RemoveDeviceResponse) GetLoginUnknown() bool {
+	if x != nil {
+		return x.LoginUnknown
+	}
+	return false
 }
 
 // Request for OpenSession.
@@ -2155,11 +2165,12 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\n" +
 	"may_return\x18\x04 \x01(\bR\tmayReturn\x129\n" +
 	"\n" +
-	"login_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tloginTime\"\xa2\x01\n" +
+	"login_time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tloginTime\"\xc7\x01\n" +
 	"\x14RemoveDeviceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12'\n" +
 	"\x0fpurged_messages\x18\x02 \x01(\rR\x0epurgedMessages\x12.\n" +
-	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\"\xa1\x02\n" +
+	"\x13device_set_revision\x18\x03 \x01(\x04R\x11deviceSetRevision\x12#\n" +
+	"\rlogin_unknown\x18\x04 \x01(\bR\floginUnknown\"\xa1\x02\n" +
 	"\x12OpenSessionRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12,\n" +

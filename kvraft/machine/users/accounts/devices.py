@@ -21,6 +21,8 @@ from kvraft.machine.users.queues import outcomes, queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import session_pb2, user_data_pb2
 
+EARLIER_LOGINS_MAX = 4 * DEVICES_MAX
+
 
 @command("register_device")
 def register(
@@ -43,16 +45,26 @@ def register(
         device = user.devices.add(device_id=request.device_id, create_revision=space.revision)
         device.create_time.FromMilliseconds(space.clock_ms)
         user.device_set_revision = space.revision
-    is_renamed = not created and device.label != request.label  # perhaps by another device
-    is_new_login = login_ms > max(revocations.UNKNOWN_LOGIN_MS, device.login_time.ToMilliseconds())
-    if is_new_login and not is_renamed:
-        device.login_time.FromMilliseconds(login_ms)
-    if created or is_renamed or is_new_login:
+    # A known device's request with another device's login comes from that device.
+    is_held = not created and any(each.login_time.ToMilliseconds() == login_ms for each in user.devices)
+    is_new_login = login_ms > revocations.UNKNOWN_LOGIN_MS and not is_held
+    if is_new_login:
+        _adopt_login(user, device, login_ms)
+    if created or is_new_login or device.label != request.label:
         device.label = request.label
         put_user(space, request.user_id, user, previous)
     return session_pb2.RegisterDeviceResponse(
         device=device, created=created, device_set_revision=user.device_set_revision
     )
+
+
+def _adopt_login(user: row_pb2.UserRow, device: session_pb2.Device, login_ms: int) -> None:
+    """Keeps the device's earlier login for its revocation, because the caller may not be the device."""
+    earlier = session_pb2.Device(device_id=device.device_id, login_time=device.login_time)
+    if device.HasField("login_time") and earlier not in user.earlier_logins:
+        user.earlier_logins.append(earlier)
+        del user.earlier_logins[:-EARLIER_LOGINS_MAX]
+    device.login_time.FromMilliseconds(login_ms)
 
 
 def _new_user(space: UserSpace, user_id: str) -> row_pb2.UserRow:
@@ -165,15 +177,18 @@ def remove(space: UserSpace, request: session_pb2.RemoveDeviceRequest) -> Steps:
     device = None if found is None else find_device(found[0], device_id)
     if found is None or device is None:
         return Failed(Reason.DEVICE_NOT_FOUND, name=device_id)
-    if len(found[0].devices) == 1:
+    user = found[0]
+    if len(user.devices) == 1:
         return Failed(Reason.LAST_DEVICE)
     is_logout = space.level >= features.REMOVAL_REVOKES and revocations.has_issuers(space.state)
     purged = yield from _remove(space, user_id, device, is_logout=is_logout)
+    response = session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
     if is_logout and space.level >= features.REMOVED_DEVICES and not request.may_return:
         revocations.record_removal(space, user_id, device)
         if space.level >= features.REVOKED_LOGINS:
-            revocations.revoke_login(space, user_id, device_id, device, request.login_time.ToMilliseconds())
-    return session_pb2.RemoveDeviceResponse(purged_messages=purged, device_set_revision=space.revision)
+            spared_ms = request.login_time.ToMilliseconds()
+            response.login_unknown = not revocations.revoke_login(space, user_id, device_id, user, spared_ms)
+    return response
 
 
 def _remove(
@@ -208,6 +223,8 @@ def _unregister(space: UserSpace, user_id: str, device_id: str) -> None:
     left = [device for device in user.devices if device.device_id != device_id]
     del user.devices[:]
     user.devices.extend(left)
+    for earlier in [each for each in user.earlier_logins if each.device_id == device_id]:
+        user.earlier_logins.remove(earlier)
     choose_receipts(user, device_id, user_data_pb2.ConnectDeviceCommand(), is_removed=True)
     user.device_set_revision = space.revision
     put_user(space, user_id, user, previous)

@@ -195,8 +195,8 @@ def revoke_sessions(
     revoke_ms = revocations.now_ms(space)
     response.revoke_time.FromMilliseconds(revoke_ms)
     if device_id and (space.level >= features.REVOKED_LOGINS or request.stolen):
-        has_jwts = revocations.has_issuers(space.state)
-        response.login_unknown = has_jwts and not revocations.revoke_login(space, user_id, device_id, revoked)
+        has_jwts, row = revocations.has_issuers(space.state), found[0] if found else None
+        response.login_unknown = has_jwts and not revocations.revoke_login(space, user_id, device_id, row)
     if found is None or (device_id and revoked is None):
         if space.level >= features.DURABLE_REVOCATION and revocations.has_issuers(space.state):
             # A token may exist for a device that is not registered yet, or not any more.

@@ -151,25 +151,32 @@ def is_removed(state: StateReader, hello: ConnectDeviceCommand) -> bool:
 
 
 def is_removed_since(state: StateReader, user_id: str, device_id: str, login_ms: int) -> bool:
-    """Returns whether a device was removed at or after a login."""
+    """Returns whether a device was removed at or after a login. An erasure frees the IDs of the devices
+    before it."""
     wanted, stored = digest(user_id, device_id), corrected(state, find(state, user_id))
-    return any(each.digest == wanted and login_ms <= each.time_ms for each in stored.removals)
+    return any(
+        each.digest == wanted and login_ms <= each.time_ms and each.create_ms >= stored.erase_time_ms
+        for each in stored.removals
+    )
 
 
 def revoke_login(
-    space: UserSpace, user_id: str, device_id: str, device: Device | None, spared_ms: int = 0
+    space: UserSpace, user_id: str, device_id: str, user: row_pb2.UserRow | None, spared_ms: int = 0
 ) -> bool:
-    """Revokes the login of a registered or removed device, unless its time is `spared_ms`, and returns
+    """Revokes the logins of a registered or removed device, except that at `spared_ms`, and returns
     whether there was one. The device may have other tokens, so the user's tokens must also be refreshed."""
     old, wanted = find(space.state, user_id), digest(user_id, device_id)
     logins_ms = [each.login_ms for each in old.removals if each.digest == wanted]
-    if device is not None:
-        logins_ms = [device.login_time.ToMilliseconds()]
+    if user is not None and (device := find_device(user, device_id)) is not None:
+        held = [each.login_time for each in user.devices]
+        earlier = [each.login_time for each in user.earlier_logins if each.device_id == device_id]
+        logins = [device.login_time, *(each for each in earlier if each not in held)]
+        logins_ms = [each.ToMilliseconds() for each in logins]
     given = row_pb2.RevocationRow(revision=space.revision, refresh_time_ms=now_ms(space))
     given.keep_until_ms = now_ms(space) + LOGIN_RETENTION_MS
     given.stolen_logins_ms.extend([each for each in logins_ms if each not in (0, spared_ms)])
     _store(space, digest(user_id), _merged(space, old, given))
-    return bool(given.stolen_logins_ms)
+    return any(logins_ms)
 
 
 def record_registration(space: UserSpace, user_id: str) -> None:

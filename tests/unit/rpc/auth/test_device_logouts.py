@@ -107,19 +107,69 @@ def test_register_device_admits_a_removed_device_only_after_a_login(token: str, 
 
 
 @LOGOUTS
-@pytest.mark.parametrize(
-    ("label", "revoked_s"),
-    [pytest.param("", NOW_S - 50, id="new login"), pytest.param("iPad", TABLET_LOGIN_S, id="renamed")],
-)
-def test_a_repeated_registration_records_the_devices_new_login(
-    logout: str, label: str, revoked_s: int
-) -> None:
+@pytest.mark.parametrize("label", ["", "iPad"])
+def test_every_login_that_registered_a_device_is_revoked(logout: str, label: str) -> None:
     async def story(port: SecuredPort) -> None:
-        await port.ask(signed(auth_time=NOW_S - 50), RegisterDeviceRequest(**TABLET, label=label))
+        for login_s in (NOW_S - 50, NOW_S - 150):
+            await port.ask(signed(auth_time=login_s), RegisterDeviceRequest(**TABLET, label=label))
         port.node.do(**{logout: TABLET})
         wait(port, 1)
-        for login_s in (NOW_S - 50, TABLET_LOGIN_S):
-            reason = "SESSION_REVOKED" if login_s == revoked_s else ""
-            assert await refusal(port, refreshed(auth_time=login_s)) == reason
+        for login_s in (NOW_S - 50, NOW_S - 150, TABLET_LOGIN_S):
+            assert await refusal(port, refreshed(auth_time=login_s)) == "SESSION_REVOKED"
+        assert await refusal(port, refreshed(auth_time=LAPTOP_LOGIN_S)) == ""
 
     with_tablet(story, auth_time=TABLET_LOGIN_S)
+
+
+@LOGOUTS
+def test_a_device_that_renames_another_keeps_its_login(logout: str) -> None:
+    async def story(port: SecuredPort) -> None:
+        laptop = signed(auth_time=NOW_S - 50)
+        await port.ask(laptop, RegisterDeviceRequest(user_id="ann", device_id="laptop"))
+        for _ in range(2):
+            await port.ask(laptop, RegisterDeviceRequest(**TABLET, label="lost"))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        assert await refusal(port, refreshed(auth_time=TABLET_LOGIN_S)) == "SESSION_REVOKED"
+        assert await refusal(port, refreshed(auth_time=NOW_S - 50)) == ""
+
+    with_tablet(story, auth_time=TABLET_LOGIN_S)
+
+
+@LOGOUTS
+def test_a_device_that_added_another_keeps_its_login(logout: str) -> None:
+    async def story(port: SecuredPort) -> None:
+        laptop = RegisterDeviceRequest(user_id="ann", device_id="new-laptop")
+        assert (await port.ask(signed(auth_time=LAPTOP_LOGIN_S), laptop)).created
+        await port.ask(signed(auth_time=TABLET_LOGIN_S), RegisterDeviceRequest(**TABLET))
+        port.node.do(**{logout: TABLET})
+        wait(port, 1)
+        assert await refusal(port, refreshed(auth_time=TABLET_LOGIN_S)) == "SESSION_REVOKED"
+        assert await refusal(port, refreshed(auth_time=LAPTOP_LOGIN_S)) == ""
+
+    with_tablet(story, auth_time=LAPTOP_LOGIN_S)
+
+
+@pytest.mark.parametrize("claims", [{}, {"auth_time": TABLET_LOGIN_S}])
+def test_a_removal_reports_a_login_that_it_cannot_revoke(claims: dict[str, int]) -> None:
+    async def story(port: SecuredPort) -> None:
+        removed = await port.ask(signed(**claims), RemoveDeviceRequest(**TABLET))
+        assert removed.login_unknown == (not claims)
+
+    with_tablet(story, **claims)
+
+
+def test_an_erasure_frees_the_id_of_a_removed_device() -> None:
+    async def story(port: SecuredPort) -> None:
+        port.node.do(remove_device=TABLET)
+        wait(port, 1)
+        port.node.do(erase_user={"user_id": "ann"})
+        wait(port, 1)
+        assert (await port.ask(signed(iat=NOW_S + 2), RegisterDeviceRequest(**TABLET))).created
+        port.node.do(register_device={"user_id": "ann", "device_id": "phone"})
+        port.node.do(remove_device=TABLET)
+        wait(port, 1)
+        refused = await port.ask(signed(iat=NOW_S + 3), RegisterDeviceRequest(**TABLET))
+        assert refused.reason == "DEVICE_NOT_FOUND"
+
+    with_tablet(story)
