@@ -146,9 +146,8 @@ def check(**flags: Any) -> None:
     from kvraft.tls.files import TlsError
 
     try:
-        for warning in NodeTls(config).check():
+        for warning in (*NodeTls(config).check(), *initial_auth.check(config)):
             click.echo(f"warning: {warning}", err=True)
-        initial_auth.check(config)
         _check_backup_key(config)
     except (ConfigError, TlsError) as error:
         refuse(str(error))

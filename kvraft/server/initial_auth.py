@@ -56,13 +56,15 @@ _ANONYMOUS = Caller(rights_revision=1)
 _log = structlog.get_logger(__name__)
 
 
-def check(config: ServerConfig) -> None:
-    """Raises ConfigError if a new node's file is invalid. A node starts without the file, because it is
-    removed after its use. If its cluster has no auth, it then serves only the admin socket."""
-    if config.initial_auth_file is None or has_format(config.data_dir):
-        return
-    if os.path.lexists(config.initial_auth_file):
-        read(config.initial_auth_file)
+def check(config: ServerConfig) -> list[str]:
+    """Raises ConfigError if a new node's file is invalid, and returns a warning if it is missing. A node
+    starts without the file, because it is removed after its use."""
+    if (file := config.initial_auth_file) is None or has_format(config.data_dir):
+        return []
+    if not os.path.lexists(file):
+        return [f"initial_auth_file {file} does not exist, so a new cluster serves only its admin socket"]
+    read(file)
+    return []
 
 
 async def run(node: Serving, config: ServerConfig) -> None:

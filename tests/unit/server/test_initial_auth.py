@@ -217,7 +217,8 @@ def config_with(file: Path, **flags: str) -> ServerConfig:
 
 def test_an_empty_node_whose_file_was_removed_starts_closed(tmp_path: Path) -> None:
     config, node = config_with(tmp_path / "removed.json"), new_leader()
-    initial_auth.check(config)
+    (warning,) = initial_auth.check(config)
+    assert "removed.json does not exist" in warning
     asyncio.run(initial_auth.run(node, config))
     assert config.require_auth
     assert not rbac.is_enabled(node.state)
