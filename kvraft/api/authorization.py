@@ -23,7 +23,7 @@ RELAY_HEADER = "kvraft-relay"
 """Asks a follower to relay a call that needs the leader, instead of refusing it with NOT_LEADER."""
 RELAY = ((RELAY_HEADER, "1"),)
 OPEN_PROXY_HEADER = "kvraft-open-proxy"
-"""Marks the Status call of a proxy that serves anonymous callers only until the upgrade is finalized."""
+"""In a Status call, the address of a proxy that serves anonymous callers only until finalization."""
 PROBE_LEASE_ID = 1
 """Read by clients to wait for an election and to detect a stalled node. That read has its own rate limit."""
 LEADER_PROBE_KEY = b"\x00"

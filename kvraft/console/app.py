@@ -6,7 +6,7 @@ import hmac
 import re
 import secrets
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import UTC, datetime
 from functools import partial
 from http import HTTPStatus
@@ -31,7 +31,8 @@ from kvraft.console.guard import UPLOAD, Guard
 from kvraft.console.page_request import PageRequest, link, read_pairs
 from kvraft.console.sessions import Sessions
 from kvraft.console.table import ACTIONS, PAGES, Page
-from kvraft.proxy.backend import auth_disabled
+from kvraft.proxy.auth_check import AuthCheck
+from kvraft.proxy.backend import Backend, auth_disabled
 from kvraft.proxy.budget import Upload
 from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, off_loop
 from kvraft.proxy.problems import problem_of
@@ -81,8 +82,15 @@ class Console:
 
     @asynccontextmanager
     async def _lifespan(self, _: Starlette) -> AsyncIterator[None]:
-        yield
-        await self._sessions.close()
+        settings = self._settings
+        async with AsyncExitStack() as stack:
+            stack.push_async_callback(self._sessions.close)
+            if settings.may_require_auth and settings.require_auth is None:
+                # The check makes the nodes refuse a finalization that would close this console.
+                backend = Backend(settings.endpoints, settings.tls, settings.timeout_s)
+                stack.push_async_callback(backend.close)
+                await stack.enter_async_context(AuthCheck(backend, settings, lambda: None).running())
+            yield
 
     # --- pages and actions --------------------------------------------------------------------
 

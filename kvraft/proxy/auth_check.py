@@ -7,8 +7,10 @@ of its own, so it tests whether an anonymous read succeeds.
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from urllib.parse import quote
 
 import structlog
 
@@ -30,6 +32,7 @@ class AuthCheck:
         self._backend = backend
         self._settings = settings
         self._end_streams = end_streams
+        self._address = f"{quote(socket.gethostname())}:{settings.listen.rpartition(':')[2]}"
         self._is_enabled: bool | None = None
         backend.awaits_auth = settings.may_require_auth
 
@@ -54,7 +57,7 @@ class AuthCheck:
             return
         is_refusing = not is_enabled and settings.may_require_auth
         if is_refusing and settings.require_auth is None:
-            if (level := await backend.feature_level()) is not None:
+            if (level := await backend.feature_level(self._address)) is not None:
                 is_refusing = settings.requires_auth_at(level)
             elif self._is_enabled is False:
                 return

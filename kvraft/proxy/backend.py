@@ -118,11 +118,11 @@ class Backend:
                 return False
         return None
 
-    async def feature_level(self) -> int | None:
+    async def feature_level(self, own_address: str) -> int | None:
         """Returns the feature level of a cluster whose auth is disabled, or None if no node can answer. That
         node then refuses a finalization, which would lock out this proxy's callers."""
         pool, request = self.cells.default.calls, cluster_pb2.StatusRequest()
-        headers = (*headers_for(""), (OPEN_PROXY_HEADER, "1"))
+        headers = (*headers_for(""), (OPEN_PROXY_HEADER, own_address))
         for address in random.sample(pool.addresses, len(pool.addresses)):
             with suppress(grpc.aio.AioRpcError):
                 status = await pool.endpoint(address, headers).unary(_STATUS, request, PROBE_TIMEOUT_S)

@@ -51,7 +51,7 @@ from kvraft.server import admin_socket, delays, initial_auth, sharding
 from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.server.ops.readiness import is_serving
-from kvraft.server.preflight import check_addresses, client_limits, is_new, log_build, within_limits
+from kvraft.server.preflight import check_addresses, client_limits, is_new, log_start, within_limits
 from kvraft.server.replica_settings import node_settings, raft_settings
 from kvraft.server.scans import ScanSchedule
 from kvraft.server.tls import NodeTls
@@ -96,9 +96,7 @@ async def run(config: ServerConfig, load: Callable[[], ServerConfig]) -> int:
     disable_core_dumps()
     config = within_limits(config)
     initial_auth.check(config)  # before the data directory is created
-    log_build(config)
-    for notice in config.notices:
-        logger.warning(notice)
+    log_start(config)
     try:
         with contextlib.ExitStack() as stack:
             ops = None
@@ -282,7 +280,7 @@ class _Server:
         self._disk.start(self._node)
         self._network.start(self._node)
         self._client_server = servers.server(client_limits(config), config.transport)
-        open_proxies = OpenProxies() if config.require_auth is None else None
+        open_proxies = None if config.require_auth else OpenProxies()
         self._client_port = self._make_client_port(open_proxies)
         self._auth_alarms = AuthAlarms(self._node, self._client_port.authority, open_proxies)
         self._add_alarm_sources()

@@ -41,8 +41,9 @@ def client_limits(config: ServerConfig) -> Limits:
     )
 
 
-def log_build(config: ServerConfig) -> None:
-    """Logs the transport and whether the compiled modules are in use, which determine the throughput."""
+def log_start(config: ServerConfig) -> None:
+    """Logs the transport and whether the compiled modules are in use, which determine the throughput, and
+    the notices about the configuration."""
     transport = transports.select(config.transport)
     if transport == "grpcio" and config.transport == "auto":
         cause = transports.why_unavailable()
@@ -50,6 +51,8 @@ def log_build(config: ServerConfig) -> None:
     if advice := compiled.advice():
         logger.warning(advice)
     logger.info("starting", transport=transport, compiled=compiled.in_use())
+    for notice in config.notices:
+        logger.warning(notice)
 
 
 def is_new(config: ServerConfig) -> bool:

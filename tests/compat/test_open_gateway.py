@@ -1,12 +1,14 @@
-"""The upgrade of an open cluster of which only a gateway listens beyond loopback."""
+"""The upgrade of an open cluster of which only a gateway or a console listens beyond loopback."""
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from kvraft.proxy.auth_check import REQUIRED_INTERVAL_S
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import Cluster, eventually
 from tests.compat.releases import Tree
@@ -14,7 +16,10 @@ from tests.compat.upgrading import at_level, finalize, install, kvctl, select
 
 
 @pytest.mark.needs("releases")
-def test_finalization_does_not_lock_out_the_callers_of_a_gateway(tmp_path: Path, last: Tree) -> None:
+@pytest.mark.parametrize(("command", "path"), [("gateway", "/v1/keys/a"), ("console", "/")])
+def test_finalization_does_not_lock_out_the_callers_of_a_gateway(
+    tmp_path: Path, last: Tree, command: str, path: str
+) -> None:
     async def story() -> None:
         async def has_alarm() -> bool:
             async with cluster.client() as client:
@@ -25,13 +30,21 @@ def test_finalization_does_not_lock_out_the_callers_of_a_gateway(tmp_path: Path,
         select(cluster, last)
         async with cluster:
             await at_level([cluster], last.level)
+            await kvctl(cluster, "put", "a", "1")
             await install(cluster, 1)
-            with front(cluster.endpoints, "--insecure", host="0.0.0.0") as gateway:
-                assert gateway.ask("GET", "/readyz").status == 200
+            start = partial(front, cluster.endpoints, "--insecure", command=command, host="0.0.0.0")
+            with start() as proxy:
+                assert proxy.ask("GET", path).status == 200
                 assert "gateways" in await kvctl(cluster, "upgrade", "finalize", exit_code=1)
                 await eventually(has_alarm, "the node raises an alarm")
                 cluster.own_flags[1] = ["--no-require-auth"]
                 await install(cluster, 1)
+                await eventually(has_alarm, "the node's own setting does not suffice")
+                assert f":{proxy.port}" in await kvctl(cluster, "upgrade", "finalize", exit_code=1)
+            with start("--no-require-auth") as proxy:
+                await install(cluster, 1)  # so that it forgets the earlier process at once
                 await finalize(cluster)
+                await asyncio.sleep(2 * REQUIRED_INTERVAL_S)
+                assert proxy.ask("GET", path).status == 200
 
     asyncio.run(story())

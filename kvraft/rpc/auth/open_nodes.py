@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import math
+import re
 import time
-from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from kvraft.api import relay
@@ -27,30 +27,33 @@ from kvraft.v1 import cluster_pb2
 STATUS_TIMEOUT_S = 2.0
 PROXY_S = 10.0
 """How long a proxy's report counts. Each second, a proxy reports to one of its nodes."""
+ADDRESS_CHARACTERS_MAX = 100
+_PROXY_AT = "the gateway, etcd proxy or console at"
 
 
 class OpenProxies:
-    """Notices the gateways and etcd proxies through which a node on loopback is open."""
+    """Notices the gateways, etcd proxies and consoles that would refuse their callers after the upgrade."""
 
     def __init__(self) -> None:
-        self._reported_s = -math.inf
+        self._address, self._reported_s = "", -math.inf
 
     def note(self, context: Context) -> None:
         """Examines a Status call."""
-        if header_of(context, OPEN_PROXY_HEADER) is not None:
-            self._reported_s = time.monotonic()
+        if address := header_of(context, OPEN_PROXY_HEADER):
+            self._address, self._reported_s = address[:ADDRESS_CHARACTERS_MAX], time.monotonic()
 
-    def exist(self) -> bool:
-        """Returns whether any has reported recently."""
-        return time.monotonic() - self._reported_s < PROXY_S
+    def latest(self) -> str:
+        """Returns the address of the one that has reported last, or "" if none has recently."""
+        return self._address if time.monotonic() - self._reported_s < PROXY_S else ""
 
 
-def alarm(node_id: int) -> cluster_pb2.Alarm:
-    """Returns the alarm of such a node."""
+def alarm(node_id: int, proxy: str = "") -> cluster_pb2.Alarm:
+    """Returns the alarm of such a node. `proxy` is the address through which it is open."""
+    place = f"{_PROXY_AT} {proxy}" if proxy else f"node {node_id}"
     return cluster_pb2.Alarm(
         kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED,
         member_id=node_id,
-        message=f"auth is disabled, so every client that can reach node {node_id} has full access, and "
+        message=f"auth is disabled, so every client that can reach {place} has full access, and "
         f"the upgrade cannot be finalized; {Reason.CLUSTER_OPEN.advice}",
     )
 
@@ -66,17 +69,19 @@ async def check_finalization(node: Serving) -> None:
         (cell_id, status.header.member_id): status
         for (cell_id, _), status in zip(others, statuses, strict=True)
     }
-    names = [
-        f"node {node_id}" + (f" of cell {cell_id}" if node.cells.is_sharded else "")
+    names = dict.fromkeys(
+        _proxy_in(each) or f"node {node_id}" + (f" of cell {cell_id}" if node.cells.is_sharded else "")
         for (cell_id, node_id), status in sorted(found.items())
-        if _has_alarm(status.advisory_alarms)
-    ]
+        for each in status.advisory_alarms
+        if each.kind == cluster_pb2.ALARM_KIND_AUTH_DISABLED and each.member_id
+    )
     if names:
         raise RequestError.of(Reason.CLUSTER_OPEN, f"`require_auth` is not set on {', '.join(names)}")
 
 
-def _has_alarm(alarms: Iterable[cluster_pb2.Alarm]) -> bool:
-    return any(each.kind == cluster_pb2.ALARM_KIND_AUTH_DISABLED and each.member_id for each in alarms)
+def _proxy_in(raised: cluster_pb2.Alarm) -> str:
+    found = re.search(rf"{_PROXY_AT} \S+", raised.message)
+    return found[0] if found else ""
 
 
 def _other_members(node: Serving) -> list[tuple[int, str]]:
