@@ -6,12 +6,6 @@ from kvraft.node.protocols import levels
 from kvraft.rpc.admission.calls import CALL
 
 
-def has(level: int) -> bool:
-    """Returns whether `require` accepts this level."""
-    call = CALL.get(None)
-    return call is None or call.level() >= level
-
-
 def require(level: int, option: str = "") -> None:
     """Raises RequestError if the cluster is below this level. `option` names what needs it."""
     call = CALL.get(None)  # None for a forwarded command, which its first node has checked
