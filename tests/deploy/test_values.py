@@ -171,7 +171,15 @@ def test_no_check_has_a_remark_on_the_manuals_values(tmp_path: Path) -> None:
 def test_the_job_sets_every_setting_of_the_issuer_also_if_it_is_empty(tmp_path: Path) -> None:
     given = issuer_of(Release(rendered(manual_values(tmp_path)[0]), tmp_path))
     cleared = dict.fromkeys(("jwks_url", "audience_claim", "subject_claim", "user_id_prefix"), "")
-    assert given.items() >= (cleared | {"login_time_claim": "auth_time", "operations": "100"}).items()
+    assert given.items() >= (cleared | {"login_time_claim": "auth_time"}).items()
+
+
+@pytest.mark.parametrize(("value", "rate"), [("name=login", None), ("operationsPerSecond=0", "0")])
+def test_the_job_changes_the_issuers_rate_limit_only_on_request(
+    tmp_path: Path, value: str, rate: str | None
+) -> None:
+    objects = rendered(manual_values(tmp_path)[0], f"--set=auth.issuer.{value}")
+    assert issuer_of(Release(objects, tmp_path)).get("operations_per_second") == rate
 
 
 @pytest.mark.parametrize(
@@ -181,6 +189,11 @@ def test_the_job_sets_every_setting_of_the_issuer_also_if_it_is_empty(tmp_path: 
         (f"{OPEN},defaults=0.9", False),
         (f"{OPEN},config.require_auth=true", True),
         (f"{OPEN},config.defaults=0.9", True),
+        (f"{OPEN},env[0].name=KVRAFT_DEFAULTS,env[0].value=0.9", True),
+        (f"{OPEN},envFrom[0].secretRef.name=a,config.require_auth=false", False),
+        (f"{OPEN},gateway.service.type=LoadBalancer,gateway.config.require_auth=false", False),
+        (f"{OPEN},service.type=LoadBalancer,config.require_auth=false", False),
+        (f"{OPEN},service.type=NodePort,gateway.service.type=NodePort,config.require_auth=true", True),
     ],
 )
 def test_nodes_and_gateways_are_open_or_closed_explicitly(values: str, is_closed: bool) -> None:

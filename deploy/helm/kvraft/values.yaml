@@ -97,7 +97,7 @@ auth:
     requiredClaims: [] # such as [typ=Bearer]
     userIdPrefix: ""
     sharedUsers: false
-    operationsPerSecond: 100 # 0: no limit
+    operationsPerSecond: null # 0: no limit. With null, a new issuer gets 100, and a stored one keeps its limit
 
 # Further CAs for connections to the object store, the identity provider, the hook and the push providers.
 trustedCa: {configMap: "", key: ca.crt}

@@ -65,7 +65,8 @@ the limit is a quarter above its targets, even for the cheapest connections: idl
 
 {{/* The entries of the gateway's ConfigMap. */}}
 {{- define "kvraft.gatewayFiles" -}}
-{{- $isClosed := or (include "kvraft.requiresAuth" .) (and (.Values.gateway.config).defaults (not .Values.defaults)) }}
+{{- $isClosed := or (include "kvraft.requiresAuth" .) (and (include "kvraft.hasDefaults" .Values.gateway) (not .Values.defaults)) }}
+{{- if not $isClosed }}{{ include "kvraft.checkOpen" (list . "gateway." .Values.gateway false) }}{{ end }}
 {{- $config := merge (dict "require_auth" (not (empty $isClosed))) (include "kvraft.formerDefaults" . | fromJson) }}
 {{- $files := dict }}
 {{- with .Values.gateway.policy }}

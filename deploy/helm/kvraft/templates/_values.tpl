@@ -58,9 +58,26 @@ It also gives this chart its own copy of .Release, whose Name is `fullnameOverri
 {{ if and .Values.tls.enabled .Values.tls.clients.callersNeedCertificate }}true{{ end }}
 {{- end }}
 
-{{/* Not empty if the nodes refuse anonymous callers, whatever their data. `config.defaults` keeps a closed release closed. */}}
+{{/* Not empty if these values of the nodes or gateways give them the setting `defaults`, which keeps a closed release closed. */}}
+{{- define "kvraft.hasDefaults" -}}
+{{ if (.config).defaults }}true{{ end }}{{ range .env }}{{ if eq .name "KVRAFT_DEFAULTS" }}true{{ end }}{{ end }}
+{{- end }}
+
+{{/* Fails if open nodes or gateways need an explicit `require_auth`. The argument is (list ROOT PREFIX THEIR-VALUES NEEDS-CERTIFICATE). */}}
+{{- define "kvraft.checkOpen" -}}
+{{- $prefix := index . 1 }}
+{{- $own := index . 2 }}
+{{- if not (kindIs "invalid" ($own.config).require_auth) }}
+{{- else if and (has ($own.service).type (list "NodePort" "LoadBalancer")) (not (index . 3)) }}
+{{- fail (printf "%sservice.type would publish a cluster that can serve anonymous callers: set auth.enabled, or confirm it with %sconfig.require_auth=false" $prefix $prefix) }}
+{{- else if and $own.envFrom (not (first .).Values.defaults) }}
+{{- fail (printf "%senvFrom may close this release with KVRAFT_DEFAULTS: set %sconfig.require_auth to true or false" $prefix $prefix) }}
+{{- end }}
+{{- end }}
+
+{{/* Not empty if the nodes refuse anonymous callers, whatever their data. */}}
 {{- define "kvraft.requiresAuth" -}}
-{{- $isImplied := and .Values.config.defaults (not .Values.defaults) (kindIs "invalid" .Values.config.require_auth) }}
+{{- $isImplied := and (include "kvraft.hasDefaults" .Values) (not .Values.defaults) (kindIs "invalid" .Values.config.require_auth) }}
 {{- if or .Values.auth.enabled $isImplied (eq (lower (toString .Values.config.require_auth)) "true") }}true{{ end }}
 {{- end }}
 

@@ -33,6 +33,7 @@
 {{- $_ := set $keys $key $value }}
 {{- end }}
 {{- end }}
+{{- if not (include "kvraft.requiresAuth" .) }}{{ include "kvraft.checkOpen" (list . "" .Values (include "kvraft.isMutual" .)) }}{{ end }}
 {{- $keys = mergeOverwrite (dict "require_auth" (not (empty (include "kvraft.requiresAuth" .)))) (include "kvraft.formerDefaults" . | fromJson) $keys }}
 {{- $founders := min .Values.founders .Values.replicas }}
 {{- with and (not .cell) (include "kvraft.openWarning" .) }}

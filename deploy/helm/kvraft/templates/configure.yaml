@@ -57,8 +57,10 @@ spec:
   "audience-claim" ($issuer.audienceClaim | default "")
   "subject-claim" ($issuer.subjectClaim | default "")
   "user-id-prefix" ($issuer.userIdPrefix | default "")
-  "login-time-claim" ($issuer.loginTimeClaim | default "auth_time")
-  "operations-per-second" (ternary 100 (int $issuer.operationsPerSecond) (kindIs "invalid" $issuer.operationsPerSecond)) }}
+  "login-time-claim" ($issuer.loginTimeClaim | default "auth_time") }}
+{{- if not (kindIs "invalid" $issuer.operationsPerSecond) }}
+{{- $_ := set $flags "operations-per-second" (int $issuer.operationsPerSecond) }}
+{{- end }}
 {{- range $flag, $value := $flags }}
 - {{ printf "--%s=%v" $flag $value | toJson }}
 {{- end }}
