@@ -215,7 +215,9 @@ def test_the_token_of_a_removed_device_is_refused_in_every_cell(site: FailingCel
     until(lambda: site.gateway.ask("POST", "/v1/messages", send, old).status == 401, "cell 1 refuses it")
     assert site.gateway.ask("GET", conversations, headers=old).json["reason"] == "SESSION_REVOKED"
     assert site.gateway.ask("PUT", f"{devices}/phone", {}, old).status == 401
-    assert site.gateway.ask("GET", conversations, headers=as_user).status == 200
+    assert site.gateway.ask("GET", conversations, headers=as_user).json["reason"] == "CREDENTIALS_INVALID"
+    refreshed = bearer(site.cells[0].user_token(user_id))
+    assert site.gateway.ask("GET", conversations, headers=refreshed).status == 200
     renewed = bearer(site.cells[0].user_token(user_id, device_id="phone"))
     assert site.gateway.ask("PUT", f"{devices}/phone", {}, renewed).status == 200
 

@@ -27,9 +27,10 @@ async def assert_refused(cluster: Cluster, stored: int, configured: int) -> None
     """Starts the stopped node 1 in another cell."""
     directory, logged = cluster.data_directory(1), len(cluster.log(1))
     before = digests(directory)
-    cluster.own_flags[1] = [f"--cell={configured}"]
+    flags = cluster.flags
+    cluster.flags = [*(each for each in flags if not each.startswith("--cell=")), f"--cell={configured}"]
     cluster.start(1)
-    del cluster.own_flags[1]
+    cluster.flags = flags
 
     async def has_decided() -> bool:
         return cluster.processes[1].poll() is not None or "serving" in cluster.log(1)[logged:]

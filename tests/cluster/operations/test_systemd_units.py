@@ -38,14 +38,14 @@ class Service:
             received.append(self._systemd.recv(100).decode())
         return received
 
-    def run(self, option: str, program: str = shlex.join(KVRAFT), **variables: str) -> tuple[int, str]:
+    def run(self, option: str) -> tuple[int, str]:
         """Runs a command of the unit, and returns its exit code and stderr."""
         (line,) = re.findall(rf"^{option}=(.*)$", self.text, re.MULTILINE)
-        words = [each.replace("/opt/kvraft/bin/kvraft", program) for each in shlex.split(line)]
+        words = shlex.split(line.replace("/opt/kvraft/bin/kvraft", shlex.join(KVRAFT)))
         ran = subprocess.run(
             words,
             cwd=self.directory,
-            env=self.variables | variables,
+            env=self.variables,
             capture_output=True,
             text=True,
             timeout=PATIENCE_S,

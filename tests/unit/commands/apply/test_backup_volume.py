@@ -33,7 +33,7 @@ def test_local_backups_need_one_confirmation(new: Workstation, network: Network)
 def test_local_backups_that_a_command_copies_need_no_confirmation(new: Workstation, network: Network) -> None:
     network[NODES[1]].path("/proc/self/mounts").write_text(ROOT_MOUNTS)
     config = new.chat / "node2/kvraft.toml"
-    config.write_text(f'backup_command = "/usr/local/bin/upload"\n{config.read_text()}')
+    config.write_text(f'backup_command = "/opt/upload"\n{config.read_text()}')
     assert "The processes are ready." in new.apply("--wheels", new.wheels())
 
 
