@@ -291,9 +291,6 @@ class _Server:
 
     def _add_alarm_sources(self) -> None:
         self._node.alarms.sources += [self._auth_alarms.find, self._client_port.media.health.alarms]
-        self._watch_client_certificates()
-
-    def _watch_client_certificates(self) -> None:
         if self._config.tls_client_ca_file is None:
             return
         from kvraft.server.client_certificates import ClientCertificates

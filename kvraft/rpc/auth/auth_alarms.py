@@ -74,10 +74,10 @@ class AuthAlarms:
     def find(self) -> Iterator[cluster_pb2.Alarm]:
         """Yields the active alarms. Those without a member concern the whole cluster."""
         self._refresh()
-        is_open = self._authority.needs_credentials
+        node, is_open = self._node, self._authority.needs_credentials
         proxy = "" if is_open or self._proxies is None else self._proxies.latest()
-        if (is_open or proxy) and self._is_open_until_finalized():
-            yield open_nodes.alarm(self._node.node_id, proxy)
+        if (is_open or proxy) and stays_open(node.members.level) and not rbac.is_enabled(node.state):
+            yield open_nodes.alarm(node.node_id, proxy)
         elif (message := self._disabled()) is not None:
             yield cluster_pb2.Alarm(kind=cluster_pb2.ALARM_KIND_AUTH_DISABLED, message=message)
         if self._overlapping:
@@ -117,9 +117,6 @@ class AuthAlarms:
                     datetime.fromtimestamp(each.expire_ms // 1_000, UTC),
                 )
                 yield f"token {each.token_id} of {each.principal} {verb} at {time:%Y-%m-%d %H:%M} UTC"
-
-    def _is_open_until_finalized(self) -> bool:
-        return stays_open(self._node.members.level) and not rbac.is_enabled(self._node.state)
 
     def _disabled(self) -> str | None:
         """Returns the alarm's message if auth is disabled although it is required or an issuer is
