@@ -11,7 +11,7 @@ from tests.sim.history import Violation
 from tests.sim.imports.mutants import MUTANTS
 from tests.sim.imports.story import story
 
-SEEDS = (3, 23)
+SEEDS = (3, 23, 83)
 """Multiples of 3 may evict."""
 RELEASE_SEEDS = MUTANT_SEEDS = range(1, 101)
 QUICK_MUTANTS = ("only the IDs are compared", "an update undoes a deletion", "a limit is not checked")

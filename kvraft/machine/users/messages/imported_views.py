@@ -11,7 +11,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.plain import outgoing
 from kvraft.machine.users.accounts import blocks, devices
-from kvraft.machine.users.core import effects, group_rows, keys, quotas
+from kvraft.machine.users.core import effects, group_rows, keys
 from kvraft.machine.users.core.effects import Effect, Route
 from kvraft.machine.users.core.rows import devices_and_blocks
 from kvraft.machine.users.core.space import UserSpace
@@ -232,11 +232,9 @@ def _add_to_side(space: UserSpace, user_id: str, peer_id: str, effect: Effect) -
 
 
 def _exceeds_limit(space: UserSpace, side: Side, added: Sequence[Imported], body: DirectImport) -> bool:
-    """Returns whether an import would evict. A quota that does not evict is exceeded instead."""
+    """Returns whether an import could evict. Under any quota, strangers' conversations evict each other."""
     growth = import_limits.growth_of(side, body.edits, body.reacted, is_update=body.update)
     limits = import_limits.limits_of(space, side, [len(each.encoded) for each in added], growth)
-    if not quotas.history_policy(space.state, space.level).evicts_history:
-        limits = [each for each in limits if each.kind not in import_limits.HISTORY_QUOTAS]
     return import_limits.refusal(side, limits) is not None
 
 
