@@ -2,13 +2,13 @@
 SHELL := /bin/bash
 VENV := .venv
 BIN := $(VENV)/bin
-# The first suitable interpreter, if possible an optimized one that can create a venv and compile extensions. Distributions optimize theirs,
-# which saves about a fifth of the CPU time; pyenv by default does not. 3.11 comes first because it is the fastest (docs/reference/benchmarks.md).
+# The newest suitable interpreter, if possible an optimized one that can create a venv and compile extensions. Distributions optimize theirs,
+# which saves about a fifth of the CPU time; pyenv by default does not.
 IS_SUITABLE := sys.version_info >= (3, 11)
 IS_PREFERRED := $(IS_SUITABLE) and __import__("ensurepip") and os.path.exists(sysconfig.get_path("include") + "/Python.h") \
 	and (sys.base_prefix == "/usr" or "--enable-optimizations" in sysconfig.get_config_var("CONFIG_ARGS"))
 PYTHON ?= $(shell for condition in '$(IS_PREFERRED)' '$(IS_SUITABLE)'; do \
-	IFS=$$'\n'; for p in $$(type -aP python3.11 python3.14 python3.13 python3.12 python3); do \
+	IFS=$$'\n'; for p in $$(type -aP python3.15 python3.14 python3.13 python3.12 python3.11 python3); do \
 		"$$p" -c "import os, sys, sysconfig; sys.exit(not ($$condition))" 2> /dev/null && printf %q "$$p" && exit; \
 	done; done)
 # Protos: the public API, the peer and storage formats, and etcd's API.
@@ -232,7 +232,8 @@ FIND_PYTHON = python=python$(1); \
 		fi; \
 	fi
 
-NEWEST := 3.14
+OLDEST := 3.11
+NEWEST := 3.15
 # `test` runs these suites on the interpreted modules, and `test-newest` on the compiled ones.
 COMPILED := $(addprefix tests/unit/,machine storage node/deliveries node/admission rpc/users rpc/validation rpc/devices \
 	peers/test_unreachable_cell.py)
@@ -387,10 +388,10 @@ chart: ## Render the Helm chart with the values in tests/deploy (needs Helm)
 		helm template chat deploy/helm/kvraft --namespace messages --values $$values > $${values/.values/}; \
 	done
 
-PYTHONS ?= 3.11 3.12 3.13 $(NEWEST)
+PYTHONS ?= $(OLDEST) 3.12 3.13 3.14 $(NEWEST)
 
 .PHONY: release
-release: install ## Reproducibly build the wheels, source archive, protobuf descriptors and client packages in dist/ (PYTHONS="3.11 3.12 3.13 3.14")
+release: install ## Reproducibly build the wheels, source archive, protobuf descriptors and client packages in dist/ (PYTHONS="3.11 3.12 3.13 3.14 3.15")
 	@rm -rf dist && KVRAFT_COMPILE=0 $(BIN)/python -m hatchling build
 	@cd clients/python && ../../$(BIN)/python -m hatchling build --directory ../../dist
 	@set -e; for version in $(PYTHONS); do \
