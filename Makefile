@@ -113,7 +113,7 @@ tools: $(VENV)/.installed-tools
 .PHONY: lock
 lock: | $(BIN)/python ## Update the locked Python dependencies after a change of pyproject.toml (OPTIONS=--upgrade for newer versions)
 	@touch $(LOCK) && $(PIP) uv
-	@$(BIN)/uv pip compile --quiet --universal --python-version=3.11 --all-extras --group=build --no-annotate \
+	@$(BIN)/uv pip compile --quiet --universal --python-version=$(OLDEST) --all-extras --group=build --no-annotate \
 		--custom-compile-command='make lock' --output-file=$(LOCK) $(OPTIONS) pyproject.toml
 
 IF_GO := command -v go > /dev/null || { echo "SKIPPED clients/go/kvraft/v1: go is not installed"; exit 0; };
@@ -231,6 +231,8 @@ FIND_PYTHON = python=python$(1); \
 			python=; echo "SKIPPED: there is no Python $(1), and no micromamba to install it" >&2; \
 		fi; \
 	fi
+# Creates the empty environment $(2) with Python $(1).
+create-environment = set -e; $(call FIND_PYTHON,$(1)); $(BIN)/uv venv --quiet --clear --python "$${python:?}" $(2)
 
 OLDEST := 3.11
 NEWEST := 3.15
@@ -242,8 +244,7 @@ NOT_ON_NEWEST := $(addprefix tests/unit/,cli native property typing)
 C_ERRORS := incompatible-pointer-types int-conversion implicit-function-declaration implicit-int
 
 $(VENV)/.installed-newest: $(VENV)/.installed
-	@set -e; $(call FIND_PYTHON,$(NEWEST)); \
-	$(BIN)/uv venv --quiet --clear --python "$${python:?}" $(VENV)/newest
+	@$(call create-environment,$(NEWEST),$(VENV)/newest)
 	@touch $@
 
 .PHONY: install-newest
@@ -270,8 +271,8 @@ select-tests: install-newest ## Choose the files of `make test` by their line co
 
 # Not in the pass above: the oldest dependencies cannot be built for the newest Python.
 .PHONY: test-oldest
-test-oldest: install ## Run the kvctl and storage tests on the oldest supported dependencies
-	@test -x $(VENV)/oldest/bin/python || $(BIN)/uv venv --quiet --python $(BIN)/python $(VENV)/oldest
+test-oldest: install ## Run the kvctl and storage tests on the oldest supported Python and dependencies
+	@$(call create-environment,$(OLDEST),$(VENV)/oldest)
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python --resolution lowest-direct --editable '.[console,gateway,push,tracing]'
 	@$(BIN)/uv pip install --quiet --python $(VENV)/oldest/bin/python hypothesis pytest pytest-xdist redis
 	$(VENV)/oldest/bin/python -m pytest -m 'not (nightly or release or acceptance)' --numprocesses=$$((3 * $(CORES) / 2)) --dist=worksteal tests/unit/cli tests/unit/storage
@@ -281,7 +282,7 @@ CLIENT_TESTS := tests/unit/client tests/unit/cli
 
 .PHONY: test-client
 test-client: install ## Run the client's and kvctl's tests on the oldest dependencies of kvraft-client
-	@$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(CLIENT)
+	@$(call create-environment,$(OLDEST),$(CLIENT))
 	@$(BIN)/uv pip compile --quiet --python $(CLIENT) --resolution lowest-direct --output-file $(CLIENT)/oldest.txt clients/python/pyproject.toml
 	@$(BIN)/uv pip install --quiet --python $(CLIENT) --requirements $(CLIENT)/oldest.txt --group clients/python/pyproject.toml:test
 	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(CLIENT) --no-deps --editable .
@@ -362,13 +363,15 @@ ROUND_TRIP_MS ?= 80
 region-drill: install tools ## Measure logins and chats in a region far from cell 0 (Linux; ROUND_TRIP_MS=80)
 	@$(BIN)/python -m tests.cluster.drills.region_drill $(ROUND_TRIP_MS)
 
+# Atheris has no build for Python 3.15.
 $(VENV)/.installed-fuzz: $(VENV)/.installed
-	@$(call install-kvraft,'.[fuzz]')
+	@$(call create-environment,3.14,$(VENV)/fuzz)
+	@KVRAFT_COMPILE=0 $(BIN)/uv pip install --quiet --python $(VENV)/fuzz --constraints $(LOCK) --editable '.[fuzz,test]' cython
 	@touch $@
 
 .PHONY: fuzz
 fuzz: install $(VENV)/.installed-fuzz ## Fuzz the nghttp2 transport with AddressSanitizer and UBSan (needs GCC; FUZZ_SECONDS=300)
-	@$(BIN)/python -m tests.faults.hostile.fuzz $(FUZZ_SECONDS)
+	@$(VENV)/fuzz/bin/python -m tests.faults.hostile.fuzz $(FUZZ_SECONDS)
 
 .PHONY: soak
 soak: install ## Check that a node's memory stays flat under load, cancellations and kills (SOAK_MINUTES=30)

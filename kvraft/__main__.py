@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import sys
+import warnings
 from itertools import pairwise
 
 
@@ -24,6 +25,8 @@ def main() -> None:
     # say comes as exceptions too.
     os.environ["GRPC_VERBOSITY"] = "NONE"
     os.environ.pop("GRPC_TRACE", None)
+    # protobuf reads all Base64 with the URL-safe decoder, which warns about "+" and "/" from Python 3.15.
+    warnings.filterwarnings("ignore", category=FutureWarning, module="google.protobuf.json_format")
     from kvraft.process.log_output import open_standard_streams
 
     open_standard_streams()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import warnings
 from typing import NoReturn
 
 # Most commands are over before there is garbage worth looking for, and looking at all that is imported would
@@ -15,6 +16,8 @@ from kvctl.process import deferred, signals, streams  # noqa: E402
 
 def main() -> NoReturn:
     """Runs the command line of the process."""
+    # protobuf reads all Base64 with the URL-safe decoder, which warns about "+" and "/" from Python 3.15.
+    warnings.filterwarnings("ignore", category=FutureWarning, module="google.protobuf.json_format")
     deferred.install()
     streams.prepare()
     with signals.raised():

@@ -20,6 +20,7 @@ from kvraft.push.provider import Notification, Outcome, Provider, Result, encode
 
 _TOKEN_USE_S = 6 * 3_600
 """Apple wants a token to be used for at least an hour, and none may be valid for more than a day."""
+_STANDARD_BASE64 = str.maketrans("-_", "+/")
 _ENDPOINT = re.compile(f"https://({HOST})/[!-~]*")
 """Only plain URLs, which all parsers read alike."""
 
@@ -35,9 +36,8 @@ class _Subscription:
     def parse(cls, token: str) -> _Subscription | None:
         try:
             fields = json.loads(token)
-            public_key, secret = (
-                base64.urlsafe_b64decode(fields["keys"][each] + "==") for each in ("p256dh", "auth")
-            )
+            keys = (str.translate(fields["keys"][each], _STANDARD_BASE64) for each in ("p256dh", "auth"))
+            public_key, secret = (base64.b64decode(each + "==") for each in keys)
             found = _ENDPOINT.fullmatch(fields["endpoint"])
         except (ValueError, LookupError, TypeError, RecursionError):
             return None

@@ -68,7 +68,7 @@ def test_the_lock_has_exact_versions_and_names_no_registry() -> None:
     ("platform", "python"),
     [
         pytest.param(platform, python, marks=() if rank == 0 else pytest.mark.release)
-        for rank, (platform, python) in enumerate(product(PLATFORMS, ("3.11", "3.14")))
+        for rank, (platform, python) in enumerate(product(PLATFORMS, ("3.15", "3.11")))
     ],
 )
 def test_the_lock_installs_without_a_compiler(platform: str, python: str) -> None:

@@ -122,13 +122,13 @@ def test_a_failed_step_runs_again(step: str) -> None:
     assert step in make("install-demo")
 
 
-@pytest.mark.parametrize(("is_optimized", "expected"), [(True, "python3.11"), (False, "python3.14")])
-def test_the_fastest_interpreter_is_chosen(
+@pytest.mark.parametrize(("is_optimized", "expected"), [(True, "python3.15"), (False, "python3.11")])
+def test_the_newest_optimized_interpreter_is_chosen(
     is_optimized: bool, expected: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     refusal = "" if is_optimized else 'case "$*" in *--enable-optimizations*) exit 1; esac'
     Path("bin").mkdir()
-    for name, script in {"python3.11": refusal, "python3.14": ""}.items():
+    for name, script in {"python3.15": refusal, "python3.11": ""}.items():
         Path("bin", name).write_text(f"#!/bin/sh\n{script}\n")
         Path("bin", name).chmod(0o755)
     Path("bin/make").symlink_to(str(shutil.which("make")))

@@ -26,6 +26,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from multiprocessing.pool import ThreadPool
+from pathlib import Path
 
 from rich.console import Console
 from rich.table import Table
@@ -38,6 +39,7 @@ SEEDS_MIN, SEEDS_MAX = 50, 500
 """Of one round of a simulator."""
 SOAK_MINUTES_MIN = 5
 """A node's caches grow for the first minute, which must lie in the soak's warm-up."""
+FUZZING_PYTHON = ".venv/fuzz/bin/python"
 WITHOUT_COMPILER = "env KVRAFT_TRANSPORT=grpcio KVRAFT_PURE_PYTHON=1"
 PARTS = ("simulated", "real")
 SKIPPED = 77
@@ -81,6 +83,7 @@ def steps(minutes: int) -> list[Step]:
     """Returns the steps. Those of each kind run in this order."""
     parallel = f"python -m pytest -q --numprocesses={2 * cores()} --dist=loadscope"
     properties = "-m hypothesis --hypothesis-profile=fresh --hypothesis-seed={seed}"
+    fuzzer = FUZZING_PYTHON if Path(FUZZING_PYTHON).exists() else "python"
     drill = "python -m tests.cluster.drills"
     suites = "test test-acceptance test-release test-simulated" if minutes >= MINUTES else "test"
     share = seed_count(minutes) / SEEDS_MAX
@@ -95,7 +98,7 @@ def steps(minutes: int) -> list[Step]:
         Step("crash points", "python -m tests.faults.crashpoints"),
         Step("power loss", "python -m tests.faults.powerloss"),
         Step("restore drill", f"{drill}.restore_drill"),
-        Step("transport fuzzing", f"python -m tests.faults.hostile.fuzz {max(10, 5 * minutes)} {{seed}}"),
+        Step("transport fuzzing", f"{fuzzer} -m tests.faults.hostile.fuzz {max(10, 5 * minutes)} {{seed}}"),
         Step("memory soak", f"{drill}.soak {max(SOAK_MINUTES_MIN, minutes // 2)}"),
         Step("etcd clients", "python -m pytest -q tests/cluster/drills/etcd_clients.py"),
         Step("client libraries", "python -m tests.clients"),

@@ -7,7 +7,7 @@ import json
 from collections.abc import Coroutine
 from contextlib import suppress
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -97,6 +97,7 @@ def test_an_import_makes_smaller_calls_after_a_timeout(monkeypatch: pytest.Monke
         [f"m{each}" for each in range(100)],
         {"from": "ann", "to": "bob", "type": "TEXT", "text": "x" * 20_000},
     )
-    importer = Importer(Mock(messages=Mock(send_in_order=send_in_order)), plan, pytest.fail)
+    messages = Mock(send_in_order=send_in_order, queues=AsyncMock(return_value=Mock(queues=[])))
+    importer = Importer(Mock(messages=messages), plan, pytest.fail)
     seconds_of(importer.run((json.dumps(line | {"id": each}) for each in ids), 0))
     assert sent == ids

@@ -35,7 +35,7 @@ _LOAD_AGENT = "; ".join(
 _NO_PYTHON, _SSH_FAILED = 90, 255
 _FIND_PYTHON = (
     "PATH=$PATH:/usr/local/bin:/usr/sbin:/sbin; "
-    "for python in python3 python3.14 python3.13 python3.12 python3.11; do "
+    "for python in python3 python3.15 python3.14 python3.13 python3.12 python3.11; do "
     'if $python -c "import sys; sys.exit(sys.version_info < (3, 11))" 2> /dev/null; '
     f'then exec $python -I -c "$0"; fi; done; exit {_NO_PYTHON}'
 )

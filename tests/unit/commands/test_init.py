@@ -9,6 +9,7 @@ import shlex
 import shutil
 import stat
 import subprocess
+import sys
 import tomllib
 from dataclasses import replace
 from pathlib import Path
@@ -744,3 +745,10 @@ def test_a_gateway_on_this_machine_gets_a_copy_of_the_hooks_secret(tmp_path: Pat
 def test_a_node_can_be_added_on_the_gateways_machine(tmp_path: Path) -> None:
     init(tmp_path / "chat", "a", "--gateway=b")
     assert "Nodes:     b:7001" in init(tmp_path / "chat", "--add=cell", "b").output
+
+
+@pytest.mark.cold_start
+def test_init_prints_no_warning_of_a_library(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "kvraft", "init", tmp_path / "chat", "a", "b", "c"]
+    ran = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert "Warning" not in ran.stderr

@@ -18,7 +18,7 @@ _RHEL_9 = {
     "ssh": 'for command; do :; done; echo "Welcome"; exec sh -c "$command"',
     "id": "echo 1000",
     "sudo": '[ "$1" = -n ] && shift && exec "$@"',
-    **dict.fromkeys(("python3", "python3.14", "python3.13", "python3.11"), "exit 1"),
+    **dict.fromkeys(("python3", "python3.15", "python3.14", "python3.13", "python3.11"), "exit 1"),
     "python3.12": f'exec {shlex.quote(sys.executable)} -S "$@"',  # -S hides the installed kvraft
 }
 
