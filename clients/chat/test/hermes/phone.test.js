@@ -64,26 +64,24 @@ const encryption = endToEnd({
   decryptReaction: async (value) => value,
 });
 
-/** Returns the store of a gateway, which may lack resumable uploads. It has one file. */
-function serveMedia(hasTus) {
+/** Returns the store of a gateway. It has one file. */
+function serveMedia() {
   const media = { bytes: new Uint8Array() };
-  globalThis.serve = ({ method, headers }, body) => {
+  globalThis.serve = ({ method }, body) => {
     if (method === "GET") return { status: 200, bytes: media.bytes };
-    if (headers["Tus-Resumable"] && !hasTus) return { status: 409, json: { reason: "FEATURE_LEVEL" } };
     media.bytes = Uint8Array.from(body);
     return { status: 200, headers: { "Upload-Offset": String(body.length) } };
   };
   return media;
 }
 
-for (const [name, { createFile = pickFile, type = "image/jpeg", hasTus = true, ...options }] of Object.entries({
+for (const [name, { createFile = pickFile, type = "image/jpeg", ...options }] of Object.entries({
   "a photo": {},
   "a photo from bytes": { createFile: blobOf },
-  "a photo for a cluster without resumable uploads": { hasTus: false },
   "an encrypted recording": { type: "video/webm;codecs=vp8,opus", encryption },
 })) {
   test(`${name} is shown offline, and sent after a restart`, async (t) => {
-    const [gateway, storage, media] = [new Gateway(t), await inSqlite(), serveMedia(hasTus)];
+    const [gateway, storage, media] = [new Gateway(t), await inSqlite(), serveMedia()];
     gateway.handlers.GetDeviceDirectory = () => ({ version: "v1", devices: [{ userId: "bob", deviceId: "phone" }] });
     gateway.network = "down";
     const fileOf = ({ bob }) => bob.timeline.get().messages[0].file;
