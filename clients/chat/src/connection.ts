@@ -135,6 +135,11 @@ export class Connection {
     this.retryNow();
   }
 
+  /** An upload has advanced, so another connection is worthwhile even if it is as short as the last. */
+  resetBackoff(): void {
+    this.#failures = 0;
+  }
+
   /** The device has caught up, so the network works. */
   resetPatience(): void {
     this.#timeouts = 0;

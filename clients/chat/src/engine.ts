@@ -55,7 +55,7 @@ export class Engine {
     this.#options = options;
     this.model = new Model(store, userId);
     this.files = options.files;
-    this.#uploads = new Uploads(store, options.files);
+    this.#uploads = new Uploads(store, options.files, () => this.#connection.resetBackoff());
     this.#expiry = expireMessages(this.model);
     this.#connection = new Connection(options, store, {
       onFrame: (socket, frame) => this.#onFrame(socket, frame),

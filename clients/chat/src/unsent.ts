@@ -7,6 +7,7 @@ import {
   isUploading,
   OUTBOX,
   PREPARING,
+  PROGRESS,
   PUSH,
   UNSENT_REACTIONS,
   UNSENT_READS,
@@ -74,9 +75,13 @@ export class Unsent {
     const changed = new Alarm();
     let deadline = Date.now() + PATIENCE_MS;
     const unsubscribe = this.#status.subscribe(() => changed.ring());
-    const unlisten = this.#store.listen((table, _, row) => {
+    // An attempt that repeats a part of a file makes no progress.
+    const furthest = new Map<string, number>();
+    const unlisten = this.#store.listen((table, id, row) => {
       const isOutbox = table === OUTBOX || OTHER_TABLES.includes(table);
-      if (isOutbox && !row) deadline = Date.now() + PATIENCE_MS;
+      const hasAdvanced = table === PROGRESS && Number(row) > (furthest.get(id) ?? 0);
+      if (hasAdvanced) furthest.set(id, Number(row));
+      if (hasAdvanced || (isOutbox && !row)) deadline = Date.now() + PATIENCE_MS;
       if (isOutbox || table === PREPARING || table === PUSH) changed.ring();
     });
     try {

@@ -26,15 +26,18 @@ interface Upload {
 export class Uploads {
   readonly #store: Store;
   readonly #files: Files;
+  readonly #onProgress: () => void;
   readonly #uploads = new Map<string, Upload>();
   readonly #unlisten: () => void;
   readonly #ended = new Alarm();
   #running = 0;
   readonly #sweepTimer: Timer | undefined;
 
-  constructor(store: Store, files: Files) {
+  /** `onProgress` is called when the server has stored more of a file. */
+  constructor(store: Store, files: Files, onProgress: () => void) {
     this.#store = store;
     this.#files = files;
+    this.#onProgress = onProgress;
     store.clear(PROGRESS);
     // A database of 0.9.0 or earlier can have a file without its message, which was written afterward.
     const isOrphan = (id: string) => !store.get(OUTBOX, id);
@@ -112,10 +115,11 @@ export class Uploads {
         show(bytes);
         upload.session.socket.noteActivity(); // a ping can wait behind an upload for many seconds
       },
-      onStored(bytes) {
+      onStored: (bytes) => {
         if (bytes <= upload.storedBytes) return;
         [upload.storedBytes, upload.failures] = [bytes, 0];
         show(bytes);
+        this.#onProgress();
       },
     });
     const row = this.#store.get(OUTBOX, id);

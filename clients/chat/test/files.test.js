@@ -141,6 +141,53 @@ test("an upload is not disturbed when only the WebSocket resets", async (t) => {
   assert.deepEqual([media.all("PATCH").length, statuses(bob)], [1, ["sent", "sent"]]);
 });
 
+test("without a storage, a send outlasts short connections that each advance its upload", async (t) => {
+  const [gateway, media] = [new Gateway(t), new Media()];
+  const { bob } = await gateway.openBob({ storage: undefined });
+  const sent = bob.send({ file: picture() });
+  await settle();
+  for (let cut = 1; cut < 20 && gateway.connected.length; cut++) {
+    await media.receive(50, true);
+    await gateway.disconnect();
+    media.current.fail();
+    await gateway.advance(1_000);
+  }
+  await media.receive(50);
+  const outcome = [media.stored.length, statuses(bob)];
+  if (first(bob).status === "pending") await bob.discard(first(bob).id); // `close` would wait for it
+  assert.deepEqual(outcome, [CONTENT.length, ["sent"]]);
+  await sent;
+});
+
+test("short connections that do not advance an upload are retried with a growing backoff", async (t) => {
+  const { gateway, media } = await sending(t);
+  await media.receive(50);
+  for (let second = 0; second < 30; second++) {
+    await gateway.disconnect();
+    media.current.fail();
+    await gateway.advance(1_000);
+  }
+  assert.ok(gateway.sockets.length <= 10, `${gateway.sockets.length} connections`);
+});
+
+test("without a storage or a WebSocket, a send waits until its upload has not advanced for 10 s", async (t) => {
+  const [gateway, media] = [new Gateway(t), new Media()];
+  const { bob } = await gateway.openBob({ storage: undefined });
+  let reason;
+  bob.send({ file: picture() }).catch((error) => (reason = error.reason));
+  await settle();
+  gateway.network = "down";
+  await gateway.disconnect();
+  for (let step = 0; step < 4; step++) {
+    await media.receive(100);
+    await gateway.advance(9_000, 500);
+  }
+  const earlyReason = reason;
+  await gateway.advance(1_000, 500);
+  await bob.discard(first(bob).id); // `close` would wait for it
+  assert.deepEqual([earlyReason, reason], [undefined, "OFFLINE"]);
+});
+
 test("an upload keeps a quote that gets its revision meanwhile", async (t) => {
   const [gateway, media] = [new Gateway(t), new Media()];
   const { chat, bob } = await gateway.openBob();
