@@ -131,7 +131,7 @@ func TestMixedRun(t *testing.T) {
 		for i := range 40 {
 			w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} }).cell = fmt.Sprint(i % 2)
 		}
-		run := command{Do: "run", load: load{InFlight: 8, IsMixed: true, Count: 100}}
+		run := command{Do: "run", InFlight: 8, IsMixed: true, Count: 100}
 		for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, run} {
 			if err := w.execute(c); err != nil {
 				t.Fatal(err)
@@ -195,7 +195,7 @@ func runRealistic(t *testing.T, s *faultySystem, count int64) report {
 	for i := range 40 {
 		w.addUser(fmt.Sprint("user", i), "", newDevice).addTablet("", newDevice)
 	}
-	for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, {Do: "run", load: load{InFlight: 8, Count: count}}} {
+	for _, c := range []command{{Do: "connect", Users: 40}, {Do: "teams"}, {Do: "run", InFlight: 8, Count: count}} {
 		if err := w.execute(c); err != nil {
 			t.Fatal(err)
 		}
@@ -208,7 +208,7 @@ func chatThrough(t *testing.T, s *faultySystem) report {
 	for i := range 5 {
 		w.addUser(fmt.Sprint("user", i), "", func(u *user) device { return faultyDevice{u, s} })
 	}
-	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", load: load{InFlight: 3}}} {
+	for _, c := range []command{{Do: "connect", Users: 5}, {Do: "start", InFlight: 3}} {
 		if err := w.execute(c); err != nil {
 			t.Fatal(err)
 		}

@@ -102,10 +102,9 @@ func message(users []sender, number uint64) *pb.SendMessageRequest {
 }
 
 func reasonOf(err error) (reason string, delay time.Duration) {
-	var failure *kvraft.Error
 	if err == nil {
 		return "", 0
-	} else if errors.As(err, &failure) {
+	} else if failure, ok := errors.AsType[*kvraft.Error](err); ok {
 		return string(failure.Reason), failure.RetryAfter
 	}
 	found := status.Convert(err)

@@ -9,7 +9,6 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
 
 	kvraftv1 "kvraft.dev/go/kvraft/v1"
 )
@@ -171,7 +170,7 @@ func (q *batches) newBatch(calls []*call) *batch {
 		b.client, b.sequence = q.client, q.sequence
 		writes := &kvraftv1.WriteBatch{RequestId: &kvraftv1.RequestId{ClientId: b.client, Sequence: b.sequence}}
 		writes.AllowPartial, writes.AllowInterim = true, true
-		writes.TracksAttempts = proto.Bool(true)
+		writes.TracksAttempts = new(true)
 		// The commands are already encoded, so they are attached as raw bytes of field 2.
 		var commands []byte
 		for _, each := range calls {

@@ -317,14 +317,14 @@ type Issuer struct {
 	// CREDENTIALS_INVALID with the claim's name. Empty keeps the stored ones; see
 	// `UpdateIssuerRequest.clear_required_claims`.
 	//
-	//   - `CLAIM=A,B` requires one of these values. `CLAIM!=A,B` refuses them, and accepts a token
-	//     without the claim. Within a value, put a backslash before a comma or an equals sign.
-	//   - A value is a string, a boolean or a number, without quotes. `*` at its start or end matches
-	//     any text, so `CLAIM=*` requires the claim. A null or empty claim counts as missing.
-	//   - Dots select nested claims, as in `firebase.sign_in_provider`. A name may itself contain dots.
-	//   - A list has the values of all its items, as in `amr=mfa` or `amr.method=totp`. A number selects
-	//     one item, as in `fva.1`. `scope` and `scp` are split at spaces.
-	//   - Choose claims that users cannot edit, unlike Supabase's `user_metadata`.
+	// - `CLAIM=A,B` requires one of these values. `CLAIM!=A,B` refuses them, and accepts a token
+	//   without the claim. Within a value, put a backslash before a comma or an equals sign.
+	// - A value is a string, a boolean or a number, without quotes. `*` at its start or end matches
+	//   any text, so `CLAIM=*` requires the claim. A null or empty claim counts as missing.
+	// - Dots select nested claims, as in `firebase.sign_in_provider`. A name may itself contain dots.
+	// - A list has the values of all its items, as in `amr=mfa` or `amr.method=totp`. A number selects
+	//   one item, as in `fva.1`. `scope` and `scp` are split at spaces.
+	// - Choose claims that users cannot edit, unlike Supabase's `user_metadata`.
 	RequiredClaims []string `protobuf:"bytes,12,rep,name=required_claims,json=requiredClaims,proto3" json:"required_claims,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

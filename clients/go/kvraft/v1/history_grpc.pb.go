@@ -82,19 +82,19 @@ type HistoryServiceClient interface {
 	//
 	// Further rules:
 	//
-	//   - The cost does not depend on the number of members and reactions, apart from the event.
-	//   - Reactions are deleted with their message. An edit keeps them.
-	//   - If a user clears a conversation, the other participants keep its reactions, including that
-	//     user's.
-	//   - In a direct conversation, a blocked user's new reactions appear only on their own side, and
-	//     one that they replace is removed from the blocker's. Setting it again after the block delivers
-	//     it.
-	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
-	//     user.
-	//   - A former member's reactions stay, but they see no reactions until they join again. They can
-	//     remove their own.
-	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
-	//     just sent can fail with OUTBOX_FULL. Retry it.
+	// - The cost does not depend on the number of members and reactions, apart from the event.
+	// - Reactions are deleted with their message. An edit keeps them.
+	// - If a user clears a conversation, the other participants keep its reactions, including that
+	//   user's.
+	// - In a direct conversation, a blocked user's new reactions appear only on their own side, and
+	//   one that they replace is removed from the blocker's. Setting it again after the block delivers
+	//   it.
+	// - During a block that covers groups, the blocker's counts, lists and events omit the blocked
+	//   user.
+	// - A former member's reactions stay, but they see no reactions until they join again. They can
+	//   remove their own.
+	// - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
+	//   just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(ctx context.Context, in *SetReactionRequest, opts ...grpc.CallOption) (*SetReactionResponse, error)
 	// Lists the users who have reacted to a message, by ID. It finds the same messages as SetReaction.
 	ListReactions(ctx context.Context, in *ListReactionsRequest, opts ...grpc.CallOption) (*ListReactionsResponse, error)
@@ -127,13 +127,13 @@ type HistoryServiceClient interface {
 	//
 	// For `disappear_after`:
 	//
-	//   - If both users set it at once, one value wins on both sides.
-	//   - A blocked user changes only their own side. Each user's messages then follow their own setting
-	//     until it is set again without a block.
-	//   - Erasing the peer turns it off, without an event. A mute stays with the ID.
-	//   - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
-	//     users who are not contacts, and whose messages the user has neither read nor answered. Further
-	//     strangers change only their own side, so their messages to the user do not disappear.
+	// - If both users set it at once, one value wins on both sides.
+	// - A blocked user changes only their own side. Each user's messages then follow their own setting
+	//   until it is set again without a block.
+	// - Erasing the peer turns it off, without an event. A mute stays with the ID.
+	// - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
+	//   users who are not contacts, and whose messages the user has neither read nor answered. Further
+	//   strangers change only their own side, so their messages to the user do not disappear.
 	UpdateConversationSettings(ctx context.Context, in *UpdateConversationSettingsRequest, opts ...grpc.CallOption) (*UpdateConversationSettingsResponse, error)
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.
@@ -323,19 +323,19 @@ type HistoryServiceServer interface {
 	//
 	// Further rules:
 	//
-	//   - The cost does not depend on the number of members and reactions, apart from the event.
-	//   - Reactions are deleted with their message. An edit keeps them.
-	//   - If a user clears a conversation, the other participants keep its reactions, including that
-	//     user's.
-	//   - In a direct conversation, a blocked user's new reactions appear only on their own side, and
-	//     one that they replace is removed from the blocker's. Setting it again after the block delivers
-	//     it.
-	//   - During a block that covers groups, the blocker's counts, lists and events omit the blocked
-	//     user.
-	//   - A former member's reactions stay, but they see no reactions until they join again. They can
-	//     remove their own.
-	//   - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
-	//     just sent can fail with OUTBOX_FULL. Retry it.
+	// - The cost does not depend on the number of members and reactions, apart from the event.
+	// - Reactions are deleted with their message. An edit keeps them.
+	// - If a user clears a conversation, the other participants keep its reactions, including that
+	//   user's.
+	// - In a direct conversation, a blocked user's new reactions appear only on their own side, and
+	//   one that they replace is removed from the blocker's. Setting it again after the block delivers
+	//   it.
+	// - During a block that covers groups, the blocker's counts, lists and events omit the blocked
+	//   user.
+	// - A former member's reactions stay, but they see no reactions until they join again. They can
+	//   remove their own.
+	// - While a backup of a sharded cluster starts, a reaction to a direct message that the user has
+	//   just sent can fail with OUTBOX_FULL. Retry it.
 	SetReaction(context.Context, *SetReactionRequest) (*SetReactionResponse, error)
 	// Lists the users who have reacted to a message, by ID. It finds the same messages as SetReaction.
 	ListReactions(context.Context, *ListReactionsRequest) (*ListReactionsResponse, error)
@@ -368,13 +368,13 @@ type HistoryServiceServer interface {
 	//
 	// For `disappear_after`:
 	//
-	//   - If both users set it at once, one value wins on both sides.
-	//   - A blocked user changes only their own side. Each user's messages then follow their own setting
-	//     until it is set again without a block.
-	//   - Erasing the peer turns it off, without an event. A mute stays with the ID.
-	//   - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
-	//     users who are not contacts, and whose messages the user has neither read nor answered. Further
-	//     strangers change only their own side, so their messages to the user do not disappear.
+	// - If both users set it at once, one value wins on both sides.
+	// - A blocked user changes only their own side. Each user's messages then follow their own setting
+	//   until it is set again without a block.
+	// - Erasing the peer turns it off, without an event. A mute stays with the ID.
+	// - Settings that only peers have made have a separate limit of 10,000, plus 1,000 for strangers:
+	//   users who are not contacts, and whose messages the user has neither read nor answered. Further
+	//   strangers change only their own side, so their messages to the user do not disappear.
 	UpdateConversationSettings(context.Context, *UpdateConversationSettingsRequest) (*UpdateConversationSettingsResponse, error)
 	// Lists the conversations for which a user has settings: groups, then peers, each by ID. One that
 	// is muted only by `Contact.mute_until` is listed by ListContacts instead.

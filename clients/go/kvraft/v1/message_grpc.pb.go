@@ -76,15 +76,15 @@ type MessageServiceClient interface {
 	//
 	// Further rules:
 	//
-	//   - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
-	//     queue has space.
-	//   - The event replaces earlier `edited` events, expires with its message and has the same
-	//     `disappear_time`.
-	//   - A scheduled message can be edited until it is due, however far ahead that is, and causes no
-	//     event.
-	//   - A message that has expired in the queues can be edited while the history has it.
-	//   - Users who have left the group or block the sender keep their version, even after rejoining or
-	//     unblocking, and get no event. Users who joined later get none either.
+	// - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
+	//   queue has space.
+	// - The event replaces earlier `edited` events, expires with its message and has the same
+	//   `disappear_time`.
+	// - A scheduled message can be edited until it is due, however far ahead that is, and causes no
+	//   event.
+	// - A message that has expired in the queues can be edited while the history has it.
+	// - Users who have left the group or block the sender keep their version, even after rejoining or
+	//   unblocking, and get no event. Users who joined later get none either.
 	EditMessage(ctx context.Context, in *EditMessageRequest, opts ...grpc.CallOption) (*EditMessageResponse, error)
 	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves
 	// a placeholder in the history. Each device of the participants also receives a `deleted` event.
@@ -94,14 +94,14 @@ type MessageServiceClient interface {
 	//
 	// Further rules:
 	//
-	//   - Deleting a scheduled message before it is due cancels it, without an event.
-	//   - Users who have left the group or block the sender also lose their copies and get the event,
-	//     former members for 366 days. Users who joined later get no event.
-	//   - A sender can delete their group messages for 366 days after leaving the group.
-	//   - The messages of a deleted group stay in the members' queues, where their senders and the
-	//     application can delete them. After 24 hours only the application can, by revision. The message
-	//     ID is then not verified, and `deleted` is true for any revision at which the group had
-	//     members.
+	// - Deleting a scheduled message before it is due cancels it, without an event.
+	// - Users who have left the group or block the sender also lose their copies and get the event,
+	//   former members for 366 days. Users who joined later get no event.
+	// - A sender can delete their group messages for 366 days after leaving the group.
+	// - The messages of a deleted group stay in the members' queues, where their senders and the
+	//   application can delete them. After 24 hours only the application can, by revision. The message
+	//   ID is then not verified, and `deleted` is true for any revision at which the group had
+	//   members.
 	DeleteMessage(ctx context.Context, in *DeleteMessageRequest, opts ...grpc.CallOption) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	//
@@ -305,15 +305,15 @@ type MessageServiceServer interface {
 	//
 	// Further rules:
 	//
-	//   - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
-	//     queue has space.
-	//   - The event replaces earlier `edited` events, expires with its message and has the same
-	//     `disappear_time`.
-	//   - A scheduled message can be edited until it is due, however far ahead that is, and causes no
-	//     event.
-	//   - A message that has expired in the queues can be edited while the history has it.
-	//   - Users who have left the group or block the sender keep their version, even after rejoining or
-	//     unblocking, and get no event. Users who joined later get none either.
+	// - Queued, scheduled and dead-lettered copies keep their position and gain an `edit_time`, if the
+	//   queue has space.
+	// - The event replaces earlier `edited` events, expires with its message and has the same
+	//   `disappear_time`.
+	// - A scheduled message can be edited until it is due, however far ahead that is, and causes no
+	//   event.
+	// - A message that has expired in the queues can be edited while the history has it.
+	// - Users who have left the group or block the sender keep their version, even after rejoining or
+	//   unblocking, and get no event. Users who joined later get none either.
 	EditMessage(context.Context, *EditMessageRequest) (*EditMessageResponse, error)
 	// Deletes a message for everyone: removes it and its `edited` events from every queue, and leaves
 	// a placeholder in the history. Each device of the participants also receives a `deleted` event.
@@ -323,14 +323,14 @@ type MessageServiceServer interface {
 	//
 	// Further rules:
 	//
-	//   - Deleting a scheduled message before it is due cancels it, without an event.
-	//   - Users who have left the group or block the sender also lose their copies and get the event,
-	//     former members for 366 days. Users who joined later get no event.
-	//   - A sender can delete their group messages for 366 days after leaving the group.
-	//   - The messages of a deleted group stay in the members' queues, where their senders and the
-	//     application can delete them. After 24 hours only the application can, by revision. The message
-	//     ID is then not verified, and `deleted` is true for any revision at which the group had
-	//     members.
+	// - Deleting a scheduled message before it is due cancels it, without an event.
+	// - Users who have left the group or block the sender also lose their copies and get the event,
+	//   former members for 366 days. Users who joined later get no event.
+	// - A sender can delete their group messages for 366 days after leaving the group.
+	// - The messages of a deleted group stay in the members' queues, where their senders and the
+	//   application can delete them. After 24 hours only the application can, by revision. The message
+	//   ID is then not verified, and `deleted` is true for any revision at which the group had
+	//   members.
 	DeleteMessage(context.Context, *DeleteMessageRequest) (*DeleteMessageResponse, error)
 	// Streams messages for any number of devices and accepts acknowledgements.
 	//

@@ -76,16 +76,14 @@ func (p *proof) untilAllWentOn() {
 
 // run does something with a session of its own until it is over.
 func (p *proof) run(do func(*concurrency.Session)) {
-	p.group.Add(1)
-	go func() {
-		defer p.group.Done()
+	p.group.Go(func() {
 		session, err := concurrency.NewSession(p.client, concurrency.WithTTL(60))
 		must(err)
 		for !p.over.Load() {
 			do(session)
 		}
 		must(session.Close())
-	}()
+	})
 }
 
 // lock adds one to a counter that only the lock protects.
