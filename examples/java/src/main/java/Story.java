@@ -118,7 +118,7 @@ public final class Story implements AutoCloseable {
                 System.out.println(delivery.getMessage().getPayload().toStringUtf8());
             }
             count += deliveries.size();
-            last = deliveries.get(deliveries.size() - 1).getSeq();
+            last = deliveries.getLast().getSeq();
             var done = AcknowledgeMessagesRequest.newBuilder()
                     .setUserId(user)
                     .setDeviceId(device)

@@ -37,7 +37,7 @@ final class Batch {
             writes.setTracksAttempts(true);
             calls.forEach(call -> writes.addCommands(call.command));
         } else {
-            ReadBatch.Builder reads = builder.getReadsBuilder().setConsistency(calls.get(0).consistency);
+            ReadBatch.Builder reads = builder.getReadsBuilder().setConsistency(calls.getFirst().consistency);
             calls.forEach(call -> reads.addKeys(call.key));
         }
         request = builder.build();
@@ -45,7 +45,7 @@ final class Batch {
     }
 
     boolean isWrite() {
-        return calls.get(0).isWrite();
+        return calls.getFirst().isWrite();
     }
 
     /** Returns whether every caller has stopped waiting. */
@@ -68,7 +68,7 @@ final class Batch {
                     .setFirstUnacknowledged(firstUnacknowledged)
                     .build();
             request = request.toBuilder()
-                    .setTimeoutMs((int) Math.min(Math.max(1, leftNanos / 1_000_000), Integer.MAX_VALUE))
+                    .setTimeoutMs(Math.clamp(leftNanos / 1_000_000, 1, Integer.MAX_VALUE))
                     .setDroppedWrites(droppedWrites)
                     .setWrites(request.getWrites().toBuilder().setRequestId(requestId))
                     .build();

@@ -133,7 +133,7 @@ final class Call {
     /** Returns the message that is set in a message's only oneof, or null. */
     private static Message oneofValue(Message parent) {
         FieldDescriptor field = parent.getOneofFieldDescriptor(
-                parent.getDescriptorForType().getOneofs().get(0));
+                parent.getDescriptorForType().getOneofs().getFirst());
         return field == null ? null : (Message) parent.getField(field);
     }
 }

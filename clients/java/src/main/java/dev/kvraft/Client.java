@@ -86,7 +86,7 @@ public final class Client implements AutoCloseable {
         nodes.isClosed = true;
         CompletableFuture.supplyAsync(this::endAll, nodes.loop)
                 .thenCompose(this::unregister)
-                .handleAsync((nothing, error) -> disconnect(), nodes.loop)
+                .handleAsync((_, _) -> disconnect(), nodes.loop)
                 .join();
     }
 
@@ -266,14 +266,14 @@ public final class Client implements AutoCloseable {
      */
     public CompletableFuture<Lock> lock(String name, Duration ttl) {
         Lock lock = new Lock(this, nodes, name, ttl);
-        return releasedIfCancelled(lock, lock.begin().thenCompose(nothing -> lock.acquire()));
+        return releasedIfCancelled(lock, lock.begin().thenCompose(_ -> lock.acquire()));
     }
 
     /** Returns a future of the lease. If that future fails or is canceled, the lease is released. */
     private static <L extends Lease> CompletableFuture<L> releasedIfCancelled(
             L lease, CompletableFuture<Void> started) {
         CompletableFuture<L> result = new CompletableFuture<>();
-        started.whenComplete((nothing, error) -> {
+        started.whenComplete((_, error) -> {
             if (error == null ? !result.complete(lease) : result.completeExceptionally(KvraftException.cause(error))) {
                 lease.abandon();
             }

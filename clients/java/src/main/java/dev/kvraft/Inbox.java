@@ -69,7 +69,7 @@ final class Inbox extends Feed<ReceivedMessage> {
         client.hold(SESSION_TTL)
                 .thenCompose(held -> {
                     lease = held;
-                    held.ended().whenComplete((nothing, lost) -> nodes.loop.execute(() -> end(expired())));
+                    held.ended().whenComplete((_, _) -> nodes.loop.execute(() -> end(expired())));
                     return client.sessions()
                             .openSession(OpenSessionRequest.newBuilder()
                                     .setUserId(device.userId())
@@ -127,7 +127,7 @@ final class Inbox extends Feed<ReceivedMessage> {
             }
         }
         CompletableFuture<Void> released = lease == null ? CompletableFuture.completedFuture(null) : lease.release();
-        released.whenComplete((nothing, releaseError) -> finish(error));
+        released.whenComplete((_, _) -> finish(error));
     }
 
     // --- application side

@@ -119,7 +119,7 @@ public final class KvraftException extends RuntimeException {
                     var delay = detail.unpack(RetryInfo.class).getRetryDelay();
                     retryAfter = Duration.ofSeconds(delay.getSeconds(), delay.getNanos());
                 }
-            } catch (InvalidProtocolBufferException malformed) {
+            } catch (InvalidProtocolBufferException _) {
                 text += " (and its details cannot be read)";
             }
         }

@@ -45,8 +45,8 @@ public final class Lock extends Lease {
                     return awaitTurn();
                 });
         CompletableFuture<Void> first = new CompletableFuture<>();
-        turn.whenComplete((nothing, error) -> settle(first, error));
-        ended().whenComplete((nothing, error) -> settle(first, error));
+        turn.whenComplete((_, error) -> settle(first, error));
+        ended().whenComplete((_, error) -> settle(first, error));
         return first;
     }
 
@@ -68,7 +68,7 @@ public final class Lock extends Lease {
             }
             return queue.predecessor == null
                     ? CompletableFuture.completedFuture(null)
-                    : awaitDeletion(queue.predecessor.getKey(), queue.revision).thenCompose(nothing -> awaitTurn());
+                    : awaitDeletion(queue.predecessor.getKey(), queue.revision).thenCompose(_ -> awaitTurn());
         });
     }
 
@@ -104,7 +104,7 @@ public final class Lock extends Lease {
         deletion.getRangeBuilder().setStart(waiterKey).setEnd(waiterKey.concat(ByteString.copyFrom(new byte[1])));
         CompletableFuture<Void> deleted = new CompletableFuture<>();
         Feed<Revision> watch = client.watch(deletion.build());
-        watch.consume(change -> deleted.complete(null)).whenComplete((nothing, error) -> {
+        watch.consume(_ -> deleted.complete(null)).whenComplete((_, error) -> {
             if (KvraftException.cause(error) instanceof KvraftException failure
                     && !failure.reason().equals(Reason.COMPACTED)) {
                 deleted.completeExceptionally(failure);
@@ -112,7 +112,7 @@ public final class Lock extends Lease {
                 deleted.complete(null); // the history may have been compacted: read the queue again
             }
         });
-        ended().whenComplete((nothing, error) -> deleted.complete(null));
-        return deleted.whenCompleteAsync((nothing, error) -> watch.close());
+        ended().whenComplete((_, _) -> deleted.complete(null));
+        return deleted.whenCompleteAsync((_, _) -> watch.close());
     }
 }

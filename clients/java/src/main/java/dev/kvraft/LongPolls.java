@@ -15,7 +15,7 @@ final class LongPolls {
     static Duration waitOf(Message request) {
         FieldDescriptor field = request.getDescriptorForType().findFieldByName("wait");
         if (field != null && request.getField(field) instanceof com.google.protobuf.Duration wait) {
-            long seconds = Math.min(Math.max(0, wait.getSeconds()), WAIT_S_MAX);
+            long seconds = Math.clamp(wait.getSeconds(), 0, WAIT_S_MAX);
             return Duration.ofSeconds(seconds, Math.max(0, wait.getNanos()));
         }
         return Duration.ZERO;

@@ -234,7 +234,7 @@ final class Nodes {
                 relay = relays.get(ThreadLocalRandom.current().nextInt(relays.size()));
                 found.complete(relay);
             } else if (!rejections.isEmpty()) {
-                found.completeExceptionally(rejections.get(0));
+                found.completeExceptionally(rejections.getFirst());
             } else {
                 found.completeExceptionally(new KvraftException(
                         Reason.NO_LEADER, Status.Code.UNAVAILABLE, "no endpoint reported a leader", false));

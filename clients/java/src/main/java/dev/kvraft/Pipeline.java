@@ -140,7 +140,7 @@ final class Pipeline {
         writes.removeIf(Call::isDone);
         reads.removeIf(Call::isDone);
         for (Batch batch : inFlight.values()) {
-            if (batch.isWrite() && batch.isAbandoned() && now - batch.calls.get(0).deadline >= 0) {
+            if (batch.isWrite() && batch.isAbandoned() && now - batch.calls.getFirst().deadline >= 0) {
                 limits.noteTimeout(batch.calls.size());
             }
         }
@@ -171,7 +171,7 @@ final class Pipeline {
         if (calls.isEmpty()) {
             return null;
         }
-        boolean isWrite = calls.get(0).isWrite();
+        boolean isWrite = calls.getFirst().isWrite();
         Batch batch = new Batch(++lastTag, calls, client, isWrite ? ++lastSequence : 0);
         inFlight.put(batch.tag, batch);
         return batch;
@@ -194,7 +194,7 @@ final class Pipeline {
         if (batches >= (isSplit ? 1 : BATCHES_MAX) || 3 * queue.size() < calls) {
             return taken;
         }
-        int sizeMax = Math.min(BATCH_CALLS_MAX, Math.max(SHARED_CALLS_MIN, (calls + BATCHES_MAX - 1) / BATCHES_MAX));
+        int sizeMax = Math.clamp(Math.ceilDiv(calls, BATCHES_MAX), SHARED_CALLS_MIN, BATCH_CALLS_MAX);
         sizeMax = isWrite ? Math.min(sizeMax, limits.callsMax) : sizeMax;
         if (isWrite) {
             dropped += limits.dropLate(queue, sizeMax);
@@ -203,7 +203,8 @@ final class Pipeline {
         while (!queue.isEmpty() && taken.size() < sizeMax) {
             Call first = queue.peek();
             sizeBytes += first.sizeBytes;
-            if (!taken.isEmpty() && (sizeBytes > BATCH_BYTES_MAX || first.consistency != taken.get(0).consistency)) {
+            if (!taken.isEmpty()
+                    && (sizeBytes > BATCH_BYTES_MAX || first.consistency != taken.getFirst().consistency)) {
                 break;
             }
             queue.remove();
@@ -242,9 +243,9 @@ final class Pipeline {
 
     /** Puts calls that are known not to have been applied at the front of their queue. */
     private void requeue(List<Call> calls) {
-        for (int i = calls.size() - 1; i >= 0; i--) {
-            calls.get(i).batch = null;
-            queue(calls.get(i)).addFirst(calls.get(i));
+        for (Call call : calls.reversed()) {
+            call.batch = null;
+            queue(call).addFirst(call);
         }
     }
 

@@ -92,7 +92,7 @@ final class Watch extends Feed<Revision> {
 
     /** Emits one complete revision. */
     private void emit(List<Event> events) {
-        Revision revision = new Revision(events.get(0).getKv().getModRevision(), List.copyOf(events));
+        Revision revision = new Revision(events.getFirst().getKv().getModRevision(), List.copyOf(events));
         events.clear();
         next = revision.number() + 1;
         emit(revision);
@@ -133,7 +133,8 @@ final class Watch extends Feed<Revision> {
             }
             for (Event event : response.getEventsList()) {
                 if (!part.isEmpty()
-                        && part.get(0).getKv().getModRevision() != event.getKv().getModRevision()) {
+                        && part.getFirst().getKv().getModRevision()
+                                != event.getKv().getModRevision()) {
                     emit(part);
                 }
                 part.add(event);

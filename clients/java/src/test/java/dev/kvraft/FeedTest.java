@@ -100,14 +100,14 @@ class FeedTest {
     void rejectsZeroDemand() {
         numbers.subscribe(recorder);
         recorder.subscription.request(0);
-        assertInstanceOf(IllegalArgumentException.class, recorder.signals.get(0));
+        assertInstanceOf(IllegalArgumentException.class, recorder.signals.getFirst());
     }
 
     @Test
     void hasOneSubscriber() {
         numbers.subscribe(new Recorder());
         numbers.subscribe(recorder);
-        assertInstanceOf(IllegalStateException.class, recorder.signals.get(0));
+        assertInstanceOf(IllegalStateException.class, recorder.signals.getFirst());
     }
 
     @Test

@@ -63,7 +63,7 @@ final class Load {
     private CompletableFuture<Long> run(int callers) {
         CompletableFuture<?>[] ends =
                 IntStream.range(0, callers).mapToObj(this::caller).toArray(CompletableFuture<?>[]::new);
-        return CompletableFuture.allOf(ends).thenApply(nothing -> puts.get());
+        return CompletableFuture.allOf(ends).thenApply(_ -> puts.get());
     }
 
     private CompletableFuture<Void> caller(int number) {

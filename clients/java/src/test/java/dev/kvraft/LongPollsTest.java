@@ -118,7 +118,7 @@ class LongPollsTest {
             client.messages()
                     .pullMessages(pull -> pull.getWaitBuilder().setSeconds(20))
                     .join();
-            assertEquals(20_000, pulls.attempts.get(0).waitMs());
+            assertEquals(20_000, pulls.attempts.getFirst().waitMs());
             assertTrue(pulls.attempts.get(1).waitMs() < 20_000);
             pulls.attempts.forEach(each -> assertTrue(each.leftMs() > each.waitMs(), each.toString()));
         } finally {
