@@ -52,7 +52,7 @@ static ns real_now(void) { return read_clock(CLOCK_MONOTONIC); }
 static void pause_for(ns t) { struct timespec s = to(t); nanosleep(&s, 0); }
 static void on_wake(int number) {}
 
-__attribute__((constructor)) static void begin(void) {
+[[gnu::constructor]] static void begin(void) {
   if (real_clock) return;
   real_clock = dlsym(RTLD_NEXT, "clock_gettime");
   page = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, open(getenv("VCLOCK"), O_RDWR | O_CLOEXEC), 0);
@@ -83,7 +83,7 @@ static void publish(ns t, int is_frozen) {
 }
 
 int clock_gettime(clockid_t id, struct timespec *t) {
-  static __thread ns last;
+  static thread_local ns last;
   begin();
   int is_wall = id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE;
   if (!is_wall && id != CLOCK_MONOTONIC && id != CLOCK_MONOTONIC_COARSE) return real_clock(id, t);
@@ -154,7 +154,7 @@ static int hub_poll(int fd, struct epoll_event *events, int most, int timeout_ms
 static ns real_wait(ns left) { return page->is_stepped ? 1000000000 : left < 250000000 ? left : 250000000; }
 
 int epoll_pwait(int fd, struct epoll_event *events, int most, int timeout_ms, const sigset_t *mask) {
-  static __thread int thread;
+  static thread_local int thread;
   int is_main = (thread ?: (thread = 1 + (gettid() == getpid()))) == 2, found;
   if (is_main && counts) return hub_poll(fd, events, most, timeout_ms, mask);
   if (!is_main) return NEXT(epoll_pwait)(fd, events, most, timeout_ms, mask);

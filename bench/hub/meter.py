@@ -126,4 +126,4 @@ def _build(directory: Path) -> None:
         *_COUNTER_LIBRARIES.split(),
     ]
     for name, arguments in {"clock.so": clock, "counter-amd64-linux": counter}.items():
-        subprocess.run(["gcc", "-o", str(directory / name), *arguments], check=True)
+        subprocess.run(["gcc", "-std=c23", "-o", str(directory / name), *arguments], check=True)

@@ -48,7 +48,7 @@ def build() -> None:
     ]
     for command in (
         [sys.executable, "-m", "cython", f"--module-name={MODULE}", binding, "-o", source],
-        ["gcc", "-c", "-fPIC", "-O2", coverage, "-o", hooks],
+        ["gcc", "-std=c23", "-c", "-fPIC", "-O2", coverage, "-o", hooks],
         ["gcc", *flags, source, "-o", compiled],
         # GCC's sanitizer libraries are not linked, because Atheris provides its own.
         ["gcc", "-shared", compiled, hooks, "-o", BINARY, "-l:libnghttp2.so.14"],

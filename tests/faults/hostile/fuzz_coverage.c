@@ -2,11 +2,11 @@
    not, through libFuzzer's counters. This file itself is built without instrumentation. */
 #include <stdint.h>
 
-enum { COUNTERS = 1 << 16 };
+constexpr uintptr_t COUNTERS = 1 << 16;
 static uint8_t counters[COUNTERS];
 static uintptr_t table[2 * COUNTERS]; /* an address and flags for each counter */
 
-__attribute__((visibility("hidden"))) void __sanitizer_cov_trace_pc(void) {
+[[gnu::visibility("hidden")]] void __sanitizer_cov_trace_pc(void) {
     uintptr_t address = (uintptr_t)__builtin_return_address(0) - (uintptr_t)counters;
     counters[(address >> 2) % COUNTERS]++;
 }

@@ -60,7 +60,7 @@ class Deployment:
     async def start(self) -> None:
         source = Path(__file__).with_name("slow_disk.c")
         await asyncio.to_thread(
-            subprocess.check_call, ["cc", "-shared", "-fPIC", "-o", self._library, source, "-ldl"]
+            subprocess.check_call, ["cc", "-std=c23", "-shared", "-fPIC", "-o", self._library, source, "-ldl"]
         )
         flags = f"--gateway={GATEWAY}", "--issuer=login", "--no-systemd"
         await run("kvraft", "init", self.directory, *endpoints(*NODES), *flags)

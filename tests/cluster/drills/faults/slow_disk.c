@@ -7,19 +7,19 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#define REAL(name) ({ static __typeof__(name) *real; real ? real : (real = dlsym(RTLD_NEXT, #name)); })
+#define REAL(name) ({ static typeof(name) *real; real ? real : (real = dlsym(RTLD_NEXT, #name)); })
 
 static volatile int *delay_us;
 
-__attribute__((constructor)) static void map_delay(void) {
+[[gnu::constructor]] static void map_delay(void) {
     int file = open(getenv("SLOW_DISK"), O_RDONLY);
-    delay_us = mmap(NULL, 2 * sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
+    delay_us = mmap(nullptr, 2 * sizeof *delay_us, PROT_READ, MAP_SHARED, file, 0);
     if (delay_us == MAP_FAILED) abort();
     close(file);
 }
 
 static void wait_for_disk(void) {
-    static _Thread_local unsigned writes;
+    static thread_local unsigned writes;
     int delay, period = delay_us[1];
     if (period && ++writes % period) return;
     while ((delay = *delay_us) < 0) usleep(20000);
