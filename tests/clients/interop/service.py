@@ -60,6 +60,10 @@ class Service:
                 size += len(request.payload.body)
         finally:
             self.stream_ended.set()
+        if not size:
+            # Only cancel_after_begin uploads nothing. grpc-go half-closes the stream after it has cancelled
+            # the call, and would report a response that arrived before it had sent the reset.
+            await asyncio.Event().wait()
         return messages.UploadResult(aggregated_payload_size=size)
 
     async def download(self, request, context):
