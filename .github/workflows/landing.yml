@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     # .ci/tools installs Debian's packages as root. Some tests mount a file system or trace a process.
     container:
-      image: buildpack-deps:bookworm
+      image: buildpack-deps:trixie
       options: --init --cap-add=SYS_ADMIN --cap-add=SYS_PTRACE --security-opt=apparmor=unconfined --shm-size=1g
     steps:
       - uses: actions/checkout@v5

@@ -34,7 +34,7 @@ jobs:
     # .ci/tools installs Debian's packages as root. The drills create network namespaces, loop devices and containers, and boot systemd.
     # The test cluster's cgroup must be beside the container's. The drills' caches are in HOME, which is a volume, and not an overlay.
     container:
-      image: buildpack-deps:bookworm
+      image: buildpack-deps:trixie
       options: --init --privileged --cgroupns=host --shm-size=1g
       volumes: ['/lib/modules:/lib/modules:ro']
     steps:
