@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -20,8 +21,12 @@ def get(address: str, path: str) -> str:
     request = urllib.request.Request(
         f"http://{address}{path}", headers={"Accept": "application/openmetrics-text"}
     )
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        return str(answer.read().decode())
+    try:
+        with urllib.request.urlopen(request, timeout=30) as answer:
+            return str(answer.read().decode())
+    except urllib.error.HTTPError as error:
+        error.close()
+        raise
 
 
 def test_node_serves_prometheus_metrics(tmp_path: Path) -> None:

@@ -100,7 +100,9 @@ def test_an_uncommitted_tail_that_wins_is_on_all_nodes(version: str, tmp_path: P
         async with golden.cluster(tmp_path) as cluster:
             cluster.start(golden.behind)
             cluster.start(golden.ahead)
-            assert await cluster.leader(among=[golden.behind, golden.ahead]) == golden.ahead
+            leader = await cluster.leader(among=[golden.behind, golden.ahead])
+            # The migration from format 2 gives both nodes the longer log, so either can win.
+            assert leader == golden.ahead or version == "0.1.0"
             cluster.start(golden.current)
             await finalize_unless_served(cluster)
             async with cluster.client() as client:

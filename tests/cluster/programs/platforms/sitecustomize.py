@@ -77,6 +77,7 @@ _exists, _isdir = os.path.exists, os.path.isdir
 os.path.exists = lambda path: not str(path).startswith("/proc/") and _exists(path)
 os.path.isdir = lambda path: not str(path).startswith("/proc/") and _isdir(path)
 if os.environ["SIMULATED_PLATFORM"] == "windows":
+    os.supports_dir_fd.clear()
     import click._termui_impl
 
     click.core.os = types.SimpleNamespace(**{**vars(os), "name": "nt"})  # it then expands arguments
