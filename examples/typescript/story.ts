@@ -46,7 +46,7 @@ async function write(senderId: string, userId: string): Promise<void> {
 async function read(userId: string, deviceId: string): Promise<void> {
   const device = { userId, deviceId };
   let last = 0n;
-  for (let count = 0; count < MESSAGES; ) {
+  for (let count = 0; count < MESSAGES;) {
     const { deliveries } = await messages.pullMessages({ ...device, afterSeq: last, wait: { seconds: 1n } });
     for (const { seq, message } of deliveries) {
       console.log(Buffer.from(message!.payload).toString());

@@ -121,7 +121,7 @@ def test_a_released_chat_sdk_works_across_cells(site: ChatCells, last: Tree, tmp
     sdk, users = tmp_path / "chat.mjs", [site.user(0).id, site.user(1).id]
     sdk.write_bytes((last.path / "kvraft" / "gateway" / "static" / "chat.js").read_bytes())
     tokens = [site.cells[0].user_token(each, device_id="phone") for each in users]
-    node = ["node", "--experimental-websocket", "--no-warnings", HERE / "old_chat_app.mjs"]
+    node = ["node", HERE / "old_chat_app.mjs"]
     command = [*node, sdk, f"http://{site.gateway.address}", *tokens, *users]
     assert subprocess.check_output(command, text=True, timeout=PATIENCE_S) == "hello read, reply\n"
 

@@ -96,7 +96,7 @@ export class Connection {
   async run(isStopped: boolean): Promise<void> {
     this.#isStopped = isStopped;
     if (isStopped) await this.#waitWhileStopped();
-    for (let fenced = 0; !this.#isClosed; ) {
+    for (let fenced = 0; !this.#isClosed;) {
       const error = await this.#connect().catch(asChatError);
       if (this.#isClosed) break;
       fenced = error.reason === "SESSION_OPEN" ? fenced + 1 : 0;
@@ -235,7 +235,7 @@ export class Connection {
 
   async #refreshTokens(socket: Socket, token: string): Promise<void> {
     const { tokens } = this.#options;
-    for (let sent = token, failures = 0; ; ) {
+    for (let sent = token, failures = 0; ;) {
       // Retries become more frequent as the token nears its end.
       const retryMs = Math.min(backoff(failures), Math.max(REFRESH_RETRY_MIN_MS, (tokens.expireTime - Date.now()) / 2));
       await socket.sleep(failures || tokens.valid !== sent ? retryMs : tokens.refreshTime - Date.now());

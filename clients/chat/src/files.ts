@@ -94,7 +94,7 @@ export class Files {
       throw new ChatError("UPLOAD_FAILED", "The response lacks the header Upload-Offset. A proxy may remove it.");
     let stored = offsetOf(created);
     observer.onStored(stored);
-    for (let offset = stored; offset !== size; ) {
+    for (let offset = stored; offset !== size;) {
       const end = Math.min(size, offset + (file.pieceBytes ?? size));
       const reply = await this.#transfer({
         ...upload,

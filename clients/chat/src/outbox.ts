@@ -79,7 +79,7 @@ export class Outbox {
     const report = (error?: unknown) => {
       if (socket.isOpen) this.#store.set(FAULTS, `retry ${lane}`, error ? errorRow(error) : undefined);
     };
-    for (let failures = 0, isThrottled = false; ; ) {
+    for (let failures = 0, isThrottled = false; ;) {
       const endTurn = isThrottled ? await this.#takeTurn() : undefined;
       try {
         const step = socket.isOpen && next();

@@ -246,23 +246,7 @@ export class Socket {
   }
 }
 
-/** Returns the global WebSocket class or, in a Node without one, that of the `ws` package. */
 export function findWebSocket(): WebSocketClass {
   if (globalThis.WebSocket) return globalThis.WebSocket;
-  // Bundlers for browsers and React Native must not see an import of `ws`.
-  const { process } = globalThis as { process?: NodeProcess };
-  for (const origin of [process?.argv?.[1], `${process?.cwd?.()}/`]) {
-    try {
-      return process!.getBuiltinModule("node:module").createRequire(origin!)("ws");
-    } catch {
-      // It is not installed there.
-    }
-  }
-  throw new ChatError("INVALID_ARGUMENT", "There is no WebSocket class. Install `ws`, or pass the option `WebSocket`.");
-}
-
-interface NodeProcess {
-  argv: string[];
-  cwd(): string;
-  getBuiltinModule(name: string): { createRequire(path: string): (name: string) => WebSocketClass };
+  throw new ChatError("INVALID_ARGUMENT", "There is no global WebSocket class. Pass the option `WebSocket`.");
 }

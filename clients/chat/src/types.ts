@@ -26,7 +26,7 @@ export interface ConnectOptions {
   deviceLabel?: string;
   /** Where messages, the outbox and the cursors are kept. Default: IndexedDB, or else memory (see `send`). */
   storage?: ChatStorage;
-  /** The WebSocket class. Default: the global one or, in Node 20, that of the `ws` package if it is installed. */
+  /** The WebSocket class. Default: the global one. */
   WebSocket?: WebSocketClass;
   /** React Native's `AppState`, which tells when the app is in the background. Default: the page's visibility. */
   appState?: AppState;

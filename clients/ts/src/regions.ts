@@ -1,14 +1,10 @@
 import { randomUUID } from "node:crypto";
+import { crc32 } from "node:zlib";
 import type { ShardMap } from "./gen/kvraft/v1/cell_pb.js";
 
 /** Returns the shard of a user or group. */
 export function shardOf(id: string): number {
-  let crc = ~0; // zlib.crc32 needs Node 20.15
-  for (const byte of Buffer.from(id)) {
-    crc ^= byte;
-    for (let bit = 0; bit < 8; bit++) crc = (crc >>> 1) ^ (crc & 1 ? 0xedb88320 : 0);
-  }
-  return (~crc & 0xffff) >>> 6;
+  return (crc32(id) & 0xffff) >>> 6;
 }
 
 /**

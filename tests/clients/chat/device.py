@@ -51,7 +51,7 @@ class Device:
     async def start(self) -> None:
         script = Path(__file__).with_name("device.mjs")
         self._process = await asyncio.create_subprocess_exec(
-            *("node", "--experimental-websocket", "--no-warnings", script),
+            *("node", script),
             *(self.network.url, self.user_id, self.device_id, self._directory, json.dumps(self.phone)),
             stdin=asyncio.subprocess.PIPE,
             stdout=asyncio.subprocess.PIPE,

@@ -72,15 +72,7 @@ def test_the_tarball_works_in_an_empty_project(tmp_path: Path, monkeypatch: pyte
     """Its types are checked, and the example of the guide runs on it."""
     pack(tmp_path)
     (tmp_path / "package.json").write_text('{"type": "module"}')
-    run(
-        tmp_path,
-        "npm",
-        "install",
-        "--no-audit",
-        "--prefer-offline",
-        f"./kvraft-chat-{__version__}.tgz",
-        "ws@8",
-    )
+    run(tmp_path, "npm", "install", "--no-audit", "--prefer-offline", f"./kvraft-chat-{__version__}.tgz")
     assert (tmp_path / "node_modules" / "kvraft-chat" / "LICENSE").exists()
     (tmp_path / "types.ts").write_text(TYPED)
     tsc = build.BIN / "tsc"
@@ -100,7 +92,7 @@ def test_the_script_of_the_readme_loses_no_message(tmp_path: Path, monkeypatch: 
     (example,) = (each for each in blocks_of(ROOT / "README.md") if each.language == "javascript")
     shutil.copy(ROOT / "kvraft" / "gateway" / "static" / "chat.js", tmp_path / "chat.mjs")
     script = README_APP + example.code.replace('"kvraft-chat"', '"./chat.mjs"')
-    node = "node", "--experimental-websocket", "--no-warnings", "readme.mjs"
+    node = "node", "readme.mjs"
     with (
         LocalCluster(1, auth=True) as cluster,
         SyncClient(cluster.endpoints, tls=cluster.tls, token=cluster.admin_token) as client,

@@ -4,7 +4,6 @@ import { readFileSync } from "node:fs";
 import { connect as dial, createServer } from "node:net";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Upload } from "tus-js-client";
-import { WebSocket } from "ws";
 
 const { client, port, userId, token, path, bytesPerS, cutAfterBytes, cutAfterMs } = JSON.parse(process.argv[2]);
 const content = readFileSync(path);
@@ -56,7 +55,7 @@ function withTus() {
 
 async function withSdk() {
   const { connect } = await import(client);
-  const chat = await connect({ url, userId, deviceId: "phone", getToken: token ? () => token : undefined, WebSocket });
+  const chat = await connect({ url, userId, deviceId: "phone", getToken: token ? () => token : undefined });
   const bob = chat.conversation({ peerId: "bob" });
   const mediaId = await bob.send({ file: new File([content], "Grüße.mp4", { type: "video/mp4" }) });
   const { error, file } = await new Promise((resolve) => {

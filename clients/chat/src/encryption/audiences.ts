@@ -3,7 +3,7 @@
 // A message names its audience by a digest of the directory. A conversation's successive audiences are numbered, so
 // that one entry for each current device describes them all.
 import { base64Encode } from "@bufbuild/protobuf/wire";
-import { sha256 } from "@noble/hashes/sha2";
+import { sha256 } from "@noble/hashes/sha2.js";
 import type { Secret, Table } from "../records.js";
 import type { Store } from "../store.js";
 import type { DeviceIdentity, Directory } from "../types.js";

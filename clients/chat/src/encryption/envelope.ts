@@ -150,7 +150,7 @@ export function joinParts(parts: Uint8Array[]): Uint8Array {
 
 export function splitParts(bytes: Uint8Array): Uint8Array[] {
   const parts = [];
-  for (let at = 0; at + 4 <= bytes.length && parts.length < ITEMS_MAX; ) {
+  for (let at = 0; at + 4 <= bytes.length && parts.length < ITEMS_MAX;) {
     const length = bytes.subarray(at, at + 4).reduce((sum, byte) => sum * 256 + byte, 0);
     parts.push(bytes.subarray(at + 4, at + 4 + length));
     at += 4 + length;

@@ -1,5 +1,5 @@
 // Reads and writes files in pieces.
-import { sha256 } from "@noble/hashes/sha2";
+import { sha256 } from "@noble/hashes/sha2.js";
 import { hex } from "../async.js";
 import { utf8 } from "../wire.js";
 import type { DiskFile, Entry, Modules } from "./modules.js";
@@ -23,7 +23,7 @@ export function read(file: DiskFile, start: number, target: Uint8Array): Uint8Ar
   const handle = file.open("r");
   try {
     handle.offset = start;
-    for (let filled = 0; filled < target.length; ) {
+    for (let filled = 0; filled < target.length;) {
       const bytes = handle.readBytes(Math.min(READ_BYTES, target.length - filled));
       if (!bytes.length) throw new Error("it has become shorter");
       target.set(bytes, filled);

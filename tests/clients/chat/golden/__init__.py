@@ -47,7 +47,7 @@ async def _play(script: str, directory: Path, time_s: int, *, then_restore: bool
     async with cluster:
         await finalize_unless_served(cluster)
         with front(cluster.endpoints) as gateway:
-            node = "node", "--experimental-websocket", "--no-warnings", script
+            node = "node", script
             output = await asyncio.to_thread(build.run, _SCRIPTS, *node, directory, gateway.address, ahead_s)
         async with cluster.client() as client:
             backup = [part.data async for part in client.cluster.backup()] if then_restore else []
