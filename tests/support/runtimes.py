@@ -9,7 +9,7 @@ from pathlib import Path
 
 SHORT_LIVED_JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 SHORT_LIVED_NODE = (
-    "--interrupt-budget=4000000",  # optimizes only the hottest functions
+    "--invocation-count-for-turbofan=90000",  # optimizes only the hottest functions
     "--min-semi-space-size=16",
 )
 
