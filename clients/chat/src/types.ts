@@ -65,7 +65,7 @@ export interface Encryption {
 /** The part of React Native's `AppState` that the SDK uses. */
 export interface AppState {
   /** The app is in the background while this is `background`. */
-  readonly currentState: string | null;
+  readonly currentState: string | null | undefined;
   /** Calls `listener` with each new state. */
   addEventListener(type: "change", listener: (state: string) => void): { remove(): void };
 }

@@ -24,7 +24,8 @@ export function read(file: DiskFile, start: number, target: Uint8Array): Uint8Ar
   try {
     handle.offset = start;
     for (let filled = 0; filled < target.length;) {
-      const bytes = handle.readBytes(Math.min(READ_BYTES, target.length - filled));
+      const length = Math.min(READ_BYTES, target.length - filled);
+      const bytes = "readBytesSync" in handle ? handle.readBytesSync(length) : handle.readBytes(length);
       if (!bytes.length) throw new Error("it has become shorter");
       target.set(bytes, filled);
       filled += bytes.length;
@@ -41,7 +42,9 @@ export async function write(file: DiskFile, fill: (write: (bytes: Uint8Array) =>
   const handle = file.open();
   try {
     await fill((bytes) => {
-      if (bytes.length) handle.writeBytes(bytes);
+      if (!bytes.length) return;
+      if ("writeBytesSync" in handle) handle.writeBytesSync(bytes);
+      else handle.writeBytes(bytes);
     });
   } finally {
     handle.close();

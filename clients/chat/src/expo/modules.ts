@@ -2,12 +2,11 @@
 import type { SqliteConnection } from "../sqlite.js";
 import type { AppState } from "../types.js";
 
-export interface Handle {
-  offset: number | null;
-  readBytes(length: number): Uint8Array;
-  writeBytes(bytes: Uint8Array): void;
-  close(): void;
-}
+/** Expo 58 made `readBytes` and `writeBytes` asynchronous, and gave the synchronous methods new names. */
+export type Handle = { offset: number | null; close(): void } & (
+  | { readBytesSync(length: number): Uint8Array; writeBytesSync(bytes: Uint8Array): void }
+  | { readBytes(length: number): Uint8Array; writeBytes(bytes: Uint8Array): void }
+);
 
 export interface Entry {
   readonly uri: string;

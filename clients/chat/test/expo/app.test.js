@@ -138,7 +138,8 @@ for (const [os, otherOs] of [
       assert.ok(contentAt(await reader.fileUrl(file)).equals(video));
     }
     assert.ok(app.network.uploadedBytes < 9 * MIB && Math.max(app.largestBytes, other.largestBytes) <= 4 * MIB);
-    await readers[0].logout();
+    // The sender's logout would revoke the token that its devices share, and the test cannot refresh it.
+    await readers[1].logout();
     assert.equal(filesOf(second).length, 1);
     await chat.conversation(group.id).delete(id);
     await until(() => !filesOf(second).length && !filesOf(phone).length);

@@ -1,4 +1,4 @@
-// The module `FileSystem` of expo-file-system 57, after FileSystem{File,FileHandle,Directory,Path,Download}.{kt,swift}.
+// The module `FileSystem` of expo-file-system 58, after FileSystem{File,FileHandle,Directory,Path,Download}.{kt,swift}.
 import * as fs from "node:fs";
 import { basename, extname } from "node:path";
 import { fileURLToPath, pathToFileURL } from "node:url";
@@ -55,6 +55,14 @@ export function fileSystem(run, download, emit) {
     }
 
     readBytes(length) {
+      return run.later(() => this.readBytesSync(length));
+    }
+
+    writeBytes(bytes) {
+      return run.later(() => this.writeBytesSync(bytes));
+    }
+
+    readBytesSync(length) {
       run.checkAlive();
       const bytes = new run.Uint8Array(
         Math.max(0, Math.min(length, fs.fstatSync(this.#descriptor).size - this.offset)),
@@ -64,7 +72,7 @@ export function fileSystem(run, download, emit) {
       return bytes;
     }
 
-    writeBytes(bytes) {
+    writeBytesSync(bytes) {
       run.largestBytes = Math.max(run.largestBytes, bytes.length);
       this.offset += run.write(bytes.length, () => fs.writeSync(this.#descriptor, bytes, 0, bytes.length, this.offset));
     }
@@ -118,7 +126,8 @@ export function fileSystem(run, download, emit) {
 
     /**
      * A copy is not atomic: a kill or a full disk leaves a part of it. It keeps a file's permissions. iOS also copies a
-     * directory. Android copies as many bytes as the descriptor's size, which is 0 for a provider's pipe.
+     * directory. Before 58.0.14, Android copies as many bytes as the descriptor's size, which is 0 for a
+     * provider's pipe.
      */
     async copy(destination) {
       if (isIos && statOf(this._path)?.isDirectory())

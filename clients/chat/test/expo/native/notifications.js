@@ -1,4 +1,4 @@
-// The modules of expo-notifications 57. The phone keeps the notifications, which outlast the app.
+// The modules of expo-notifications 58. The phone keeps the notifications, which outlast the app.
 
 /** Some Android devices show no more. */
 const ANDROID_SHOWN_MAX = 24;

@@ -64,6 +64,7 @@ export class Runtime extends Run {
       for (const timer of this.#timers.values()) clearTimeout(timer);
     });
     script.runInContext(this.global);
+    if (this.errors.length) throw new Error(`the bundle has failed to load: ${this.errors.join("\n")}`);
     if (state === "active")
       this.global.RN$AppRegistry.runApplication("main", { rootTag: 1, initialProps: {}, fabric: true });
   }
@@ -128,6 +129,8 @@ export class Runtime extends Run {
       clearTimeout: clearTimer,
       requestAnimationFrame: (callback) => startTimer(() => callback(performance.now()), 16),
       cancelAnimationFrame: clearTimer,
+      atob,
+      TextDecoder,
       TextEncoder,
       HermesInternal: { hasPromise: () => true, useEngineQueue: () => true },
       nativePerformanceNow: () => performance.now(),
@@ -153,8 +156,9 @@ export class Runtime extends Run {
       DialogManagerAndroid: { showAlert: ({ title }) => this.errors.push(title) },
       ExceptionsManager: { reportException: onError },
       NativeMicrotasksCxx: { queueMicrotask },
+      NativePerformanceCxx: { now: () => performance.now() },
       Networking: this.network.networking(this.#emit),
-      PlatformConstants: withConstants({ Version: 36, osVersion: "26.0", reactNativeVersion: { major: 0, minor: 86 } }),
+      PlatformConstants: withConstants({ Version: 36, osVersion: "26.0", reactNativeVersion: { major: 0, minor: 88 } }),
       WebSocketModule: this.network.webSockets(this.#emit),
     };
     return Object.fromEntries(Object.entries(modules).map(([name, fields]) => [name, inert(fields)]));

@@ -1,4 +1,4 @@
-// The module `ExpoSQLite` of expo-sqlite 57, after SQLiteModule.{kt,swift}, on SQLite compiled to WebAssembly.
+// The module `ExpoSQLite` of expo-sqlite 58, after SQLiteModule.{kt,swift}, on SQLite compiled to WebAssembly.
 import { basename } from "node:path";
 import sqlite from "node-sqlite3-wasm";
 
