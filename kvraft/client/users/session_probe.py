@@ -38,8 +38,8 @@ class SessionProbe:
         sample = random.sample(list(self._epochs.items()), min(SAMPLE, len(self._epochs)))
         reads = [asyncio.create_task(self._is_open(*each)) for each in sample]
         try:
-            for read in asyncio.as_completed(reads):
-                if await read:
+            for completed in asyncio.as_completed(reads):
+                if await completed:
                     return True
             return False
         finally:

@@ -48,15 +48,16 @@ def test_a_stalled_log_write_does_not_block_the_event_loop(tmp_path: Path) -> No
         async with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
             scene = Scene(cluster, cluster.node_ids[0])
             await scene.fill(100)
-            before = (await cluster.status(scene.victim)).last_log_index
 
             async def is_appended() -> bool:
                 return (await cluster.status(scene.victim)).last_log_index > before
 
             async with Strace(scene.process_id, scene.segments(), tmp_path / "trace", stalls="pwrite64"):
+                # Until the tracer is attached, the node may commit entries of its own.
+                before = (await cluster.status(scene.victim)).last_log_index
                 put = asyncio.create_task(client.kv.put(b"key", b"value"))
                 await eventually(is_appended, "the node responds during the write")
-                assert (await cluster.status(scene.victim)).commit_index == before
+                assert (await cluster.status(scene.victim)).commit_index <= before
                 assert not put.done()
             await put
 

@@ -314,6 +314,7 @@ def in_child(check: Callable[[], None]) -> None:
     assert os.waitstatus_to_exitcode(status) == 0
 
 
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
 def test_every_method_raises_after_a_fork_and_the_parent_continues(address: str) -> None:
     async def all_of(client: Client) -> None:
         for method in ASYNC:
