@@ -15,12 +15,13 @@ from kvraft.version import __version__
 from tests.cluster.development.test_installation import run
 from tests.compat.releases import unpack
 from tests.repository.test_client_distribution import ROOT, SOURCE, built
+from tests.support.requirements import program
 
 pytestmark = [
     pytest.mark.release(
         covered_by="repository/test_client_distribution.py::test_the_client_imports_only_its_own_modules_and_dependencies"
     ),
-    pytest.mark.needs("git", "releases"),
+    pytest.mark.needs("git", "python3.11", "releases"),
 ]
 
 UV = Path(sys.executable).with_name("uv")
@@ -75,7 +76,7 @@ def environment(cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.Monke
     for name in ("ca_file", "cert_file", "key_file"):
         monkeypatch.setenv(f"KVRAFT_{name.upper()}", str(getattr(cluster.tls, name)))
     monkeypatch.chdir(tmp_path)
-    run(UV, "venv", "--python", sys.executable, "venv")
+    run(UV, "venv", "--python", program("python3.11"), "venv")  # old dependencies lack newer wheels
 
 
 def pip(*arguments: str | Path) -> None:
@@ -98,8 +99,8 @@ def test_kvctl_and_type_checking_work_on_the_oldest_dependencies(tmp_path: Path)
     assert "received hello\nDEVICE_NOT_FOUND\n" in run(PYTHON, "-c", CHAT)
     for command in ("status", "backup create backup", "backup verify backup"):
         run(KVCTL, "--timeout=30", *command.split())
-    program = "import kvraft; reveal_type(kvraft.__version__)"
-    assert 'str"' in run(sys.executable, "-m", "mypy", "--python-executable", PYTHON, "-c", program)
+    script = "import kvraft; reveal_type(kvraft.__version__)"
+    assert 'str"' in run(sys.executable, "-m", "mypy", "--python-executable", PYTHON, "-c", script)
 
 
 def test_type_checkers_and_editors_resolve_the_client(wheel: Path) -> None:
@@ -112,8 +113,8 @@ def test_type_checkers_and_editors_resolve_the_client(wheel: Path) -> None:
         "mypy",
     ):
         run(*f"venv/bin/{checker} app.py".split())
-    program = "import jedi; print(*(c.name for c in jedi.Script('from kvraft.client import S').complete()))"
-    assert "SyncClient" in run(PYTHON, "-c", program).split()
+    script = "import jedi; print(*(c.name for c in jedi.Script('from kvraft.client import S').complete()))"
+    assert "SyncClient" in run(PYTHON, "-c", script).split()
 
 
 def test_another_version_of_the_server_can_be_added_and_removed(wheel: Path, tmp_path: Path) -> None:

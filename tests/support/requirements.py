@@ -113,6 +113,7 @@ REQUIREMENTS = {
     "node": Requirement(("node", "npm")),
     "prometheus": Requirement(("prometheus", "promtool")),
     "ps": Requirement(("ps",)),
+    "python3.11": Requirement(("python3.11",)),
     "redis": Requirement(("redis-server",)),
     "releases": Requirement(("git",), _no_releases),
     "rust": Requirement(("cargo", "cc")),
