@@ -182,8 +182,10 @@ lint: install ## Check style, formatting, import layers, size limits and package
 	$(BIN)/python -m pytest -q tests/repository/test_tidy.py
 
 .PHONY: types
-types: install tools ## Check types with mypy in strict mode
+types: install tools ## Check types with mypy in strict mode, also for the oldest supported Python
 	$(BIN)/mypy
+	@# The environment lacks the backports that the oldest version imports.
+	$(BIN)/mypy --python-version=$(OLDEST) --ignore-missing-imports --no-warn-return-any --no-warn-unused-ignores
 
 # tests/support/suites.py assigns each test to a suite. Tests on real processes often wait, so there are more workers than cores.
 CORES = $$($(BIN)/python tools/packaging/cores.py)
