@@ -25,8 +25,11 @@ inputs:
       - kvraft.v1.SettingsService
     # Only the server and the reference read these options.
     exclude_types:
+      - kvraft.v1.checked_alone
       - kvraft.v1.effective_since
       - kvraft.v1.max_bytes
+      - kvraft.v1.max_items
+      - kvraft.v1.max_values
       - kvraft.v1.may_be_empty
       - kvraft.v1.new_id
       - kvraft.v1.operation

@@ -41,6 +41,12 @@ REQUEST_BYTES_MAX = 4 << 20
 CLIENT_MESSAGE_BYTES_MAX = REQUEST_BYTES_MAX + (64 << 10)
 """Maximum gRPC message size in either direction. The margin lets a slightly oversized request receive a
 descriptive error."""
+REQUEST_VALUES_MAX = 16_384
+"""Maximum fields and list entries of a request, at all levels. See [Lists](#lists) for the exceptions."""
+REQUEST_DEPTH_MAX = 32
+"""Maximum nesting of the messages in a request."""
+MASK_PATHS_MAX = 32
+"""Maximum paths of a field mask."""
 IDEMPOTENCY_KEY_BYTES = range(16, 65)
 """Allowed size of an idempotency key."""
 PAGE_SIZE_MAX = 1_000

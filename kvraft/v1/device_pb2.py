@@ -19,7 +19,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 from kvraft.v1 import session_pb2 as kvraft_dot_v1_dot_session__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\x9c\x07\n\x14\x43onnectDeviceRequest\x12\x34\n\x05hello\x18\x01 \x01(\x0b\x32%.kvraft.v1.ConnectDeviceRequest.Hello\x12\x15\n\rrefresh_token\x18\x02 \x01(\t\x12\x1f\n\x17\x61\x63knowledge_through_seq\x18\x03 \x01(\x04\x12\x33\n\x05\x63\x61lls\x18\x04 \x03(\x0b\x32$.kvraft.v1.ConnectDeviceRequest.Call\x12\x44\n\x0ewatch_presence\x18\x05 \x01(\x0b\x32,.kvraft.v1.ConnectDeviceRequest.Subscription\x12\x0c\n\x04ping\x18\x06 \x01(\x04\x12\x17\n\nbackground\x18\x07 \x01(\x08H\x00\x88\x01\x01\x1a\x8d\x04\n\x05Hello\x12\r\n\x05token\x18\x01 \x01(\t\x12\x0f\n\x07user_id\x18\x02 \x01(\t\x12\x11\n\tdevice_id\x18\x03 \x01(\t\x12\r\n\x05label\x18\x04 \x01(\t\x12\x0c\n\x04info\x18\x05 \x01(\x0c\x12\x1d\n\x15processed_through_seq\x18\x06 \x01(\x04\x12\x17\n\x0f\x64\x65vice_revision\x18\x07 \x01(\x04\x12\x17\n\x0fwindow_messages\x18\x08 \x01(\r\x12\x1f\n\x17\x65phemeral_read_receipts\x18\t \x01(\x08\x12\x1b\n\x0eprevious_epoch\x18\n \x01(\x04H\x00\x88\x01\x01\x12\x1b\n\x13replace_idle_device\x18\x0b \x01(\x08\x12\x1d\n\x15push_when_unreachable\x18\x0c \x01(\x08\x12\x12\n\nbackground\x18\r \x01(\x08\x12\x14\n\x0csplit_frames\x18\x0e \x01(\x08\x12\x1b\n\x0fsilent_messages\x18\x0f \x01(\x08\x42\x02\x18\x01\x12\x17\n\x0fregistration_id\x18\x10 \x01(\x04\x12\x17\n\x0freceipt_markers\x18\x11 \x01(\x08\x12\x15\n\rreceipt_times\x18\x12 \x01(\x08\x12\x16\n\x0e\x61\x64vance_cursor\x18\x13 \x01(\x08\x12\x18\n\x0cstay_removed\x18\x14 \x01(\x08\x42\x02\x18\x01\x12\x14\n\x0c\x65\x61rlier_seqs\x18\x15 \x03(\x04\x42\x11\n\x0f_previous_epoch\x1a\x33\n\x04\x43\x61ll\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x1a \n\x0cSubscription\x12\x10\n\x08user_ids\x18\x01 \x03(\tB\r\n\x0b_background\"\xd6\x06\n\x15\x43onnectDeviceResponse\x12\x35\n\x05ready\x18\x01 \x01(\x0b\x32&.kvraft.v1.ConnectDeviceResponse.Ready\x12=\n\trefreshed\x18\x02 \x01(\x0b\x32*.kvraft.v1.ConnectDeviceResponse.Refreshed\x12\x38\n\x07results\x18\x03 \x03(\x0b\x32\'.kvraft.v1.ConnectDeviceResponse.Result\x12\'\n\ndeliveries\x18\x04 \x03(\x0b\x32\x13.kvraft.v1.Delivery\x12\x13\n\x0bqueue_empty\x18\x05 \x01(\x08\x12:\n\tpresences\x18\x06 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.Presence\x12.\n\x0epresence_error\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.DeviceError\x12\x0c\n\x04pong\x18\x08 \x01(\x04\x12%\n\x05\x63lose\x18\t \x01(\x0b\x32\x16.kvraft.v1.DeviceError\x12/\n\x0bserver_time\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04part\x18\x0b \x01(\x0c\x12\x14\n\x0cis_last_part\x18\x0c \x01(\x08\x1a\xbc\x01\n\x05Ready\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x17\n\x0f\x64\x65vice_revision\x18\x03 \x01(\x04\x12\x1d\n\x15processed_through_seq\x18\x04 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x65poch\x18\x06 \x01(\x04\x12\x17\n\x0fregistration_id\x18\x07 \x01(\x04\x1a<\n\tRefreshed\x12/\n\x0b\x65xpire_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x1a\\\n\x06Result\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12\'\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x16.kvraft.v1.DeviceErrorH\x00\x42\t\n\x07outcome\"\xdd\x01\n\x0b\x44\x65viceError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x0f\n\x07\x61pplied\x18\x04 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\x04\x12\r\n\x05\x66ield\x18\x06 \x01(\t\x12\x36\n\x08metadata\x18\x07 \x03(\x0b\x32$.kvraft.v1.DeviceError.MetadataEntry\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32m\n\rDeviceService\x12\\\n\rConnectDevice\x12\x1f.kvraft.v1.ConnectDeviceRequest\x1a .kvraft.v1.ConnectDeviceResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x42\x45\n\rdev.kvraft.v1B\x10\x44\x65viceOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb6\x07\n\x14\x43onnectDeviceRequest\x12\x34\n\x05hello\x18\x01 \x01(\x0b\x32%.kvraft.v1.ConnectDeviceRequest.Hello\x12\x15\n\rrefresh_token\x18\x02 \x01(\t\x12\x1f\n\x17\x61\x63knowledge_through_seq\x18\x03 \x01(\x04\x12:\n\x05\x63\x61lls\x18\x04 \x03(\x0b\x32$.kvraft.v1.ConnectDeviceRequest.CallB\x05\xe0\xbb\x18\x80\x01\x12J\n\x0ewatch_presence\x18\x05 \x01(\x0b\x32,.kvraft.v1.ConnectDeviceRequest.SubscriptionB\x04\xe8\xbb\x18\x01\x12\x0c\n\x04ping\x18\x06 \x01(\x04\x12\x17\n\nbackground\x18\x07 \x01(\x08H\x00\x88\x01\x01\x1a\x93\x04\n\x05Hello\x12\r\n\x05token\x18\x01 \x01(\t\x12\x0f\n\x07user_id\x18\x02 \x01(\t\x12\x11\n\tdevice_id\x18\x03 \x01(\t\x12\r\n\x05label\x18\x04 \x01(\t\x12\x0c\n\x04info\x18\x05 \x01(\x0c\x12\x1d\n\x15processed_through_seq\x18\x06 \x01(\x04\x12\x17\n\x0f\x64\x65vice_revision\x18\x07 \x01(\x04\x12\x17\n\x0fwindow_messages\x18\x08 \x01(\r\x12\x1f\n\x17\x65phemeral_read_receipts\x18\t \x01(\x08\x12\x1b\n\x0eprevious_epoch\x18\n \x01(\x04H\x00\x88\x01\x01\x12\x1b\n\x13replace_idle_device\x18\x0b \x01(\x08\x12\x1d\n\x15push_when_unreachable\x18\x0c \x01(\x08\x12\x12\n\nbackground\x18\r \x01(\x08\x12\x14\n\x0csplit_frames\x18\x0e \x01(\x08\x12\x1b\n\x0fsilent_messages\x18\x0f \x01(\x08\x42\x02\x18\x01\x12\x17\n\x0fregistration_id\x18\x10 \x01(\x04\x12\x17\n\x0freceipt_markers\x18\x11 \x01(\x08\x12\x15\n\rreceipt_times\x18\x12 \x01(\x08\x12\x16\n\x0e\x61\x64vance_cursor\x18\x13 \x01(\x08\x12\x18\n\x0cstay_removed\x18\x14 \x01(\x08\x42\x02\x18\x01\x12\x1a\n\x0c\x65\x61rlier_seqs\x18\x15 \x03(\x04\x42\x04\xe0\xbb\x18\x10\x42\x11\n\x0f_previous_epoch\x1a\x33\n\x04\x43\x61ll\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06method\x18\x02 \x01(\t\x12\x0f\n\x07request\x18\x03 \x01(\x0c\x1a\'\n\x0cSubscription\x12\x17\n\x08user_ids\x18\x01 \x03(\tB\x05\xe0\xbb\x18\xf4\x03\x42\r\n\x0b_background\"\xd6\x06\n\x15\x43onnectDeviceResponse\x12\x35\n\x05ready\x18\x01 \x01(\x0b\x32&.kvraft.v1.ConnectDeviceResponse.Ready\x12=\n\trefreshed\x18\x02 \x01(\x0b\x32*.kvraft.v1.ConnectDeviceResponse.Refreshed\x12\x38\n\x07results\x18\x03 \x03(\x0b\x32\'.kvraft.v1.ConnectDeviceResponse.Result\x12\'\n\ndeliveries\x18\x04 \x03(\x0b\x32\x13.kvraft.v1.Delivery\x12\x13\n\x0bqueue_empty\x18\x05 \x01(\x08\x12:\n\tpresences\x18\x06 \x03(\x0b\x32\'.kvraft.v1.GetPresenceResponse.Presence\x12.\n\x0epresence_error\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.DeviceError\x12\x0c\n\x04pong\x18\x08 \x01(\x04\x12%\n\x05\x63lose\x18\t \x01(\x0b\x32\x16.kvraft.v1.DeviceError\x12/\n\x0bserver_time\x18\n \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0c\n\x04part\x18\x0b \x01(\x0c\x12\x14\n\x0cis_last_part\x18\x0c \x01(\x08\x1a\xbc\x01\n\x05Ready\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x17\n\x0f\x64\x65vice_revision\x18\x03 \x01(\x04\x12\x1d\n\x15processed_through_seq\x18\x04 \x01(\x04\x12/\n\x0b\x65xpire_time\x18\x05 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x65poch\x18\x06 \x01(\x04\x12\x17\n\x0fregistration_id\x18\x07 \x01(\x04\x1a<\n\tRefreshed\x12/\n\x0b\x65xpire_time\x18\x01 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x1a\\\n\x06Result\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12\'\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x16.kvraft.v1.DeviceErrorH\x00\x42\t\n\x07outcome\"\xdd\x01\n\x0b\x44\x65viceError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x0f\n\x07\x61pplied\x18\x04 \x01(\t\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\x04\x12\r\n\x05\x66ield\x18\x06 \x01(\t\x12\x36\n\x08metadata\x18\x07 \x03(\x0b\x32$.kvraft.v1.DeviceError.MetadataEntry\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x32m\n\rDeviceService\x12\\\n\rConnectDevice\x12\x1f.kvraft.v1.ConnectDeviceRequest\x1a .kvraft.v1.ConnectDeviceResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x42\x45\n\rdev.kvraft.v1B\x10\x44\x65viceOuterClassP\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -31,30 +31,38 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CONNECTDEVICEREQUEST_HELLO'].fields_by_name['silent_messages']._serialized_options = b'\030\001'
   _globals['_CONNECTDEVICEREQUEST_HELLO'].fields_by_name['stay_removed']._loaded_options = None
   _globals['_CONNECTDEVICEREQUEST_HELLO'].fields_by_name['stay_removed']._serialized_options = b'\030\001'
+  _globals['_CONNECTDEVICEREQUEST_HELLO'].fields_by_name['earlier_seqs']._loaded_options = None
+  _globals['_CONNECTDEVICEREQUEST_HELLO'].fields_by_name['earlier_seqs']._serialized_options = b'\340\273\030\020'
+  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION'].fields_by_name['user_ids']._loaded_options = None
+  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION'].fields_by_name['user_ids']._serialized_options = b'\340\273\030\364\003'
+  _globals['_CONNECTDEVICEREQUEST'].fields_by_name['calls']._loaded_options = None
+  _globals['_CONNECTDEVICEREQUEST'].fields_by_name['calls']._serialized_options = b'\340\273\030\200\001'
+  _globals['_CONNECTDEVICEREQUEST'].fields_by_name['watch_presence']._loaded_options = None
+  _globals['_CONNECTDEVICEREQUEST'].fields_by_name['watch_presence']._serialized_options = b'\350\273\030\001'
   _globals['_DEVICEERROR_METADATAENTRY']._loaded_options = None
   _globals['_DEVICEERROR_METADATAENTRY']._serialized_options = b'8\001'
   _globals['_DEVICESERVICE'].methods_by_name['ConnectDevice']._loaded_options = None
   _globals['_DEVICESERVICE'].methods_by_name['ConnectDevice']._serialized_options = b'\252\273\030\000'
   _globals['_CONNECTDEVICEREQUEST']._serialized_start=148
-  _globals['_CONNECTDEVICEREQUEST']._serialized_end=1072
-  _globals['_CONNECTDEVICEREQUEST_HELLO']._serialized_start=445
-  _globals['_CONNECTDEVICEREQUEST_HELLO']._serialized_end=970
-  _globals['_CONNECTDEVICEREQUEST_CALL']._serialized_start=972
-  _globals['_CONNECTDEVICEREQUEST_CALL']._serialized_end=1023
-  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION']._serialized_start=1025
-  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION']._serialized_end=1057
-  _globals['_CONNECTDEVICERESPONSE']._serialized_start=1075
-  _globals['_CONNECTDEVICERESPONSE']._serialized_end=1929
-  _globals['_CONNECTDEVICERESPONSE_READY']._serialized_start=1585
-  _globals['_CONNECTDEVICERESPONSE_READY']._serialized_end=1773
-  _globals['_CONNECTDEVICERESPONSE_REFRESHED']._serialized_start=1775
-  _globals['_CONNECTDEVICERESPONSE_REFRESHED']._serialized_end=1835
-  _globals['_CONNECTDEVICERESPONSE_RESULT']._serialized_start=1837
-  _globals['_CONNECTDEVICERESPONSE_RESULT']._serialized_end=1929
-  _globals['_DEVICEERROR']._serialized_start=1932
-  _globals['_DEVICEERROR']._serialized_end=2153
-  _globals['_DEVICEERROR_METADATAENTRY']._serialized_start=2106
-  _globals['_DEVICEERROR_METADATAENTRY']._serialized_end=2153
-  _globals['_DEVICESERVICE']._serialized_start=2155
-  _globals['_DEVICESERVICE']._serialized_end=2264
+  _globals['_CONNECTDEVICEREQUEST']._serialized_end=1098
+  _globals['_CONNECTDEVICEREQUEST_HELLO']._serialized_start=458
+  _globals['_CONNECTDEVICEREQUEST_HELLO']._serialized_end=989
+  _globals['_CONNECTDEVICEREQUEST_CALL']._serialized_start=991
+  _globals['_CONNECTDEVICEREQUEST_CALL']._serialized_end=1042
+  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION']._serialized_start=1044
+  _globals['_CONNECTDEVICEREQUEST_SUBSCRIPTION']._serialized_end=1083
+  _globals['_CONNECTDEVICERESPONSE']._serialized_start=1101
+  _globals['_CONNECTDEVICERESPONSE']._serialized_end=1955
+  _globals['_CONNECTDEVICERESPONSE_READY']._serialized_start=1611
+  _globals['_CONNECTDEVICERESPONSE_READY']._serialized_end=1799
+  _globals['_CONNECTDEVICERESPONSE_REFRESHED']._serialized_start=1801
+  _globals['_CONNECTDEVICERESPONSE_REFRESHED']._serialized_end=1861
+  _globals['_CONNECTDEVICERESPONSE_RESULT']._serialized_start=1863
+  _globals['_CONNECTDEVICERESPONSE_RESULT']._serialized_end=1955
+  _globals['_DEVICEERROR']._serialized_start=1958
+  _globals['_DEVICEERROR']._serialized_end=2179
+  _globals['_DEVICEERROR_METADATAENTRY']._serialized_start=2132
+  _globals['_DEVICEERROR_METADATAENTRY']._serialized_end=2179
+  _globals['_DEVICESERVICE']._serialized_start=2181
+  _globals['_DEVICESERVICE']._serialized_end=2290
 # @@protoc_insertion_point(module_scope)

@@ -66,6 +66,12 @@ SINCE_FIELD_NUMBER: _ClassVar[int]
 since: _descriptor.FieldDescriptor
 EFFECTIVE_SINCE_FIELD_NUMBER: _ClassVar[int]
 effective_since: _descriptor.FieldDescriptor
+MAX_ITEMS_FIELD_NUMBER: _ClassVar[int]
+max_items: _descriptor.FieldDescriptor
+CHECKED_ALONE_FIELD_NUMBER: _ClassVar[int]
+checked_alone: _descriptor.FieldDescriptor
+MAX_VALUES_FIELD_NUMBER: _ClassVar[int]
+max_values: _descriptor.FieldDescriptor
 
 class Operation(_message.Message):
     __slots__ = ("owner", "resource", "access", "space", "since", "actor", "party")

@@ -20,7 +20,7 @@ from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 from kvraft.v1 import user_data_pb2 as kvraft_dot_v1_dot_user__data__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\xc8\x01\n\x0fPipelineRequest\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12\'\n\x06writes\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.WriteBatchH\x00\x12\x33\n\x05reads\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.ReadBatchB\x0c\xaa\xbb\x18\x08\n\x04keys\x18\x01H\x00\x12\x15\n\rtrace_parents\x18\x04 \x03(\t\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\x12\x16\n\x0e\x64ropped_writes\x18\x06 \x01(\rB\x07\n\x05\x62\x61tch\"\xc1\x01\n\nWriteBatch\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12)\n\x08\x63ommands\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.WriteCommand\x12\x15\n\rallow_partial\x18\x03 \x01(\x08\x12\x15\n\rallow_interim\x18\x04 \x01(\x08\x12\x1c\n\x0ftracks_attempts\x18\x05 \x01(\x08H\x00\x88\x01\x01\x42\x12\n\x10_tracks_attempts\"\xd6\x03\n\x0cWriteCommand\x12$\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00\x12*\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00\x12\x35\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00\x12:\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.CompareAndSetRequestH\x00\x12\x33\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32\x1c.kvraft.v1.BatchWriteRequestH\x00\x12$\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00\x12\x33\n\x0bgrant_lease\x18\x07 \x01(\x0b\x32\x1c.kvraft.v1.GrantLeaseRequestH\x00\x12\x35\n\x0crevoke_lease\x18\x08 \x01(\x0b\x32\x1d.kvraft.v1.RevokeLeaseRequestH\x00\x12/\n\tuser_data\x18\t \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00\x42\t\n\x07\x63ommand\"\\\n\tReadBatch\x12\x0c\n\x04keys\x18\x01 \x03(\x0c\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"\xe7\x01\n\x10PipelineResponse\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12)\n\x06header\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07results\x18\x03 \x03(\x0b\x32\x16.kvraft.v1.WriteResult\x12%\n\x06values\x18\x04 \x03(\x0b\x32\x15.kvraft.v1.ReadResult\x12\'\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.PipelineError\x12\x0f\n\x07interim\x18\x06 \x01(\x08\x12\x11\n\tpositions\x18\x07 \x03(\r\"\x9a\x04\n\x0bWriteResult\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12%\n\x03put\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00\x12+\n\x06\x64\x65lete\x18\x03 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00\x12\x36\n\x0c\x64\x65lete_range\x18\x04 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00\x12;\n\x0f\x63ompare_and_set\x18\x05 \x01(\x0b\x32 .kvraft.v1.CompareAndSetResponseH\x00\x12\x34\n\x0b\x62\x61tch_write\x18\x06 \x01(\x0b\x32\x1d.kvraft.v1.BatchWriteResponseH\x00\x12%\n\x03txn\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00\x12\x34\n\x0bgrant_lease\x18\t \x01(\x0b\x32\x1d.kvraft.v1.GrantLeaseResponseH\x00\x12\x36\n\x0crevoke_lease\x18\n \x01(\x0b\x32\x1e.kvraft.v1.RevokeLeaseResponseH\x00\x12\x30\n\tuser_data\x18\x0b \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00\x12)\n\x05\x65rror\x18\x08 \x01(\x0b\x32\x18.kvraft.v1.PipelineErrorH\x00\x42\x08\n\x06result\">\n\nReadResult\x12\x1f\n\x02kv\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\x12\x0f\n\x07omitted\x18\x02 \x01(\x08\"\xa2\x02\n\rPipelineError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x15\n\rmaybe_applied\x18\x04 \x01(\x08\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\x04\x12\r\n\x05\x66ield\x18\x06 \x01(\t\x12\x19\n\x11refused_positions\x18\x07 \x03(\r\x12\x38\n\x08metadata\x18\x08 \x03(\x0b\x32&.kvraft.v1.PipelineError.MetadataEntry\x12\x13\n\x06stored\x18\t \x01(\x08H\x00\x88\x01\x01\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_stored\"\x82\x01\n\x10\x42\x61tchCallRequest\x12/\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32 .kvraft.v1.BatchCallRequest.Call\x1a=\n\x04\x43\x61ll\x12\x0e\n\x06method\x18\x01 \x01(\t\x12\x0f\n\x07request\x18\x02 \x01(\x0c\x12\x14\n\x0ctrace_parent\x18\x03 \x01(\t\"\x96\x01\n\x11\x42\x61tchCallResponse\x12\x34\n\x07\x61nswers\x18\x01 \x03(\x0b\x32#.kvraft.v1.BatchCallResponse.Answer\x1aK\n\x06\x41nswer\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12\x10\n\x06status\x18\x03 \x01(\x0cH\x00\x42\t\n\x07outcome2\xb0\x01\n\x0fPipelineService\x12M\n\x08Pipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x12N\n\tBatchCall\x12\x1b.kvraft.v1.BatchCallRequest\x1a\x1c.kvraft.v1.BatchCallResponse\"\x04\xaa\xbb\x18\x00\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\xd7\x01\n\x0fPipelineRequest\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12\'\n\x06writes\x18\x02 \x01(\x0b\x32\x15.kvraft.v1.WriteBatchH\x00\x12\x33\n\x05reads\x18\x03 \x01(\x0b\x32\x14.kvraft.v1.ReadBatchB\x0c\xaa\xbb\x18\x08\n\x04keys\x18\x01H\x00\x12\x1c\n\rtrace_parents\x18\x04 \x03(\tB\x05\xe0\xbb\x18\xe8\x07\x12\x12\n\ntimeout_ms\x18\x05 \x01(\r\x12\x16\n\x0e\x64ropped_writes\x18\x06 \x01(\r:\x06\xa8\xbb\x18\x80\x80 B\x07\n\x05\x62\x61tch\"\xcc\x01\n\nWriteBatch\x12(\n\nrequest_id\x18\x01 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12\x34\n\x08\x63ommands\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.WriteCommandB\t\xe0\xbb\x18\xe8\x07\xe8\xbb\x18\x01\x12\x15\n\rallow_partial\x18\x03 \x01(\x08\x12\x15\n\rallow_interim\x18\x04 \x01(\x08\x12\x1c\n\x0ftracks_attempts\x18\x05 \x01(\x08H\x00\x88\x01\x01\x42\x12\n\x10_tracks_attempts\"\xd6\x03\n\x0cWriteCommand\x12$\n\x03put\x18\x01 \x01(\x0b\x32\x15.kvraft.v1.PutRequestH\x00\x12*\n\x06\x64\x65lete\x18\x02 \x01(\x0b\x32\x18.kvraft.v1.DeleteRequestH\x00\x12\x35\n\x0c\x64\x65lete_range\x18\x03 \x01(\x0b\x32\x1d.kvraft.v1.DeleteRangeRequestH\x00\x12:\n\x0f\x63ompare_and_set\x18\x04 \x01(\x0b\x32\x1f.kvraft.v1.CompareAndSetRequestH\x00\x12\x33\n\x0b\x62\x61tch_write\x18\x05 \x01(\x0b\x32\x1c.kvraft.v1.BatchWriteRequestH\x00\x12$\n\x03txn\x18\x06 \x01(\x0b\x32\x15.kvraft.v1.TxnRequestH\x00\x12\x33\n\x0bgrant_lease\x18\x07 \x01(\x0b\x32\x1c.kvraft.v1.GrantLeaseRequestH\x00\x12\x35\n\x0crevoke_lease\x18\x08 \x01(\x0b\x32\x1d.kvraft.v1.RevokeLeaseRequestH\x00\x12/\n\tuser_data\x18\t \x01(\x0b\x32\x1a.kvraft.v1.UserDataCommandH\x00\x42\t\n\x07\x63ommand\"c\n\tReadBatch\x12\x13\n\x04keys\x18\x01 \x03(\x0c\x42\x05\xe0\xbb\x18\xe8\x07\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"\xe7\x01\n\x10PipelineResponse\x12\x0b\n\x03tag\x18\x01 \x01(\x04\x12)\n\x06header\x18\x02 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12\'\n\x07results\x18\x03 \x03(\x0b\x32\x16.kvraft.v1.WriteResult\x12%\n\x06values\x18\x04 \x03(\x0b\x32\x15.kvraft.v1.ReadResult\x12\'\n\x05\x65rror\x18\x05 \x01(\x0b\x32\x18.kvraft.v1.PipelineError\x12\x0f\n\x07interim\x18\x06 \x01(\x08\x12\x11\n\tpositions\x18\x07 \x03(\r\"\x9a\x04\n\x0bWriteResult\x12\x10\n\x08revision\x18\x01 \x01(\x04\x12%\n\x03put\x18\x02 \x01(\x0b\x32\x16.kvraft.v1.PutResponseH\x00\x12+\n\x06\x64\x65lete\x18\x03 \x01(\x0b\x32\x19.kvraft.v1.DeleteResponseH\x00\x12\x36\n\x0c\x64\x65lete_range\x18\x04 \x01(\x0b\x32\x1e.kvraft.v1.DeleteRangeResponseH\x00\x12;\n\x0f\x63ompare_and_set\x18\x05 \x01(\x0b\x32 .kvraft.v1.CompareAndSetResponseH\x00\x12\x34\n\x0b\x62\x61tch_write\x18\x06 \x01(\x0b\x32\x1d.kvraft.v1.BatchWriteResponseH\x00\x12%\n\x03txn\x18\x07 \x01(\x0b\x32\x16.kvraft.v1.TxnResponseH\x00\x12\x34\n\x0bgrant_lease\x18\t \x01(\x0b\x32\x1d.kvraft.v1.GrantLeaseResponseH\x00\x12\x36\n\x0crevoke_lease\x18\n \x01(\x0b\x32\x1e.kvraft.v1.RevokeLeaseResponseH\x00\x12\x30\n\tuser_data\x18\x0b \x01(\x0b\x32\x1b.kvraft.v1.UserDataResponseH\x00\x12)\n\x05\x65rror\x18\x08 \x01(\x0b\x32\x18.kvraft.v1.PipelineErrorH\x00\x42\x08\n\x06result\">\n\nReadResult\x12\x1f\n\x02kv\x18\x01 \x01(\x0b\x32\x13.kvraft.v1.KeyValue\x12\x0f\n\x07omitted\x18\x02 \x01(\x08\"\xa2\x02\n\rPipelineError\x12\x0c\n\x04\x63ode\x18\x01 \x01(\x05\x12\x0e\n\x06reason\x18\x02 \x01(\t\x12\x0f\n\x07message\x18\x03 \x01(\t\x12\x15\n\rmaybe_applied\x18\x04 \x01(\x08\x12\x16\n\x0eretry_after_ms\x18\x05 \x01(\x04\x12\r\n\x05\x66ield\x18\x06 \x01(\t\x12\x19\n\x11refused_positions\x18\x07 \x03(\r\x12\x38\n\x08metadata\x18\x08 \x03(\x0b\x32&.kvraft.v1.PipelineError.MetadataEntry\x12\x13\n\x06stored\x18\t \x01(\x08H\x00\x88\x01\x01\x1a/\n\rMetadataEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_stored\"\x89\x01\n\x10\x42\x61tchCallRequest\x12\x36\n\x05\x63\x61lls\x18\x01 \x03(\x0b\x32 .kvraft.v1.BatchCallRequest.CallB\x05\xe0\xbb\x18\x80\x01\x1a=\n\x04\x43\x61ll\x12\x0e\n\x06method\x18\x01 \x01(\t\x12\x0f\n\x07request\x18\x02 \x01(\x0c\x12\x14\n\x0ctrace_parent\x18\x03 \x01(\t\"\x96\x01\n\x11\x42\x61tchCallResponse\x12\x34\n\x07\x61nswers\x18\x01 \x03(\x0b\x32#.kvraft.v1.BatchCallResponse.Answer\x1aK\n\x06\x41nswer\x12\x10\n\x08position\x18\x01 \x01(\r\x12\x12\n\x08response\x18\x02 \x01(\x0cH\x00\x12\x10\n\x06status\x18\x03 \x01(\x0cH\x00\x42\t\n\x07outcome2\xb0\x01\n\x0fPipelineService\x12M\n\x08Pipeline\x12\x1a.kvraft.v1.PipelineRequest\x1a\x1b.kvraft.v1.PipelineResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x12N\n\tBatchCall\x12\x1b.kvraft.v1.BatchCallRequest\x1a\x1c.kvraft.v1.BatchCallResponse\"\x04\xaa\xbb\x18\x00\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -30,38 +30,48 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
   _globals['_PIPELINEREQUEST'].fields_by_name['reads']._loaded_options = None
   _globals['_PIPELINEREQUEST'].fields_by_name['reads']._serialized_options = b'\252\273\030\010\n\004keys\030\001'
+  _globals['_PIPELINEREQUEST'].fields_by_name['trace_parents']._loaded_options = None
+  _globals['_PIPELINEREQUEST'].fields_by_name['trace_parents']._serialized_options = b'\340\273\030\350\007'
+  _globals['_PIPELINEREQUEST']._loaded_options = None
+  _globals['_PIPELINEREQUEST']._serialized_options = b'\250\273\030\200\200 '
+  _globals['_WRITEBATCH'].fields_by_name['commands']._loaded_options = None
+  _globals['_WRITEBATCH'].fields_by_name['commands']._serialized_options = b'\340\273\030\350\007\350\273\030\001'
+  _globals['_READBATCH'].fields_by_name['keys']._loaded_options = None
+  _globals['_READBATCH'].fields_by_name['keys']._serialized_options = b'\340\273\030\350\007'
   _globals['_PIPELINEERROR_METADATAENTRY']._loaded_options = None
   _globals['_PIPELINEERROR_METADATAENTRY']._serialized_options = b'8\001'
+  _globals['_BATCHCALLREQUEST'].fields_by_name['calls']._loaded_options = None
+  _globals['_BATCHCALLREQUEST'].fields_by_name['calls']._serialized_options = b'\340\273\030\200\001'
   _globals['_PIPELINESERVICE'].methods_by_name['Pipeline']._loaded_options = None
   _globals['_PIPELINESERVICE'].methods_by_name['Pipeline']._serialized_options = b'\252\273\030\000'
   _globals['_PIPELINESERVICE'].methods_by_name['BatchCall']._loaded_options = None
   _globals['_PIPELINESERVICE'].methods_by_name['BatchCall']._serialized_options = b'\252\273\030\000'
   _globals['_PIPELINEREQUEST']._serialized_start=161
-  _globals['_PIPELINEREQUEST']._serialized_end=361
-  _globals['_WRITEBATCH']._serialized_start=364
-  _globals['_WRITEBATCH']._serialized_end=557
-  _globals['_WRITECOMMAND']._serialized_start=560
-  _globals['_WRITECOMMAND']._serialized_end=1030
-  _globals['_READBATCH']._serialized_start=1032
-  _globals['_READBATCH']._serialized_end=1124
-  _globals['_PIPELINERESPONSE']._serialized_start=1127
-  _globals['_PIPELINERESPONSE']._serialized_end=1358
-  _globals['_WRITERESULT']._serialized_start=1361
-  _globals['_WRITERESULT']._serialized_end=1899
-  _globals['_READRESULT']._serialized_start=1901
-  _globals['_READRESULT']._serialized_end=1963
-  _globals['_PIPELINEERROR']._serialized_start=1966
-  _globals['_PIPELINEERROR']._serialized_end=2256
-  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_start=2198
-  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_end=2245
-  _globals['_BATCHCALLREQUEST']._serialized_start=2259
-  _globals['_BATCHCALLREQUEST']._serialized_end=2389
-  _globals['_BATCHCALLREQUEST_CALL']._serialized_start=2328
-  _globals['_BATCHCALLREQUEST_CALL']._serialized_end=2389
-  _globals['_BATCHCALLRESPONSE']._serialized_start=2392
-  _globals['_BATCHCALLRESPONSE']._serialized_end=2542
-  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_start=2467
-  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_end=2542
-  _globals['_PIPELINESERVICE']._serialized_start=2545
-  _globals['_PIPELINESERVICE']._serialized_end=2721
+  _globals['_PIPELINEREQUEST']._serialized_end=376
+  _globals['_WRITEBATCH']._serialized_start=379
+  _globals['_WRITEBATCH']._serialized_end=583
+  _globals['_WRITECOMMAND']._serialized_start=586
+  _globals['_WRITECOMMAND']._serialized_end=1056
+  _globals['_READBATCH']._serialized_start=1058
+  _globals['_READBATCH']._serialized_end=1157
+  _globals['_PIPELINERESPONSE']._serialized_start=1160
+  _globals['_PIPELINERESPONSE']._serialized_end=1391
+  _globals['_WRITERESULT']._serialized_start=1394
+  _globals['_WRITERESULT']._serialized_end=1932
+  _globals['_READRESULT']._serialized_start=1934
+  _globals['_READRESULT']._serialized_end=1996
+  _globals['_PIPELINEERROR']._serialized_start=1999
+  _globals['_PIPELINEERROR']._serialized_end=2289
+  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_start=2231
+  _globals['_PIPELINEERROR_METADATAENTRY']._serialized_end=2278
+  _globals['_BATCHCALLREQUEST']._serialized_start=2292
+  _globals['_BATCHCALLREQUEST']._serialized_end=2429
+  _globals['_BATCHCALLREQUEST_CALL']._serialized_start=2368
+  _globals['_BATCHCALLREQUEST_CALL']._serialized_end=2429
+  _globals['_BATCHCALLRESPONSE']._serialized_start=2432
+  _globals['_BATCHCALLRESPONSE']._serialized_end=2582
+  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_start=2507
+  _globals['_BATCHCALLRESPONSE_ANSWER']._serialized_end=2582
+  _globals['_PIPELINESERVICE']._serialized_start=2585
+  _globals['_PIPELINESERVICE']._serialized_end=2761
 # @@protoc_insertion_point(module_scope)

@@ -17,7 +17,7 @@ from kvraft.v1 import common_pb2 as kvraft_dot_v1_dot_common__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/prekey.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"&\n\x06Prekey\x12\x0e\n\x06key_id\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"k\n\tPrekeySet\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12#\n\x08one_time\x18\x02 \x03(\x0b\x32\x11.kvraft.v1.Prekey\x12&\n\x0blast_resort\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"`\n\x0bPrekeyCount\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12\x10\n\x08one_time\x18\x02 \x01(\r\x12\x13\n\x0blast_key_id\x18\x03 \x01(\x04\x12\x17\n\x0fhas_last_resort\x18\x04 \x01(\x08\"3\n\x0ePrekeyConflict\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12\x0e\n\x06key_id\x18\x02 \x01(\x04\"\x84\x02\n\x14UploadPrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x14\n\x0cidentity_key\x18\x03 \x01(\x0c\x12(\n\rsigned_prekey\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12\"\n\x04sets\x18\x05 \x03(\x0b\x32\x14.kvraft.v1.PrekeySet\x12(\n\nrequest_id\x18\x06 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12!\n\x14low_prekey_threshold\x18\x07 \x01(\rH\x00\x88\x01\x01\x42\x17\n\x15_low_prekey_threshold\"\x98\x01\n\x15UploadPrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x06\x63ounts\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.PrekeyCount\x12,\n\tconflicts\x18\x03 \x03(\x0b\x32\x19.kvraft.v1.PrekeyConflict\"u\n\x12TakePrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x12\n\ndevice_ids\x18\x02 \x03(\t\x12\x10\n\x08\x61\x63tor_id\x18\x03 \x01(\t\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"\x87\x01\n\x13TakePrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12(\n\x07\x62undles\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.PrekeyBundle\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04\"\x8a\x01\n\x0cPrekeyBundle\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12\x14\n\x0cidentity_key\x18\x02 \x01(\x0c\x12(\n\rsigned_prekey\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12\'\n\x07prekeys\x18\x04 \x03(\x0b\x32\x16.kvraft.v1.TakenPrekey\"[\n\x0bTakenPrekey\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12!\n\x06prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12\x16\n\x0eis_last_resort\x18\x03 \x01(\x08\"i\n\x13\x43ountPrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"l\n\x14\x43ountPrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x18.kvraft.v1.DevicePrekeys\"w\n\rDevicePrekeys\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12\x14\n\x0cidentity_key\x18\x02 \x01(\x0c\x12\x15\n\rsigned_key_id\x18\x03 \x01(\x04\x12&\n\x06\x63ounts\x18\x04 \x03(\x0b\x32\x16.kvraft.v1.PrekeyCount\"\x8a\x01\n\x19GetDeviceDirectoryRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\tB\x0e\n\x0c\x63onversation\"\x9d\x01\n\x1aGetDeviceDirectoryResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12*\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x19.kvraft.v1.DirectoryEntry\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"J\n\x0e\x44irectoryEntry\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x14\n\x0cidentity_key\x18\x03 \x01(\x0c\x32\xd4\x03\n\rPrekeyService\x12h\n\rUploadPrekeys\x12\x1f.kvraft.v1.UploadPrekeysRequest\x1a .kvraft.v1.UploadPrekeysResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12i\n\x0bTakePrekeys\x12\x1d.kvraft.v1.TakePrekeysRequest\x1a\x1e.kvraft.v1.TakePrekeysResponse\"\x1b\xaa\xbb\x18\x17\n\x07user_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x63\n\x0c\x43ountPrekeys\x12\x1e.kvraft.v1.CountPrekeysRequest\x1a\x1f.kvraft.v1.CountPrekeysResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x88\x01\n\x12GetDeviceDirectory\x12$.kvraft.v1.GetDeviceDirectoryRequest\x1a%.kvraft.v1.GetDeviceDirectoryResponse\"%\x90\x02\x01\xaa\xbb\x18\x1e\n\x07user_id\x18\x01:\x07peer_id:\x08group_idB3\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x16kvraft/v1/prekey.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"&\n\x06Prekey\x12\x0e\n\x06key_id\x18\x01 \x01(\x04\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"q\n\tPrekeySet\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12)\n\x08one_time\x18\x02 \x03(\x0b\x32\x11.kvraft.v1.PrekeyB\x04\xe0\xbb\x18\x64\x12&\n\x0blast_resort\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Prekey\"`\n\x0bPrekeyCount\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12\x10\n\x08one_time\x18\x02 \x01(\r\x12\x13\n\x0blast_key_id\x18\x03 \x01(\x04\x12\x17\n\x0fhas_last_resort\x18\x04 \x01(\x08\"3\n\x0ePrekeyConflict\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12\x0e\n\x06key_id\x18\x02 \x01(\x04\"\x8a\x02\n\x14UploadPrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x14\n\x0cidentity_key\x18\x03 \x01(\x0c\x12(\n\rsigned_prekey\x18\x04 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12(\n\x04sets\x18\x05 \x03(\x0b\x32\x14.kvraft.v1.PrekeySetB\x04\xe0\xbb\x18\x04\x12(\n\nrequest_id\x18\x06 \x01(\x0b\x32\x14.kvraft.v1.RequestId\x12!\n\x14low_prekey_threshold\x18\x07 \x01(\rH\x00\x88\x01\x01\x42\x17\n\x15_low_prekey_threshold\"\x98\x01\n\x15UploadPrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12&\n\x06\x63ounts\x18\x02 \x03(\x0b\x32\x16.kvraft.v1.PrekeyCount\x12,\n\tconflicts\x18\x03 \x03(\x0b\x32\x19.kvraft.v1.PrekeyConflict\"{\n\x12TakePrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x18\n\ndevice_ids\x18\x02 \x03(\tB\x04\xe0\xbb\x18\x06\x12\x10\n\x08\x61\x63tor_id\x18\x03 \x01(\t\x12(\n\nrequest_id\x18\x04 \x01(\x0b\x32\x14.kvraft.v1.RequestId\"\x87\x01\n\x13TakePrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12(\n\x07\x62undles\x18\x02 \x03(\x0b\x32\x17.kvraft.v1.PrekeyBundle\x12\x1b\n\x13\x64\x65vice_set_revision\x18\x03 \x01(\x04\"\x8a\x01\n\x0cPrekeyBundle\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12\x14\n\x0cidentity_key\x18\x02 \x01(\x0c\x12(\n\rsigned_prekey\x18\x03 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12\'\n\x07prekeys\x18\x04 \x03(\x0b\x32\x16.kvraft.v1.TakenPrekey\"[\n\x0bTakenPrekey\x12\x11\n\talgorithm\x18\x01 \x01(\t\x12!\n\x06prekey\x18\x02 \x01(\x0b\x32\x11.kvraft.v1.Prekey\x12\x16\n\x0eis_last_resort\x18\x03 \x01(\x08\"i\n\x13\x43ountPrekeysRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12+\n\x0b\x63onsistency\x18\x02 \x01(\x0e\x32\x16.kvraft.v1.Consistency\x12\x14\n\x0cmin_revision\x18\x03 \x01(\x04\"l\n\x14\x43ountPrekeysResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12)\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x18.kvraft.v1.DevicePrekeys\"w\n\rDevicePrekeys\x12\x11\n\tdevice_id\x18\x01 \x01(\t\x12\x14\n\x0cidentity_key\x18\x02 \x01(\x0c\x12\x15\n\rsigned_key_id\x18\x03 \x01(\x04\x12&\n\x06\x63ounts\x18\x04 \x03(\x0b\x32\x16.kvraft.v1.PrekeyCount\"\x8a\x01\n\x19GetDeviceDirectoryRequest\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\x07peer_id\x18\x02 \x01(\tH\x00\x12\x12\n\x08group_id\x18\x03 \x01(\tH\x00\x12\x11\n\tpage_size\x18\x04 \x01(\r\x12\x12\n\npage_token\x18\x05 \x01(\tB\x0e\n\x0c\x63onversation\"\x9d\x01\n\x1aGetDeviceDirectoryResponse\x12)\n\x06header\x18\x01 \x01(\x0b\x32\x19.kvraft.v1.ResponseHeader\x12*\n\x07\x64\x65vices\x18\x02 \x03(\x0b\x32\x19.kvraft.v1.DirectoryEntry\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x17\n\x0fnext_page_token\x18\x04 \x01(\t\"J\n\x0e\x44irectoryEntry\x12\x0f\n\x07user_id\x18\x01 \x01(\t\x12\x11\n\tdevice_id\x18\x02 \x01(\t\x12\x14\n\x0cidentity_key\x18\x03 \x01(\x0c\x32\xd4\x03\n\rPrekeyService\x12h\n\rUploadPrekeys\x12\x1f.kvraft.v1.UploadPrekeysRequest\x1a .kvraft.v1.UploadPrekeysResponse\"\x14\x90\x02\x02\xaa\xbb\x18\r\n\x07user_id\x18\x02 \x01\x12i\n\x0bTakePrekeys\x12\x1d.kvraft.v1.TakePrekeysRequest\x1a\x1e.kvraft.v1.TakePrekeysResponse\"\x1b\xaa\xbb\x18\x17\n\x07user_id\x18\x02 \x02\x32\x08\x61\x63tor_id\x12\x63\n\x0c\x43ountPrekeys\x12\x1e.kvraft.v1.CountPrekeysRequest\x1a\x1f.kvraft.v1.CountPrekeysResponse\"\x12\x90\x02\x01\xaa\xbb\x18\x0b\n\x07user_id\x18\x01\x12\x88\x01\n\x12GetDeviceDirectory\x12$.kvraft.v1.GetDeviceDirectoryRequest\x1a%.kvraft.v1.GetDeviceDirectoryResponse\"%\x90\x02\x01\xaa\xbb\x18\x1e\n\x07user_id\x18\x01:\x07peer_id:\x08group_idB3\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -25,6 +25,12 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'kvraft.v1.prekey_pb2', _glo
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\rdev.kvraft.v1P\001Z kvraft.dev/go/kvraft/v1;kvraftv1'
+  _globals['_PREKEYSET'].fields_by_name['one_time']._loaded_options = None
+  _globals['_PREKEYSET'].fields_by_name['one_time']._serialized_options = b'\340\273\030d'
+  _globals['_UPLOADPREKEYSREQUEST'].fields_by_name['sets']._loaded_options = None
+  _globals['_UPLOADPREKEYSREQUEST'].fields_by_name['sets']._serialized_options = b'\340\273\030\004'
+  _globals['_TAKEPREKEYSREQUEST'].fields_by_name['device_ids']._loaded_options = None
+  _globals['_TAKEPREKEYSREQUEST'].fields_by_name['device_ids']._serialized_options = b'\340\273\030\006'
   _globals['_PREKEYSERVICE'].methods_by_name['UploadPrekeys']._loaded_options = None
   _globals['_PREKEYSERVICE'].methods_by_name['UploadPrekeys']._serialized_options = b'\220\002\002\252\273\030\r\n\007user_id\030\002 \001'
   _globals['_PREKEYSERVICE'].methods_by_name['TakePrekeys']._loaded_options = None
@@ -36,35 +42,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PREKEY']._serialized_start=88
   _globals['_PREKEY']._serialized_end=126
   _globals['_PREKEYSET']._serialized_start=128
-  _globals['_PREKEYSET']._serialized_end=235
-  _globals['_PREKEYCOUNT']._serialized_start=237
-  _globals['_PREKEYCOUNT']._serialized_end=333
-  _globals['_PREKEYCONFLICT']._serialized_start=335
-  _globals['_PREKEYCONFLICT']._serialized_end=386
-  _globals['_UPLOADPREKEYSREQUEST']._serialized_start=389
-  _globals['_UPLOADPREKEYSREQUEST']._serialized_end=649
-  _globals['_UPLOADPREKEYSRESPONSE']._serialized_start=652
-  _globals['_UPLOADPREKEYSRESPONSE']._serialized_end=804
-  _globals['_TAKEPREKEYSREQUEST']._serialized_start=806
-  _globals['_TAKEPREKEYSREQUEST']._serialized_end=923
-  _globals['_TAKEPREKEYSRESPONSE']._serialized_start=926
-  _globals['_TAKEPREKEYSRESPONSE']._serialized_end=1061
-  _globals['_PREKEYBUNDLE']._serialized_start=1064
-  _globals['_PREKEYBUNDLE']._serialized_end=1202
-  _globals['_TAKENPREKEY']._serialized_start=1204
-  _globals['_TAKENPREKEY']._serialized_end=1295
-  _globals['_COUNTPREKEYSREQUEST']._serialized_start=1297
-  _globals['_COUNTPREKEYSREQUEST']._serialized_end=1402
-  _globals['_COUNTPREKEYSRESPONSE']._serialized_start=1404
-  _globals['_COUNTPREKEYSRESPONSE']._serialized_end=1512
-  _globals['_DEVICEPREKEYS']._serialized_start=1514
-  _globals['_DEVICEPREKEYS']._serialized_end=1633
-  _globals['_GETDEVICEDIRECTORYREQUEST']._serialized_start=1636
-  _globals['_GETDEVICEDIRECTORYREQUEST']._serialized_end=1774
-  _globals['_GETDEVICEDIRECTORYRESPONSE']._serialized_start=1777
-  _globals['_GETDEVICEDIRECTORYRESPONSE']._serialized_end=1934
-  _globals['_DIRECTORYENTRY']._serialized_start=1936
-  _globals['_DIRECTORYENTRY']._serialized_end=2010
-  _globals['_PREKEYSERVICE']._serialized_start=2013
-  _globals['_PREKEYSERVICE']._serialized_end=2481
+  _globals['_PREKEYSET']._serialized_end=241
+  _globals['_PREKEYCOUNT']._serialized_start=243
+  _globals['_PREKEYCOUNT']._serialized_end=339
+  _globals['_PREKEYCONFLICT']._serialized_start=341
+  _globals['_PREKEYCONFLICT']._serialized_end=392
+  _globals['_UPLOADPREKEYSREQUEST']._serialized_start=395
+  _globals['_UPLOADPREKEYSREQUEST']._serialized_end=661
+  _globals['_UPLOADPREKEYSRESPONSE']._serialized_start=664
+  _globals['_UPLOADPREKEYSRESPONSE']._serialized_end=816
+  _globals['_TAKEPREKEYSREQUEST']._serialized_start=818
+  _globals['_TAKEPREKEYSREQUEST']._serialized_end=941
+  _globals['_TAKEPREKEYSRESPONSE']._serialized_start=944
+  _globals['_TAKEPREKEYSRESPONSE']._serialized_end=1079
+  _globals['_PREKEYBUNDLE']._serialized_start=1082
+  _globals['_PREKEYBUNDLE']._serialized_end=1220
+  _globals['_TAKENPREKEY']._serialized_start=1222
+  _globals['_TAKENPREKEY']._serialized_end=1313
+  _globals['_COUNTPREKEYSREQUEST']._serialized_start=1315
+  _globals['_COUNTPREKEYSREQUEST']._serialized_end=1420
+  _globals['_COUNTPREKEYSRESPONSE']._serialized_start=1422
+  _globals['_COUNTPREKEYSRESPONSE']._serialized_end=1530
+  _globals['_DEVICEPREKEYS']._serialized_start=1532
+  _globals['_DEVICEPREKEYS']._serialized_end=1651
+  _globals['_GETDEVICEDIRECTORYREQUEST']._serialized_start=1654
+  _globals['_GETDEVICEDIRECTORYREQUEST']._serialized_end=1792
+  _globals['_GETDEVICEDIRECTORYRESPONSE']._serialized_start=1795
+  _globals['_GETDEVICEDIRECTORYRESPONSE']._serialized_end=1952
+  _globals['_DIRECTORYENTRY']._serialized_start=1954
+  _globals['_DIRECTORYENTRY']._serialized_end=2028
+  _globals['_PREKEYSERVICE']._serialized_start=2031
+  _globals['_PREKEYSERVICE']._serialized_end=2499
 # @@protoc_insertion_point(module_scope)

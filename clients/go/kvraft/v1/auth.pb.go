@@ -1906,28 +1906,28 @@ const file_kvraft_v1_auth_proto_rawDesc = "" +
 	"\x04keys\x18\x02 \x01(\v2\x13.kvraft.v1.KeyRangeH\x00R\x04keys\x12\x16\n" +
 	"\x05users\x18\x03 \x01(\tH\x00R\x05users\x121\n" +
 	"\bresource\x18\x04 \x01(\x0e2\x13.kvraft.v1.ResourceH\x00R\bresourceB\a\n" +
-	"\x05scope\"H\n" +
+	"\x05scope\"N\n" +
 	"\bAuthRole\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12(\n" +
-	"\x06grants\x18\x02 \x03(\v2\x10.kvraft.v1.GrantR\x06grants\"i\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12.\n" +
+	"\x06grants\x18\x02 \x03(\v2\x10.kvraft.v1.GrantB\x04\xe0\xbb\x18dR\x06grants\"o\n" +
 	"\tPrincipal\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05roles\x18\x02 \x03(\tR\x05roles\x122\n" +
-	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xb6\x03\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
+	"\x05roles\x18\x02 \x03(\tB\x04\xe0\xbb\x18\x14R\x05roles\x122\n" +
+	"\x15operations_per_second\x18\x03 \x01(\rR\x13operationsPerSecond\"\xc2\x03\n" +
 	"\x06Issuer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\baudience\x18\x02 \x01(\tR\baudience\x12\x12\n" +
 	"\x04jwks\x18\x03 \x01(\tR\x04jwks\x122\n" +
 	"\x15operations_per_second\x18\x04 \x01(\rR\x13operationsPerSecond\x12\x19\n" +
 	"\bjwks_url\x18\x05 \x01(\tR\ajwksUrl\x12%\n" +
-	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\x121\n" +
-	"\x14additional_audiences\x18\a \x03(\tR\x13additionalAudiences\x12#\n" +
+	"\x0eaudience_claim\x18\x06 \x01(\tR\raudienceClaim\x127\n" +
+	"\x14additional_audiences\x18\a \x03(\tB\x04\xe0\xbb\x18\x1fR\x13additionalAudiences\x12#\n" +
 	"\rsubject_claim\x18\b \x01(\tR\fsubjectClaim\x12$\n" +
 	"\x0euser_id_prefix\x18\t \x01(\tR\fuserIdPrefix\x12!\n" +
 	"\fshared_users\x18\n" +
 	" \x01(\bR\vsharedUsers\x12(\n" +
-	"\x10login_time_claim\x18\v \x01(\tR\x0eloginTimeClaim\x12'\n" +
-	"\x0frequired_claims\x18\f \x03(\tR\x0erequiredClaims\"\xce\x01\n" +
+	"\x10login_time_claim\x18\v \x01(\tR\x0eloginTimeClaim\x12-\n" +
+	"\x0frequired_claims\x18\f \x03(\tB\x04\xe0\xbb\x18\x10R\x0erequiredClaims\"\xce\x01\n" +
 	"\x05Token\x12\x19\n" +
 	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x1c\n" +
 	"\tprincipal\x18\x02 \x01(\tR\tprincipal\x12;\n" +

@@ -2632,16 +2632,16 @@ const file_kvraft_v1_cell_proto_rawDesc = "" +
 	"\x10ListCellsRequest\"s\n" +
 	"\x11ListCellsResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12+\n" +
-	"\x05cells\x18\x02 \x03(\v2\x15.kvraft.v1.CellStatusR\x05cells\"P\n" +
+	"\x05cells\x18\x02 \x03(\v2\x15.kvraft.v1.CellStatusR\x05cells\"V\n" +
 	"\x0eAddCellRequest\x12\x17\n" +
-	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12%\n" +
-	"\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\"v\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12+\n" +
+	"\x0epeer_addresses\x18\x02 \x03(\tB\x04\xe0\xbb\x18\x10R\rpeerAddresses\"v\n" +
 	"\x0fAddCellResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x120\n" +
-	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"\x81\x01\n" +
+	"\tshard_map\x18\x02 \x01(\v2\x13.kvraft.v1.ShardMapR\bshardMap\"\x87\x01\n" +
 	"\x11RejoinCellRequest\x12\x17\n" +
-	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12%\n" +
-	"\x0epeer_addresses\x18\x02 \x03(\tR\rpeerAddresses\x12,\n" +
+	"\acell_id\x18\x01 \x01(\rR\x06cellId\x12+\n" +
+	"\x0epeer_addresses\x18\x02 \x03(\tB\x04\xe0\xbb\x18\x10R\rpeerAddresses\x12,\n" +
 	"\x12allow_empty_shards\x18\x03 \x01(\bR\x10allowEmptyShards\"i\n" +
 	"\x12RejoinCellResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12 \n" +

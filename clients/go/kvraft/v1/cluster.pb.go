@@ -2223,11 +2223,11 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"\x04done\x18\x04 \x01(\bR\x04done\"\x15\n" +
 	"\x13CompactStateRequest\"I\n" +
 	"\x14CompactStateResponse\x121\n" +
-	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xf2\x01\n" +
+	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\"\xf8\x01\n" +
 	"\x10AddMemberRequest\x12%\n" +
 	"\x0eclient_address\x18\x01 \x01(\tR\rclientAddress\x12!\n" +
-	"\fpeer_address\x18\x02 \x01(\tR\vpeerAddress\x12?\n" +
-	"\x06labels\x18\x03 \x03(\v2'.kvraft.v1.AddMemberRequest.LabelsEntryR\x06labels\x12\x18\n" +
+	"\fpeer_address\x18\x02 \x01(\tR\vpeerAddress\x12E\n" +
+	"\x06labels\x18\x03 \x03(\v2'.kvraft.v1.AddMemberRequest.LabelsEntryB\x04\xe0\xbb\x18\x10R\x06labels\x12\x18\n" +
 	"\astandby\x18\x04 \x01(\bR\astandby\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -2239,12 +2239,12 @@ const file_kvraft_v1_cluster_proto_rawDesc = "" +
 	"invitation\x18\x03 \x01(\tR\n" +
 	"invitation\x12\x1f\n" +
 	"\vserve_flags\x18\x04 \x03(\tR\n" +
-	"serveFlags\"\x9a\x02\n" +
+	"serveFlags\"\xa0\x02\n" +
 	"\x13UpdateMemberRequest\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12%\n" +
 	"\x0eclient_address\x18\x02 \x01(\tR\rclientAddress\x12!\n" +
-	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\x12B\n" +
-	"\x06labels\x18\x04 \x03(\v2*.kvraft.v1.UpdateMemberRequest.LabelsEntryR\x06labels\x12\x1d\n" +
+	"\fpeer_address\x18\x03 \x01(\tR\vpeerAddress\x12H\n" +
+	"\x06labels\x18\x04 \x03(\v2*.kvraft.v1.UpdateMemberRequest.LabelsEntryB\x04\xe0\xbb\x18\x10R\x06labels\x12\x1d\n" +
 	"\n" +
 	"set_labels\x18\x05 \x01(\bR\tsetLabels\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +

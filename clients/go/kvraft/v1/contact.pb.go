@@ -1402,10 +1402,10 @@ const file_kvraft_v1_contact_proto_rawDesc = "" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"x\n" +
 	"\x15UpdateContactResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12,\n" +
-	"\acontact\x18\x02 \x01(\v2\x12.kvraft.v1.ContactR\acontact\"\x9e\x01\n" +
+	"\acontact\x18\x02 \x01(\v2\x12.kvraft.v1.ContactR\acontact\"\xa5\x01\n" +
 	"\x1aBatchUpdateContactsRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x122\n" +
-	"\aupdates\x18\x02 \x03(\v2\x18.kvraft.v1.ContactUpdateR\aupdates\x123\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x129\n" +
+	"\aupdates\x18\x02 \x03(\v2\x18.kvraft.v1.ContactUpdateB\x05\xe0\xbb\x18\xf4\x03R\aupdates\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"d\n" +
 	"\x1bBatchUpdateContactsResponse\x121\n" +

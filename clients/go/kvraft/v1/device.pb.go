@@ -1000,18 +1000,18 @@ var File_kvraft_v1_device_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\n" +
-	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xb7\n" +
+	"\x16kvraft/v1/device.proto\x12\tkvraft.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x17kvraft/v1/message.proto\x1a\x19kvraft/v1/operation.proto\x1a\x17kvraft/v1/session.proto\"\xd1\n" +
 	"\n" +
 	"\x14ConnectDeviceRequest\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12#\n" +
 	"\rrefresh_token\x18\x02 \x01(\tR\frefreshToken\x126\n" +
-	"\x17acknowledge_through_seq\x18\x03 \x01(\x04R\x15acknowledgeThroughSeq\x12:\n" +
-	"\x05calls\x18\x04 \x03(\v2$.kvraft.v1.ConnectDeviceRequest.CallR\x05calls\x12S\n" +
-	"\x0ewatch_presence\x18\x05 \x01(\v2,.kvraft.v1.ConnectDeviceRequest.SubscriptionR\rwatchPresence\x12\x12\n" +
+	"\x17acknowledge_through_seq\x18\x03 \x01(\x04R\x15acknowledgeThroughSeq\x12A\n" +
+	"\x05calls\x18\x04 \x03(\v2$.kvraft.v1.ConnectDeviceRequest.CallB\x05\xe0\xbb\x18\x80\x01R\x05calls\x12Y\n" +
+	"\x0ewatch_presence\x18\x05 \x01(\v2,.kvraft.v1.ConnectDeviceRequest.SubscriptionB\x04\xe8\xbb\x18\x01R\rwatchPresence\x12\x12\n" +
 	"\x04ping\x18\x06 \x01(\x04R\x04ping\x12#\n" +
 	"\n" +
 	"background\x18\a \x01(\bH\x00R\n" +
-	"background\x88\x01\x01\x1a\xb6\x06\n" +
+	"background\x88\x01\x01\x1a\xbc\x06\n" +
 	"\x05Hello\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\x1b\n" +
@@ -1035,15 +1035,15 @@ const file_kvraft_v1_device_proto_rawDesc = "" +
 	"\x0freceipt_markers\x18\x11 \x01(\bR\x0ereceiptMarkers\x12#\n" +
 	"\rreceipt_times\x18\x12 \x01(\bR\freceiptTimes\x12%\n" +
 	"\x0eadvance_cursor\x18\x13 \x01(\bR\radvanceCursor\x12%\n" +
-	"\fstay_removed\x18\x14 \x01(\bB\x02\x18\x01R\vstayRemoved\x12!\n" +
-	"\fearlier_seqs\x18\x15 \x03(\x04R\vearlierSeqsB\x11\n" +
+	"\fstay_removed\x18\x14 \x01(\bB\x02\x18\x01R\vstayRemoved\x12'\n" +
+	"\fearlier_seqs\x18\x15 \x03(\x04B\x04\xe0\xbb\x18\x10R\vearlierSeqsB\x11\n" +
 	"\x0f_previous_epoch\x1aH\n" +
 	"\x04Call\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x16\n" +
 	"\x06method\x18\x02 \x01(\tR\x06method\x12\x18\n" +
-	"\arequest\x18\x03 \x01(\fR\arequest\x1a)\n" +
-	"\fSubscription\x12\x19\n" +
-	"\buser_ids\x18\x01 \x03(\tR\auserIdsB\r\n" +
+	"\arequest\x18\x03 \x01(\fR\arequest\x1a0\n" +
+	"\fSubscription\x12 \n" +
+	"\buser_ids\x18\x01 \x03(\tB\x05\xe0\xbb\x18\xf4\x03R\auserIdsB\r\n" +
 	"\v_background\"\xc9\b\n" +
 	"\x15ConnectDeviceResponse\x12<\n" +
 	"\x05ready\x18\x01 \x01(\v2&.kvraft.v1.ConnectDeviceResponse.ReadyR\x05ready\x12H\n" +

@@ -732,11 +732,11 @@ var File_kvraft_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xe5\x06\n" +
+	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xf8\x06\n" +
 	"\x10MultiplexRequest\x12\x1f\n" +
 	"\vgateway_key\x18\x01 \x01(\fR\n" +
-	"gatewayKey\x12?\n" +
-	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandR\bcommands\x1a\xd4\x03\n" +
+	"gatewayKey\x12J\n" +
+	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandB\t\xe0\xbb\x18\x80\x02\xe8\xbb\x18\x01R\bcommands\x1a\xd4\x03\n" +
 	"\aCommand\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x126\n" +
 	"\x04open\x18\x02 \x01(\v2 .kvraft.v1.MultiplexRequest.OpenH\x00R\x04open\x12:\n" +
@@ -759,7 +759,7 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x12\x1b\n" +
 	"\tis_reader\x18\x05 \x01(\bR\bisReaderJ\x04\b\x06\x10\aR\x13admits_later_tokens\x1a$\n" +
 	"\x05Close\x12\x1b\n" +
-	"\tis_broken\x18\x01 \x01(\bR\bisBroken\"\xa2\x05\n" +
+	"\tis_broken\x18\x01 \x01(\bR\bisBroken:\x06\xa8\xbb\x18\x80\x80 \"\xa2\x05\n" +
 	"\x11MultiplexResponse\x12:\n" +
 	"\x06events\x18\x01 \x03(\v2\".kvraft.v1.MultiplexResponse.EventR\x06events\x1a\xf6\x03\n" +
 	"\x05Event\x12\x16\n" +

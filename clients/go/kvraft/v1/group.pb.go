@@ -1725,12 +1725,12 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\vGroupMember\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
-	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\"\xab\x01\n" +
+	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\"\xb2\x01\n" +
 	"\x12CreateGroupRequest\x12&\n" +
 	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x12\x19\n" +
-	"\bowner_id\x18\x02 \x01(\tR\aownerId\x12\x1d\n" +
+	"\bowner_id\x18\x02 \x01(\tR\aownerId\x12$\n" +
 	"\n" +
-	"member_ids\x18\x03 \x03(\tR\tmemberIds\x123\n" +
+	"member_ids\x18\x03 \x03(\tB\x05\xe0\xbb\x18\xe7\aR\tmemberIds\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"p\n" +
 	"\x13CreateGroupResponse\x121\n" +
@@ -1762,20 +1762,20 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"b\n" +
 	"\x13DeleteGroupResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xa4\x01\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"\xab\x01\n" +
 	"\x16AddGroupMembersRequest\x12\x19\n" +
-	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x1f\n" +
+	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12 \n" +
+	"\buser_ids\x18\x02 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\x12\x1f\n" +
 	"\bactor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8a\x01\n" +
 	"\x17AddGroupMembersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x14\n" +
 	"\x05added\x18\x02 \x01(\rR\x05added\x12&\n" +
-	"\x05group\x18\x03 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xa7\x01\n" +
+	"\x05group\x18\x03 \x01(\v2\x10.kvraft.v1.GroupR\x05group\"\xae\x01\n" +
 	"\x19RemoveGroupMembersRequest\x12\x19\n" +
-	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12\x1f\n" +
+	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12 \n" +
+	"\buser_ids\x18\x02 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\x12\x1f\n" +
 	"\bactor_id\x18\x03 \x01(\tB\x04\xb8\xbb\x18\x01R\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"i\n" +
@@ -1817,10 +1817,10 @@ const file_kvraft_v1_group_proto_rawDesc = "" +
 	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12(\n" +
 	"\x04role\x18\x02 \x01(\x0e2\x14.kvraft.v1.GroupRoleR\x04role\x12#\n" +
 	"\rjoin_revision\x18\x03 \x01(\x04R\fjoinRevision\x12 \n" +
-	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xe0\x01\n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"\xe7\x01\n" +
 	"\x12ImportGroupRequest\x12&\n" +
-	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x120\n" +
-	"\amembers\x18\x02 \x03(\v2\x16.kvraft.v1.GroupMemberR\amembers\x123\n" +
+	"\x05group\x18\x01 \x01(\v2\x10.kvraft.v1.GroupR\x05group\x127\n" +
+	"\amembers\x18\x02 \x03(\v2\x16.kvraft.v1.GroupMemberB\x05\xe0\xbb\x18\xe8\aR\amembers\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
 	"\x06update\x18\x04 \x01(\bR\x06update\x12#\n" +

@@ -2550,7 +2550,7 @@ type WatchCreate struct {
 	StartRevision uint64 `protobuf:"varint,3,opt,name=start_revision,json=startRevision,proto3" json:"start_revision,omitempty"`
 	// Whether events include the previous key-value pair.
 	Previous bool `protobuf:"varint,4,opt,name=previous,proto3" json:"previous,omitempty"`
-	// Event types to filter out.
+	// Up to 16 event types to filter out.
 	Exclude []EventKind `protobuf:"varint,5,rep,packed,name=exclude,proto3,enum=kvraft.v1.EventKind" json:"exclude,omitempty"`
 	// Whether to send a progress response every 10 to 20 s while the watch is idle.
 	ProgressNotify bool `protobuf:"varint,6,opt,name=progress_notify,json=progressNotify,proto3" json:"progress_notify,omitempty"`
@@ -3060,23 +3060,23 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x19\n" +
 	"\blease_id\x18\x03 \x01(\x04R\aleaseId\"#\n" +
 	"\x0fDeleteOperation\x12\x10\n" +
-	"\x03key\x18\x01 \x01(\fR\x03key\"\x83\x01\n" +
-	"\x11BatchWriteRequest\x129\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\"\x8a\x01\n" +
+	"\x11BatchWriteRequest\x12@\n" +
 	"\n" +
-	"operations\x18\x01 \x03(\v2\x19.kvraft.v1.WriteOperationR\n" +
+	"operations\x18\x01 \x03(\v2\x19.kvraft.v1.WriteOperationB\x05\xe0\xbb\x18\xe8\aR\n" +
 	"operations\x123\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"a\n" +
 	"\x12BatchWriteResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xeb\x01\n" +
+	"\aexisted\x18\x02 \x03(\bR\aexisted\"\xfe\x01\n" +
 	"\n" +
-	"TxnRequest\x12B\n" +
-	"\bcompares\x18\x01 \x03(\v2\x12.kvraft.v1.CompareB\x12\xaa\xbb\x18\x0e\n" +
+	"TxnRequest\x12G\n" +
+	"\bcompares\x18\x01 \x03(\v2\x12.kvraft.v1.CompareB\x17\xaa\xbb\x18\x0e\n" +
 	"\x03key\n" +
-	"\x05range\x18\x01R\bcompares\x121\n" +
-	"\asuccess\x18\x02 \x03(\v2\x17.kvraft.v1.TxnOperationR\asuccess\x121\n" +
-	"\afailure\x18\x03 \x03(\v2\x17.kvraft.v1.TxnOperationR\afailure\x123\n" +
+	"\x05range\x18\x01\xe0\xbb\x18\x80\x01R\bcompares\x128\n" +
+	"\asuccess\x18\x02 \x03(\v2\x17.kvraft.v1.TxnOperationB\x05\xe0\xbb\x18\x80\x01R\asuccess\x128\n" +
+	"\afailure\x18\x03 \x03(\v2\x17.kvraft.v1.TxnOperationB\x05\xe0\xbb\x18\x80\x01R\afailure\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xce\x03\n" +
 	"\aCompare\x12\x12\n" +
@@ -3122,13 +3122,13 @@ const file_kvraft_v1_kv_proto_rawDesc = "" +
 	"\x05range\x18\x01H\x00R\x06create\x12:\n" +
 	"\x06cancel\x18\x02 \x01(\v2\x16.kvraft.v1.WatchCancelB\b\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00R\x06cancel\x12@\n" +
 	"\bprogress\x18\x03 \x01(\v2\x18.kvraft.v1.WatchProgressB\b\xaa\xbb\x18\x04\x10\x03\x18\x01H\x00R\bprogressB\t\n" +
-	"\arequest\"\xef\x01\n" +
+	"\arequest\"\xf5\x01\n" +
 	"\vWatchCreate\x12\x19\n" +
 	"\bwatch_id\x18\x01 \x01(\x04R\awatchId\x12)\n" +
 	"\x05range\x18\x02 \x01(\v2\x13.kvraft.v1.KeyRangeR\x05range\x12%\n" +
 	"\x0estart_revision\x18\x03 \x01(\x04R\rstartRevision\x12\x1a\n" +
-	"\bprevious\x18\x04 \x01(\bR\bprevious\x12.\n" +
-	"\aexclude\x18\x05 \x03(\x0e2\x14.kvraft.v1.EventKindR\aexclude\x12'\n" +
+	"\bprevious\x18\x04 \x01(\bR\bprevious\x124\n" +
+	"\aexclude\x18\x05 \x03(\x0e2\x14.kvraft.v1.EventKindB\x04\xe0\xbb\x18\x10R\aexclude\x12'\n" +
 	"\x0fprogress_notify\x18\x06 \x01(\bR\x0eprogressNotify\"(\n" +
 	"\vWatchCancel\x12\x19\n" +
 	"\bwatch_id\x18\x01 \x01(\x04R\awatchId\"\x0f\n" +

@@ -893,9 +893,9 @@ const file_kvraft_v1_lease_proto_rawDesc = "" +
 	"\blease_id\x18\x01 \x01(\x04R\aleaseId\"b\n" +
 	"\x16KeepAliveLeaseResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"5\n" +
-	"\x16KeepAliveLeasesRequest\x12\x1b\n" +
-	"\tlease_ids\x18\x01 \x03(\x04R\bleaseIds\"\xd1\x01\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x04R\x05ttlMs\"<\n" +
+	"\x16KeepAliveLeasesRequest\x12\"\n" +
+	"\tlease_ids\x18\x01 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\bleaseIds\"\xd1\x01\n" +
 	"\x17KeepAliveLeasesResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12F\n" +
 	"\brenewals\x18\x02 \x03(\v2*.kvraft.v1.KeepAliveLeasesResponse.RenewalR\brenewals\x1a;\n" +

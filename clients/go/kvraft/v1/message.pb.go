@@ -3033,7 +3033,7 @@ func (x *DeleteMessageResponse) GetDeleted() bool {
 // Commands on a ReceiveMessages stream.
 type ReceiveMessagesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// One or more commands, executed in order.
+	// 1 to 2,000 commands, executed in order.
 	Commands      []*ReceiveCommand `protobuf:"bytes,1,rep,name=commands,proto3" json:"commands,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9175,9 +9175,9 @@ type ReceiveCommand_Acknowledge struct {
 	AttachmentId uint64 `protobuf:"varint,1,opt,name=attachment_id,json=attachmentId,proto3" json:"attachment_id,omitempty"`
 	// Acknowledges all delivered messages up to and including this sequence number (0: none).
 	ThroughSeq uint64 `protobuf:"varint,2,opt,name=through_seq,json=throughSeq,proto3" json:"through_seq,omitempty"`
-	// Additional sequence numbers to acknowledge individually.
+	// Up to 1,000 additional sequence numbers to acknowledge individually.
 	Seqs []uint64 `protobuf:"varint,3,rep,packed,name=seqs,proto3" json:"seqs,omitempty"`
-	// Messages that could not be processed and should be redelivered.
+	// Up to 1,000 messages that could not be processed and should be redelivered.
 	Nacks         []*Nack `protobuf:"bytes,4,rep,name=nacks,proto3" json:"nacks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9992,7 +9992,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x06system\x18\x13 \x01(\bR\x06system\x12F\n" +
 	"\x11last_receipt_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampR\x0flastReceiptTime\x12?\n" +
 	"\roriginal_time\x18\x15 \x01(\v2\x1a.google.protobuf.TimestampR\foriginalTimeB\r\n" +
-	"\vdestination\"\x88\x0e\n" +
+	"\vdestination\"\x95\x0e\n" +
 	"\fMessageEvent\x128\n" +
 	"\x06edited\x18\x01 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\x06edited\x12:\n" +
 	"\adeleted\x18\x02 \x01(\v2\x1e.kvraft.v1.MessageEvent.TargetH\x00R\adeleted\x122\n" +
@@ -10025,9 +10025,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"deferrable\x18\x04 \x01(\bR\n" +
 	"deferrable\x12)\n" +
 	"\rlost_messages\x18\x05 \x01(\x04B\x04ػ\x18\tR\flostMessagesB\x0e\n" +
-	"\fconversation\x1a;\n" +
-	"\vGroupUpdate\x12\x16\n" +
-	"\x06fields\x18\x01 \x03(\tR\x06fields\x12\x14\n" +
+	"\fconversation\x1aA\n" +
+	"\vGroupUpdate\x12\x1c\n" +
+	"\x06fields\x18\x01 \x03(\tB\x04\xe0\xbb\x18 R\x06fields\x12\x14\n" +
 	"\x05title\x18\x02 \x01(\tR\x05title\x1a4\n" +
 	"\aCleared\x12)\n" +
 	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1af\n" +
@@ -10039,11 +10039,11 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x04Read\x12)\n" +
 	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a6\n" +
 	"\tDelivered\x12)\n" +
-	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xac\x02\n" +
+	"\x10through_revision\x18\x01 \x01(\x04R\x0fthroughRevision\x1a\xb3\x02\n" +
 	"\n" +
 	"Membership\x123\n" +
-	"\x06change\x18\x01 \x01(\x0e2\x1b.kvraft.v1.MembershipChangeR\x06change\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x12@\n" +
+	"\x06change\x18\x01 \x01(\x0e2\x1b.kvraft.v1.MembershipChangeR\x06change\x12 \n" +
+	"\buser_ids\x18\x02 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\x12@\n" +
 	"\x04role\x18\x03 \x01(\x0e2,.kvraft.v1.MessageEvent.Membership.GroupRoleR\x04role\x12 \n" +
 	"\fnew_owner_id\x18\x04 \x01(\tR\n" +
 	"newOwnerId\"j\n" +
@@ -10052,9 +10052,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x11GROUP_ROLE_MEMBER\x10\x01\x12\x14\n" +
 	"\x10GROUP_ROLE_ADMIN\x10\x02\x12\x14\n" +
 	"\x10GROUP_ROLE_OWNER\x10\x03B\a\n" +
-	"\x05event\"\xc1\x01\n" +
-	"\tReactions\x122\n" +
-	"\x06counts\x18\x01 \x03(\v2\x1a.kvraft.v1.Reactions.CountR\x06counts\x12\x14\n" +
+	"\x05event\"\xc7\x01\n" +
+	"\tReactions\x128\n" +
+	"\x06counts\x18\x01 \x03(\v2\x1a.kvraft.v1.Reactions.CountB\x04\xe0\xbb\x18 R\x06counts\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x1b\n" +
 	"\town_value\x18\x03 \x01(\fR\bownValue\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\x04R\aversion\x1a3\n" +
@@ -10095,11 +10095,11 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\rDevicePayload\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x18\n" +
-	"\apayload\x18\x03 \x01(\fR\apayload\"\xa7\x01\n" +
+	"\apayload\x18\x03 \x01(\fR\apayload\"\xae\x01\n" +
 	"\aReceipt\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x1f\n" +
-	"\vmessage_ids\x18\x03 \x03(\tR\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12&\n" +
+	"\vmessage_ids\x18\x03 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\n" +
 	"messageIds\x12E\n" +
 	"\x10acknowledge_time\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x0facknowledgeTime\"u\n" +
 	"\fDeviceResult\x12\x17\n" +
@@ -10107,7 +10107,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x10\n" +
 	"\x03seq\x18\x03 \x01(\x04R\x03seq\x12\x1d\n" +
 	"\n" +
-	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\x83\x05\n" +
+	"queue_full\x18\x04 \x01(\bR\tqueueFull\"\x89\x05\n" +
 	"\x12SendMessageRequest\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12=\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\n" +
@@ -10121,8 +10121,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"request_id\x18\b \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12!\n" +
 	"\fkeep_history\x18\t \x01(\bR\vkeepHistory\x12$\n" +
 	"\x0ecopy_to_sender\x18\n" +
-	" \x01(\bR\fcopyToSender\x12A\n" +
-	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadR\x0edevicePayloads\x12+\n" +
+	" \x01(\bR\fcopyToSender\x12G\n" +
+	"\x0fdevice_payloads\x18\v \x03(\v2\x18.kvraft.v1.DevicePayloadB\x04\xe0\xbb\x18\fR\x0edevicePayloads\x12+\n" +
 	"\x11directory_version\x18\f \x01(\tR\x10directoryVersion\x12,\n" +
 	"\x12first_receipt_only\x18\r \x01(\bR\x10firstReceiptOnlyB\f\n" +
 	"\n" +
@@ -10135,9 +10135,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\aoutcome\x18\x04 \x01(\x0e2\x16.kvraft.v1.SendOutcomeR\aoutcome\x12>\n" +
 	"\x0edevice_results\x18\x05 \x03(\v2\x17.kvraft.v1.DeviceResultR\rdeviceResults\x12%\n" +
 	"\x0equeued_devices\x18\x06 \x01(\rR\rqueuedDevices\x12'\n" +
-	"\x0fpending_members\x18\a \x01(\rR\x0ependingMembers\"\xaf\x01\n" +
-	"\x18BatchSendMessagesRequest\x129\n" +
-	"\brequests\x18\x01 \x03(\v2\x1d.kvraft.v1.SendMessageRequestR\brequests\x123\n" +
+	"\x0fpending_members\x18\a \x01(\rR\x0ependingMembers\"\xb9\x01\n" +
+	"\x18BatchSendMessagesRequest\x12C\n" +
+	"\brequests\x18\x01 \x03(\v2\x1d.kvraft.v1.SendMessageRequestB\b\xe0\xbb\x18d\xe8\xbb\x18\x01R\brequests\x123\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12#\n" +
 	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\"\x95\x02\n" +
@@ -10155,7 +10155,7 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bmetadata\x18\x04 \x03(\v2\".kvraft.v1.SendError.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x95\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x9b\x03\n" +
 	"\x12EditMessageRequest\x12\x1d\n" +
 	"\n" +
 	"message_id\x18\x01 \x01(\tR\tmessageId\x12\x1b\n" +
@@ -10164,8 +10164,8 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\auser_id\x18\x04 \x01(\tH\x00R\x06userId\x12\x1b\n" +
 	"\bgroup_id\x18\x05 \x01(\tH\x00R\agroupId\x12\x1a\n" +
 	"\brevision\x18\x06 \x01(\x04R\brevision\x12\x18\n" +
-	"\apayload\x18\a \x01(\fR\apayload\x12A\n" +
-	"\x0fdevice_payloads\x18\b \x03(\v2\x18.kvraft.v1.DevicePayloadR\x0edevicePayloads\x123\n" +
+	"\apayload\x18\a \x01(\fR\apayload\x12G\n" +
+	"\x0fdevice_payloads\x18\b \x03(\v2\x18.kvraft.v1.DevicePayloadB\x04\xe0\xbb\x18\fR\x0edevicePayloads\x123\n" +
 	"\n" +
 	"request_id\x18\t \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12+\n" +
 	"\x11directory_version\x18\n" +
@@ -10188,9 +10188,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\vdestination\"d\n" +
 	"\x15DeleteMessageResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x18\n" +
-	"\adeleted\x18\x02 \x01(\bR\adeleted\"O\n" +
-	"\x16ReceiveMessagesRequest\x125\n" +
-	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandR\bcommands\"\xb1\x06\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\"b\n" +
+	"\x16ReceiveMessagesRequest\x12@\n" +
+	"\bcommands\x18\x01 \x03(\v2\x19.kvraft.v1.ReceiveCommandB\t\xe0\xbb\x18\xd0\x0f\xe8\xbb\x18\x01R\bcommands:\x06\xa8\xbb\x18\x80\x80 \"\xbf\x06\n" +
 	"\x0eReceiveCommand\x12M\n" +
 	"\x06attach\x18\x01 \x01(\v2 .kvraft.v1.ReceiveCommand.AttachB\x11\xaa\xbb\x18\r\n" +
 	"\auser_id\x18\x02 \x02H\x00R\x06attach\x12U\n" +
@@ -10207,13 +10207,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\fwindow_bytes\x18\x06 \x01(\rR\vwindowBytes\x12,\n" +
 	"\x12fail_on_disconnect\x18\a \x01(\bR\x10failOnDisconnect\x12'\n" +
 	"\x0freaction_events\x18\b \x01(\bR\x0ereactionEvents\x12+\n" +
-	"\x0fsilent_messages\x18\t \x01(\bB\x02\x18\x01R\x0esilentMessages\x1a\x8e\x01\n" +
+	"\x0fsilent_messages\x18\t \x01(\bB\x02\x18\x01R\x0esilentMessages\x1a\x9c\x01\n" +
 	"\vAcknowledge\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1f\n" +
 	"\vthrough_seq\x18\x02 \x01(\x04R\n" +
-	"throughSeq\x12\x12\n" +
-	"\x04seqs\x18\x03 \x03(\x04R\x04seqs\x12%\n" +
-	"\x05nacks\x18\x04 \x03(\v2\x0f.kvraft.v1.NackR\x05nacks\x1aI\n" +
+	"throughSeq\x12\x19\n" +
+	"\x04seqs\x18\x03 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\x04seqs\x12,\n" +
+	"\x05nacks\x18\x04 \x03(\v2\x0f.kvraft.v1.NackB\x05\xe0\xbb\x18\xe8\aR\x05nacks\x1aI\n" +
 	"\x06Detach\x12#\n" +
 	"\rattachment_id\x18\x01 \x01(\x04R\fattachmentId\x12\x1a\n" +
 	"\bgraceful\x18\x02 \x01(\bR\bgracefulB\t\n" +
@@ -10282,15 +10282,15 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\n" +
 	"deliveries\x18\x02 \x03(\v2\x13.kvraft.v1.DeliveryR\n" +
 	"deliveries\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"\xf9\x01\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"\x87\x02\n" +
 	"\x1aAcknowledgeMessagesRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1f\n" +
 	"\vthrough_seq\x18\x04 \x01(\x04R\n" +
-	"throughSeq\x12\x12\n" +
-	"\x04seqs\x18\x05 \x03(\x04R\x04seqs\x12%\n" +
-	"\x05nacks\x18\x06 \x03(\v2\x0f.kvraft.v1.NackR\x05nacks\x123\n" +
+	"throughSeq\x12\x19\n" +
+	"\x04seqs\x18\x05 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\x04seqs\x12,\n" +
+	"\x05nacks\x18\x06 \x03(\v2\x0f.kvraft.v1.NackB\x05\xe0\xbb\x18\xe8\aR\x05nacks\x123\n" +
 	"\n" +
 	"request_id\x18\a \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xa5\x01\n" +
 	"\x1bAcknowledgeMessagesResponse\x121\n" +
@@ -10367,21 +10367,21 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x17ListDeadLettersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x128\n" +
 	"\fdead_letters\x18\x02 \x03(\v2\x15.kvraft.v1.DeadLetterR\vdeadLetters\x12&\n" +
-	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x9a\x01\n" +
+	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\xa1\x01\n" +
 	"\x19RedriveDeadLettersRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x12\n" +
-	"\x04seqs\x18\x03 \x03(\x04R\x04seqs\x123\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
+	"\x04seqs\x18\x03 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\x04seqs\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x7f\n" +
 	"\x1aRedriveDeadLettersResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12\x1a\n" +
 	"\bredriven\x18\x02 \x01(\rR\bredriven\x12\x12\n" +
-	"\x04left\x18\x03 \x01(\rR\x04left\"\x99\x01\n" +
+	"\x04left\x18\x03 \x01(\rR\x04left\"\xa0\x01\n" +
 	"\x18DeleteDeadLettersRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
-	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x12\n" +
-	"\x04seqs\x18\x03 \x03(\x04R\x04seqs\x123\n" +
+	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12\x19\n" +
+	"\x04seqs\x18\x03 \x03(\x04B\x05\xe0\xbb\x18\xe8\aR\x04seqs\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"h\n" +
 	"\x19DeleteDeadLettersResponse\x121\n" +
@@ -10400,30 +10400,30 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\x10MarkReadResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12#\n" +
 	"\rread_revision\x18\x02 \x01(\x04R\freadRevision\x12!\n" +
-	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\xf7\a\n" +
+	"\funread_count\x18\x03 \x01(\x04R\vunreadCount\"\x91\b\n" +
 	"\x14ImportHistoryRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x17\n" +
 	"\apeer_id\x18\x02 \x01(\tR\x06peerId\x12\x19\n" +
-	"\bgroup_id\x18\x03 \x01(\tR\agroupId\x12@\n" +
-	"\bmessages\x18\x04 \x03(\v2$.kvraft.v1.ImportHistoryRequest.ItemR\bmessages\x12G\n" +
+	"\bgroup_id\x18\x03 \x01(\tR\agroupId\x12F\n" +
+	"\bmessages\x18\x04 \x03(\v2$.kvraft.v1.ImportHistoryRequest.ItemB\x04\xe0\xbb\x18dR\bmessages\x12N\n" +
 	"\n" +
-	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeR\treadTimes\x123\n" +
+	"read_times\x18\x05 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReadTimeB\x05\xe0\xbb\x18\xe8\aR\treadTimes\x123\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12\x16\n" +
 	"\x06update\x18\a \x01(\bR\x06update\x12-\n" +
 	"\x10prevent_eviction\x18\b \x01(\bB\x02\x18\x01R\x0fpreventEviction\x12#\n" +
-	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\x12.\n" +
+	"\rvalidate_only\x18\t \x01(\bR\fvalidateOnly\x124\n" +
 	"\x13deleted_message_ids\x18\n" +
-	" \x03(\tR\x11deletedMessageIds\x123\n" +
+	" \x03(\tB\x04\xe0\xbb\x18dR\x11deletedMessageIds\x123\n" +
 	"\x13list_after_revision\x18\v \x01(\x04H\x00R\x11listAfterRevision\x88\x01\x01\x12%\n" +
 	"\fupdate_views\x18\f \x01(\bB\x02\x18\x01R\vupdateViews\x12)\n" +
 	"\x10follows_conflict\x18\r \x01(\bR\x0ffollowsConflict\x122\n" +
 	"\x13keep_user_reactions\x18\x0e \x01(\bB\x02\x18\x01R\x11keepUserReactions\x12%\n" +
-	"\x0eallow_eviction\x18\x0f \x01(\bR\rallowEviction\x1a\xab\x01\n" +
+	"\x0eallow_eviction\x18\x0f \x01(\bR\rallowEviction\x1a\xb2\x01\n" +
 	"\x04Item\x12,\n" +
 	"\amessage\x18\x01 \x01(\v2\x12.kvraft.v1.MessageR\amessage\x12-\n" +
-	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12F\n" +
-	"\treactions\x18\x03 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReactionR\treactions\x1a9\n" +
+	"\x13reply_to_message_id\x18\x02 \x01(\tR\x10replyToMessageId\x12M\n" +
+	"\treactions\x18\x03 \x03(\v2(.kvraft.v1.ImportHistoryRequest.ReactionB\x05\xe0\xbb\x18\xe8\aR\treactions\x1a9\n" +
 	"\bReaction\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x1aS\n" +
@@ -10548,9 +10548,9 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"retryDelay\x127\n" +
 	"\n" +
 	"token_kind\x18\x06 \x01(\x0e2\x18.kvraft.v1.PushTokenKindR\ttokenKind\x12\x18\n" +
-	"\adropped\x18\a \x01(\bR\adropped\"\x85\x01\n" +
-	"\x1dAcknowledgePushEntriesRequest\x12/\n" +
-	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultR\aresults\x123\n" +
+	"\adropped\x18\a \x01(\bR\adropped\"\x8c\x01\n" +
+	"\x1dAcknowledgePushEntriesRequest\x126\n" +
+	"\aresults\x18\x01 \x03(\v2\x15.kvraft.v1.PushResultB\x05\xe0\xbb\x18\x80\x02R\aresults\x123\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"w\n" +
 	"\x1eAcknowledgePushEntriesResponse\x121\n" +
@@ -10633,13 +10633,13 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\bstore_id\x18\x01 \x01(\fR\astoreId\x12\x16\n" +
 	"\x06marker\x18\x02 \x01(\fR\x06marker\x12\x14\n" +
 	"\x05adopt\x18\x03 \x01(\bR\x05adopt\"\x18\n" +
-	"\x16BindMediaStoreResponse\".\n" +
-	"\x12ForgetMediaCommand\x12\x18\n" +
-	"\aentries\x18\x01 \x03(\fR\aentries\"\x15\n" +
-	"\x13ForgetMediaResponse\"\xcb\x01\n" +
+	"\x16BindMediaStoreResponse\"5\n" +
+	"\x12ForgetMediaCommand\x12\x1f\n" +
+	"\aentries\x18\x01 \x03(\fB\x05\xe0\xbb\x18\xe8\aR\aentries\"\x15\n" +
+	"\x13ForgetMediaResponse\"\xd1\x01\n" +
 	"\fSubscription\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
-	"\x05kinds\x18\x02 \x03(\x0e2\x15.kvraft.v1.ChangeKindR\x05kinds\x12)\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x121\n" +
+	"\x05kinds\x18\x02 \x03(\x0e2\x15.kvraft.v1.ChangeKindB\x04\xe0\xbb\x18\x06R\x05kinds\x12)\n" +
 	"\x10include_payloads\x18\x03 \x01(\bR\x0fincludePayloads\x122\n" +
 	"\amax_age\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06maxAge\x12\x1b\n" +
 	"\tmax_bytes\x18\x05 \x01(\x04R\bmaxBytes\"\x89\x03\n" +
@@ -10662,10 +10662,10 @@ const file_kvraft_v1_message_proto_rawDesc = "" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12%\n" +
 	"\x0elease_revision\x18\x02 \x01(\x04R\rleaseRevision\x12.\n" +
 	"\x06events\x18\x03 \x03(\v2\x16.kvraft.v1.ChangeEventR\x06events\x12\x18\n" +
-	"\aattempt\x18\x04 \x01(\rR\aattempt\"\xa7\x01\n" +
+	"\aattempt\x18\x04 \x01(\rR\aattempt\"\xae\x01\n" +
 	"\x19AcknowledgeChangesRequest\x12\"\n" +
-	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x121\n" +
-	"\aresults\x18\x02 \x03(\v2\x17.kvraft.v1.ChangeResultR\aresults\x123\n" +
+	"\fsubscription\x18\x01 \x01(\tR\fsubscription\x128\n" +
+	"\aresults\x18\x02 \x03(\v2\x17.kvraft.v1.ChangeResultB\x05\xe0\xbb\x18\xe8\aR\aresults\x123\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\x8f\x01\n" +
 	"\fChangeResult\x12\x1c\n" +

@@ -390,6 +390,30 @@ var file_kvraft_v1_operation_proto_extTypes = []protoimpl.ExtensionInfo{
 		Tag:           "varint,50107,opt,name=effective_since",
 		Filename:      "kvraft/v1/operation.proto",
 	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50108,
+		Name:          "kvraft.v1.max_items",
+		Tag:           "varint,50108,opt,name=max_items",
+		Filename:      "kvraft/v1/operation.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.FieldOptions)(nil),
+		ExtensionType: (*bool)(nil),
+		Field:         50109,
+		Name:          "kvraft.v1.checked_alone",
+		Tag:           "varint,50109,opt,name=checked_alone",
+		Filename:      "kvraft/v1/operation.proto",
+	},
+	{
+		ExtendedType:  (*descriptorpb.MessageOptions)(nil),
+		ExtensionType: (*uint32)(nil),
+		Field:         50101,
+		Name:          "kvraft.v1.max_values",
+		Tag:           "varint,50101,opt,name=max_values",
+		Filename:      "kvraft/v1/operation.proto",
+	},
 }
 
 // Extension fields to descriptorpb.MethodOptions.
@@ -432,6 +456,23 @@ var (
 	//
 	// optional uint32 effective_since = 50107;
 	E_EffectiveSince = &file_kvraft_v1_operation_proto_extTypes[7]
+	// Maximum entries of a repeated or map field in a request. They are counted before it is parsed.
+	//
+	// optional uint32 max_items = 50108;
+	E_MaxItems = &file_kvraft_v1_operation_proto_extTypes[8]
+	// Whether each message in this field is checked like a request of its own, when its turn comes.
+	// Before that, its values count only toward the total of the whole request.
+	//
+	// optional bool checked_alone = 50109;
+	E_CheckedAlone = &file_kvraft_v1_operation_proto_extTypes[9]
+)
+
+// Extension fields to descriptorpb.MessageOptions.
+var (
+	// Maximum fields and list entries of a request of this type, at all levels (default 16,384).
+	//
+	// optional uint32 max_values = 50101;
+	E_MaxValues = &file_kvraft_v1_operation_proto_extTypes[10]
 )
 
 var File_kvraft_v1_operation_proto protoreflect.FileDescriptor
@@ -476,7 +517,11 @@ const file_kvraft_v1_operation_proto_rawDesc = "" +
 	"\n" +
 	"zero_error\x12\x1d.google.protobuf.FieldOptions\x18\xb9\x87\x03 \x01(\tR\tzeroError:5\n" +
 	"\x05since\x12\x1d.google.protobuf.FieldOptions\x18\xba\x87\x03 \x01(\rR\x05since:H\n" +
-	"\x0feffective_since\x12\x1d.google.protobuf.FieldOptions\x18\xbb\x87\x03 \x01(\rR\x0eeffectiveSinceB3\n" +
+	"\x0feffective_since\x12\x1d.google.protobuf.FieldOptions\x18\xbb\x87\x03 \x01(\rR\x0eeffectiveSince:<\n" +
+	"\tmax_items\x12\x1d.google.protobuf.FieldOptions\x18\xbc\x87\x03 \x01(\rR\bmaxItems:D\n" +
+	"\rchecked_alone\x12\x1d.google.protobuf.FieldOptions\x18\xbd\x87\x03 \x01(\bR\fcheckedAlone:@\n" +
+	"\n" +
+	"max_values\x12\x1f.google.protobuf.MessageOptions\x18\xb5\x87\x03 \x01(\rR\tmaxValuesB3\n" +
 	"\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3"
 
 var (
@@ -494,12 +539,13 @@ func file_kvraft_v1_operation_proto_rawDescGZIP() []byte {
 var file_kvraft_v1_operation_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
 var file_kvraft_v1_operation_proto_msgTypes = make([]protoimpl.MessageInfo, 1)
 var file_kvraft_v1_operation_proto_goTypes = []any{
-	(Resource)(0),                      // 0: kvraft.v1.Resource
-	(Access)(0),                        // 1: kvraft.v1.Access
-	(Space)(0),                         // 2: kvraft.v1.Space
-	(*Operation)(nil),                  // 3: kvraft.v1.Operation
-	(*descriptorpb.MethodOptions)(nil), // 4: google.protobuf.MethodOptions
-	(*descriptorpb.FieldOptions)(nil),  // 5: google.protobuf.FieldOptions
+	(Resource)(0),                       // 0: kvraft.v1.Resource
+	(Access)(0),                         // 1: kvraft.v1.Access
+	(Space)(0),                          // 2: kvraft.v1.Space
+	(*Operation)(nil),                   // 3: kvraft.v1.Operation
+	(*descriptorpb.MethodOptions)(nil),  // 4: google.protobuf.MethodOptions
+	(*descriptorpb.FieldOptions)(nil),   // 5: google.protobuf.FieldOptions
+	(*descriptorpb.MessageOptions)(nil), // 6: google.protobuf.MessageOptions
 }
 var file_kvraft_v1_operation_proto_depIdxs = []int32{
 	0,  // 0: kvraft.v1.Operation.resource:type_name -> kvraft.v1.Resource
@@ -513,12 +559,15 @@ var file_kvraft_v1_operation_proto_depIdxs = []int32{
 	5,  // 8: kvraft.v1.zero_error:extendee -> google.protobuf.FieldOptions
 	5,  // 9: kvraft.v1.since:extendee -> google.protobuf.FieldOptions
 	5,  // 10: kvraft.v1.effective_since:extendee -> google.protobuf.FieldOptions
-	3,  // 11: kvraft.v1.operation:type_name -> kvraft.v1.Operation
-	3,  // 12: kvraft.v1.part:type_name -> kvraft.v1.Operation
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	11, // [11:13] is the sub-list for extension type_name
-	3,  // [3:11] is the sub-list for extension extendee
+	5,  // 11: kvraft.v1.max_items:extendee -> google.protobuf.FieldOptions
+	5,  // 12: kvraft.v1.checked_alone:extendee -> google.protobuf.FieldOptions
+	6,  // 13: kvraft.v1.max_values:extendee -> google.protobuf.MessageOptions
+	3,  // 14: kvraft.v1.operation:type_name -> kvraft.v1.Operation
+	3,  // 15: kvraft.v1.part:type_name -> kvraft.v1.Operation
+	16, // [16:16] is the sub-list for method output_type
+	16, // [16:16] is the sub-list for method input_type
+	14, // [14:16] is the sub-list for extension type_name
+	3,  // [3:14] is the sub-list for extension extendee
 	0,  // [0:3] is the sub-list for field type_name
 }
 
@@ -534,7 +583,7 @@ func file_kvraft_v1_operation_proto_init() {
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_kvraft_v1_operation_proto_rawDesc), len(file_kvraft_v1_operation_proto_rawDesc)),
 			NumEnums:      3,
 			NumMessages:   1,
-			NumExtensions: 8,
+			NumExtensions: 11,
 			NumServices:   0,
 		},
 		GoTypes:           file_kvraft_v1_operation_proto_goTypes,

@@ -1277,22 +1277,22 @@ var File_kvraft_v1_pipeline_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\n" +
-	"\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\x84\x02\n" +
+	"\x18kvraft/v1/pipeline.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x12kvraft/v1/kv.proto\x1a\x15kvraft/v1/lease.proto\x1a\x19kvraft/v1/operation.proto\x1a\x19kvraft/v1/user_data.proto\"\x93\x02\n" +
 	"\x0fPipelineRequest\x12\x10\n" +
 	"\x03tag\x18\x01 \x01(\x04R\x03tag\x12/\n" +
 	"\x06writes\x18\x02 \x01(\v2\x15.kvraft.v1.WriteBatchH\x00R\x06writes\x12:\n" +
 	"\x05reads\x18\x03 \x01(\v2\x14.kvraft.v1.ReadBatchB\f\xaa\xbb\x18\b\n" +
-	"\x04keys\x18\x01H\x00R\x05reads\x12#\n" +
-	"\rtrace_parents\x18\x04 \x03(\tR\ftraceParents\x12\x1d\n" +
+	"\x04keys\x18\x01H\x00R\x05reads\x12*\n" +
+	"\rtrace_parents\x18\x04 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\ftraceParents\x12\x1d\n" +
 	"\n" +
 	"timeout_ms\x18\x05 \x01(\rR\ttimeoutMs\x12%\n" +
-	"\x0edropped_writes\x18\x06 \x01(\rR\rdroppedWritesB\a\n" +
-	"\x05batch\"\x82\x02\n" +
+	"\x0edropped_writes\x18\x06 \x01(\rR\rdroppedWrites:\x06\xa8\xbb\x18\x80\x80 B\a\n" +
+	"\x05batch\"\x8d\x02\n" +
 	"\n" +
 	"WriteBatch\x123\n" +
 	"\n" +
-	"request_id\x18\x01 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x123\n" +
-	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandR\bcommands\x12#\n" +
+	"request_id\x18\x01 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x12>\n" +
+	"\bcommands\x18\x02 \x03(\v2\x17.kvraft.v1.WriteCommandB\t\xe0\xbb\x18\xe8\a\xe8\xbb\x18\x01R\bcommands\x12#\n" +
 	"\rallow_partial\x18\x03 \x01(\bR\fallowPartial\x12#\n" +
 	"\rallow_interim\x18\x04 \x01(\bR\fallowInterim\x12,\n" +
 	"\x0ftracks_attempts\x18\x05 \x01(\bH\x00R\x0etracksAttempts\x88\x01\x01B\x12\n" +
@@ -1309,9 +1309,9 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"grantLease\x12B\n" +
 	"\frevoke_lease\x18\b \x01(\v2\x1d.kvraft.v1.RevokeLeaseRequestH\x00R\vrevokeLease\x129\n" +
 	"\tuser_data\x18\t \x01(\v2\x1a.kvraft.v1.UserDataCommandH\x00R\buserDataB\t\n" +
-	"\acommand\"|\n" +
-	"\tReadBatch\x12\x12\n" +
-	"\x04keys\x18\x01 \x03(\fR\x04keys\x128\n" +
+	"\acommand\"\x83\x01\n" +
+	"\tReadBatch\x12\x19\n" +
+	"\x04keys\x18\x01 \x03(\fB\x05\xe0\xbb\x18\xe8\aR\x04keys\x128\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
 	"\fmin_revision\x18\x03 \x01(\x04R\vminRevision\"\xa0\x02\n" +
 	"\x10PipelineResponse\x12\x10\n" +
@@ -1355,9 +1355,9 @@ const file_kvraft_v1_pipeline_proto_rawDesc = "" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\a_stored\"\xa7\x01\n" +
-	"\x10BatchCallRequest\x126\n" +
-	"\x05calls\x18\x01 \x03(\v2 .kvraft.v1.BatchCallRequest.CallR\x05calls\x1a[\n" +
+	"\a_stored\"\xae\x01\n" +
+	"\x10BatchCallRequest\x12=\n" +
+	"\x05calls\x18\x01 \x03(\v2 .kvraft.v1.BatchCallRequest.CallB\x05\xe0\xbb\x18\x80\x01R\x05calls\x1a[\n" +
 	"\x04Call\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12\x18\n" +
 	"\arequest\x18\x02 \x01(\fR\arequest\x12!\n" +

@@ -1166,10 +1166,10 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x16kvraft/v1/prekey.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/common.proto\x1a\x19kvraft/v1/operation.proto\"3\n" +
 	"\x06Prekey\x12\x15\n" +
 	"\x06key_id\x18\x01 \x01(\x04R\x05keyId\x12\x12\n" +
-	"\x04data\x18\x02 \x01(\fR\x04data\"\x8b\x01\n" +
+	"\x04data\x18\x02 \x01(\fR\x04data\"\x91\x01\n" +
 	"\tPrekeySet\x12\x1c\n" +
-	"\talgorithm\x18\x01 \x01(\tR\talgorithm\x12,\n" +
-	"\bone_time\x18\x02 \x03(\v2\x11.kvraft.v1.PrekeyR\aoneTime\x122\n" +
+	"\talgorithm\x18\x01 \x01(\tR\talgorithm\x122\n" +
+	"\bone_time\x18\x02 \x03(\v2\x11.kvraft.v1.PrekeyB\x04\xe0\xbb\x18dR\aoneTime\x122\n" +
 	"\vlast_resort\x18\x03 \x01(\v2\x11.kvraft.v1.PrekeyR\n" +
 	"lastResort\"\x8e\x01\n" +
 	"\vPrekeyCount\x12\x1c\n" +
@@ -1179,13 +1179,13 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x0fhas_last_resort\x18\x04 \x01(\bR\rhasLastResort\"E\n" +
 	"\x0ePrekeyConflict\x12\x1c\n" +
 	"\talgorithm\x18\x01 \x01(\tR\talgorithm\x12\x15\n" +
-	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xd6\x02\n" +
+	"\x06key_id\x18\x02 \x01(\x04R\x05keyId\"\xdc\x02\n" +
 	"\x14UploadPrekeysRequest\x12\x17\n" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1b\n" +
 	"\tdevice_id\x18\x02 \x01(\tR\bdeviceId\x12!\n" +
 	"\fidentity_key\x18\x03 \x01(\fR\videntityKey\x126\n" +
-	"\rsigned_prekey\x18\x04 \x01(\v2\x11.kvraft.v1.PrekeyR\fsignedPrekey\x12(\n" +
-	"\x04sets\x18\x05 \x03(\v2\x14.kvraft.v1.PrekeySetR\x04sets\x123\n" +
+	"\rsigned_prekey\x18\x04 \x01(\v2\x11.kvraft.v1.PrekeyR\fsignedPrekey\x12.\n" +
+	"\x04sets\x18\x05 \x03(\v2\x14.kvraft.v1.PrekeySetB\x04\xe0\xbb\x18\x04R\x04sets\x123\n" +
 	"\n" +
 	"request_id\x18\x06 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\x125\n" +
 	"\x14low_prekey_threshold\x18\a \x01(\rH\x00R\x12lowPrekeyThreshold\x88\x01\x01B\x17\n" +
@@ -1193,11 +1193,11 @@ const file_kvraft_v1_prekey_proto_rawDesc = "" +
 	"\x15UploadPrekeysResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
 	"\x06counts\x18\x02 \x03(\v2\x16.kvraft.v1.PrekeyCountR\x06counts\x127\n" +
-	"\tconflicts\x18\x03 \x03(\v2\x19.kvraft.v1.PrekeyConflictR\tconflicts\"\x9c\x01\n" +
+	"\tconflicts\x18\x03 \x03(\v2\x19.kvraft.v1.PrekeyConflictR\tconflicts\"\xa2\x01\n" +
 	"\x12TakePrekeysRequest\x12\x17\n" +
-	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x1d\n" +
+	"\auser_id\x18\x01 \x01(\tR\x06userId\x12#\n" +
 	"\n" +
-	"device_ids\x18\x02 \x03(\tR\tdeviceIds\x12\x19\n" +
+	"device_ids\x18\x02 \x03(\tB\x04\xe0\xbb\x18\x06R\tdeviceIds\x12\x19\n" +
 	"\bactor_id\x18\x03 \x01(\tR\aactorId\x123\n" +
 	"\n" +
 	"request_id\x18\x04 \x01(\v2\x14.kvraft.v1.RequestIdR\trequestId\"\xab\x01\n" +

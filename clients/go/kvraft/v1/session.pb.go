@@ -2228,9 +2228,9 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12.\n" +
 	"\bsessions\x18\x02 \x03(\v2\x12.kvraft.v1.SessionR\bsessions\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x120\n" +
-	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"q\n" +
-	"\x14WatchSessionsRequest\x12\x19\n" +
-	"\buser_ids\x18\x01 \x03(\tR\auserIds\x12\x19\n" +
+	"\x14unavailable_cell_ids\x18\x04 \x03(\rR\x12unavailableCellIds\"x\n" +
+	"\x14WatchSessionsRequest\x12 \n" +
+	"\buser_ids\x18\x01 \x03(\tB\x05\xe0\xbb\x18\xe8\aR\auserIds\x12\x19\n" +
 	"\blease_id\x18\x02 \x01(\x04R\aleaseId\x12#\n" +
 	"\rfrom_revision\x18\x03 \x01(\x04R\ffromRevision\"\x97\x01\n" +
 	"\x15WatchSessionsResponse\x121\n" +
@@ -2248,10 +2248,10 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\rKIND_REPLACED\x10\x02\x12\x0f\n" +
 	"\vKIND_CLOSED\x10\x03\x12\x10\n" +
 	"\fKIND_REVOKED\x10\x04\x12\x10\n" +
-	"\fKIND_EXPIRED\x10\x05\"\xa9\x01\n" +
+	"\fKIND_EXPIRED\x10\x05\"\xaf\x01\n" +
 	"\x12GetPresenceRequest\x12\x1b\n" +
-	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\x128\n" +
+	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x1f\n" +
+	"\buser_ids\x18\x02 \x03(\tB\x04\xe0\xbb\x18dR\auserIds\x128\n" +
 	"\vconsistency\x18\x03 \x01(\x0e2\x16.kvraft.v1.ConsistencyR\vconsistency\x12!\n" +
 	"\fmin_revision\x18\x04 \x01(\x04R\vminRevision\"\xaf\x02\n" +
 	"\x13GetPresenceResponse\x121\n" +
@@ -2261,10 +2261,10 @@ const file_kvraft_v1_session_proto_rawDesc = "" +
 	"\auser_id\x18\x01 \x01(\tR\x06userId\x12\x16\n" +
 	"\x06online\x18\x02 \x01(\bR\x06online\x12>\n" +
 	"\rlast_seen_day\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\vlastSeenDay\x12 \n" +
-	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"N\n" +
+	"\vunavailable\x18\x04 \x01(\bR\vunavailable\"U\n" +
 	"\x14WatchPresenceRequest\x12\x1b\n" +
-	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12\x19\n" +
-	"\buser_ids\x18\x02 \x03(\tR\auserIds\"\x91\x01\n" +
+	"\tviewer_id\x18\x01 \x01(\tR\bviewerId\x12 \n" +
+	"\buser_ids\x18\x02 \x03(\tB\x05\xe0\xbb\x18\xf4\x03R\auserIds\"\x91\x01\n" +
 	"\x15WatchPresenceResponse\x121\n" +
 	"\x06header\x18\x01 \x01(\v2\x19.kvraft.v1.ResponseHeaderR\x06header\x12E\n" +
 	"\tpresences\x18\x02 \x03(\v2'.kvraft.v1.GetPresenceResponse.PresenceR\tpresences*Z\n" +
