@@ -17,7 +17,7 @@ from kvraft.v1 import device_pb2 as kvraft_dot_v1_dot_device__pb2
 from kvraft.v1 import operation_pb2 as kvraft_dot_v1_dot_operation__pb2
 
 
-DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xb4\x05\n\x10MultiplexRequest\x12\x13\n\x0bgateway_key\x18\x01 \x01(\x0c\x12@\n\x08\x63ommands\x18\x02 \x03(\x0b\x32#.kvraft.v1.MultiplexRequest.CommandB\t\xe0\xbb\x18\x80\x02\xe8\xbb\x18\x01\x1a\xee\x02\n\x07\x43ommand\x12\x0e\n\x06handle\x18\x01 \x01(\x04\x12\x30\n\x04open\x18\x02 \x01(\x0b\x32 .kvraft.v1.MultiplexRequest.OpenH\x00\x12\x34\n\x04\x63\x61ll\x18\x03 \x01(\x0b\x32$.kvraft.v1.ConnectDeviceRequest.CallH\x00\x12!\n\x17\x61\x63knowledge_through_seq\x18\x04 \x01(\x04H\x00\x12\x17\n\rrefresh_token\x18\x05 \x01(\tH\x00\x12\x46\n\x0ewatch_presence\x18\x06 \x01(\x0b\x32,.kvraft.v1.ConnectDeviceRequest.SubscriptionH\x00\x12\x32\n\x05\x63lose\x18\x07 \x01(\x0b\x32!.kvraft.v1.MultiplexRequest.CloseH\x00\x12\x14\n\nbackground\x18\x08 \x01(\x08H\x00\x12\x12\n\ntimeout_ms\x18\t \x01(\rB\t\n\x07\x63ommand\x1a\xb3\x01\n\x04Open\x12\x34\n\x05hello\x18\x01 \x01(\x0b\x32%.kvraft.v1.ConnectDeviceRequest.Hello\x12\x12\n\nis_resumed\x18\x02 \x01(\x08\x12\x1d\n\x15\x64\x65livered_through_seq\x18\x03 \x01(\x04\x12\x14\n\x0cmay_register\x18\x04 \x01(\x08\x12\x11\n\tis_reader\x18\x05 \x01(\x08J\x04\x08\x06\x10\x07R\x13\x61\x64mits_later_tokens\x1a\x1a\n\x05\x43lose\x12\x11\n\tis_broken\x18\x01 \x01(\x08:\x06\xa8\xbb\x18\x80\x80 \"\x80\x04\n\x11MultiplexResponse\x12\x32\n\x06\x65vents\x18\x01 \x03(\x0b\x32\".kvraft.v1.MultiplexResponse.Event\x1a\xf7\x02\n\x05\x45vent\x12\x0e\n\x06handle\x18\x01 \x01(\x04\x12\r\n\x05\x66rame\x18\x02 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x0b \x01(\x04\x12\x38\n\x06opened\x18\x03 \x01(\x0b\x32&.kvraft.v1.ConnectDeviceResponse.ReadyH\x00\x12\x1f\n\x15\x64\x65livered_through_seq\x18\x04 \x01(\x04H\x00\x12\x16\n\x0cresponded_id\x18\x05 \x01(\x04H\x00\x12\x36\n\x06\x66\x61iled\x18\x06 \x01(\x0b\x32$.kvraft.v1.MultiplexResponse.FailureH\x00\x12\x19\n\x0fpresence_status\x18\x07 \x01(\x0cH\x00\x12\x17\n\rclosed_status\x18\x08 \x01(\x0cH\x00\x12?\n\trefreshed\x18\t \x01(\x0b\x32*.kvraft.v1.ConnectDeviceResponse.RefreshedH\x00\x12\x16\n\x0cis_ephemeral\x18\n \x01(\x08H\x00\x42\x06\n\x04kind\x1a=\n\x07\x46\x61ilure\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06status\x18\x02 \x01(\x0c\x12\x16\n\x0eis_interrupted\x18\x03 \x01(\x08\x32\x62\n\x0eGatewayService\x12P\n\tMultiplex\x12\x1b.kvraft.v1.MultiplexRequest\x1a\x1c.kvraft.v1.MultiplexResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
+DESCRIPTOR = _descriptors.add_file(b'\n\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xc5\x05\n\x10MultiplexRequest\x12\x13\n\x0bgateway_key\x18\x01 \x01(\x0c\x12@\n\x08\x63ommands\x18\x02 \x03(\x0b\x32#.kvraft.v1.MultiplexRequest.CommandB\t\xe0\xbb\x18\x80\x02\xe8\xbb\x18\x01\x1a\xff\x02\n\x07\x43ommand\x12\x0e\n\x06handle\x18\x01 \x01(\x04\x12\x30\n\x04open\x18\x02 \x01(\x0b\x32 .kvraft.v1.MultiplexRequest.OpenH\x00\x12\x34\n\x04\x63\x61ll\x18\x03 \x01(\x0b\x32$.kvraft.v1.ConnectDeviceRequest.CallH\x00\x12!\n\x17\x61\x63knowledge_through_seq\x18\x04 \x01(\x04H\x00\x12\x17\n\rrefresh_token\x18\x05 \x01(\tH\x00\x12\x46\n\x0ewatch_presence\x18\x06 \x01(\x0b\x32,.kvraft.v1.ConnectDeviceRequest.SubscriptionH\x00\x12\x32\n\x05\x63lose\x18\x07 \x01(\x0b\x32!.kvraft.v1.MultiplexRequest.CloseH\x00\x12\x14\n\nbackground\x18\x08 \x01(\x08H\x00\x12\x12\n\ntimeout_ms\x18\t \x01(\r\x12\x0f\n\x07sent_ms\x18\n \x01(\x04\x42\t\n\x07\x63ommand\x1a\xb3\x01\n\x04Open\x12\x34\n\x05hello\x18\x01 \x01(\x0b\x32%.kvraft.v1.ConnectDeviceRequest.Hello\x12\x12\n\nis_resumed\x18\x02 \x01(\x08\x12\x1d\n\x15\x64\x65livered_through_seq\x18\x03 \x01(\x04\x12\x14\n\x0cmay_register\x18\x04 \x01(\x08\x12\x11\n\tis_reader\x18\x05 \x01(\x08J\x04\x08\x06\x10\x07R\x13\x61\x64mits_later_tokens\x1a\x1a\n\x05\x43lose\x12\x11\n\tis_broken\x18\x01 \x01(\x08:\x06\xa8\xbb\x18\x80\x80 \"\x92\x04\n\x11MultiplexResponse\x12\x32\n\x06\x65vents\x18\x01 \x03(\x0b\x32\".kvraft.v1.MultiplexResponse.Event\x12\x10\n\x08\x63lock_ms\x18\x02 \x01(\x04\x1a\xf7\x02\n\x05\x45vent\x12\x0e\n\x06handle\x18\x01 \x01(\x04\x12\r\n\x05\x66rame\x18\x02 \x01(\x0c\x12\x0f\n\x07time_ms\x18\x0b \x01(\x04\x12\x38\n\x06opened\x18\x03 \x01(\x0b\x32&.kvraft.v1.ConnectDeviceResponse.ReadyH\x00\x12\x1f\n\x15\x64\x65livered_through_seq\x18\x04 \x01(\x04H\x00\x12\x16\n\x0cresponded_id\x18\x05 \x01(\x04H\x00\x12\x36\n\x06\x66\x61iled\x18\x06 \x01(\x0b\x32$.kvraft.v1.MultiplexResponse.FailureH\x00\x12\x19\n\x0fpresence_status\x18\x07 \x01(\x0cH\x00\x12\x17\n\rclosed_status\x18\x08 \x01(\x0cH\x00\x12?\n\trefreshed\x18\t \x01(\x0b\x32*.kvraft.v1.ConnectDeviceResponse.RefreshedH\x00\x12\x16\n\x0cis_ephemeral\x18\n \x01(\x08H\x00\x42\x06\n\x04kind\x1a=\n\x07\x46\x61ilure\x12\n\n\x02id\x18\x01 \x01(\x04\x12\x0e\n\x06status\x18\x02 \x01(\x0c\x12\x16\n\x0eis_interrupted\x18\x03 \x01(\x08\x32\x62\n\x0eGatewayService\x12P\n\tMultiplex\x12\x1b.kvraft.v1.MultiplexRequest\x1a\x1c.kvraft.v1.MultiplexResponse\"\x04\xaa\xbb\x18\x00(\x01\x30\x01\x42\x33\n\rdev.kvraft.v1P\x01Z kvraft.dev/go/kvraft/v1;kvraftv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,19 +32,19 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GATEWAYSERVICE'].methods_by_name['Multiplex']._loaded_options = None
   _globals['_GATEWAYSERVICE'].methods_by_name['Multiplex']._serialized_options = b'\252\273\030\000'
   _globals['_MULTIPLEXREQUEST']._serialized_start=90
-  _globals['_MULTIPLEXREQUEST']._serialized_end=782
+  _globals['_MULTIPLEXREQUEST']._serialized_end=799
   _globals['_MULTIPLEXREQUEST_COMMAND']._serialized_start=198
-  _globals['_MULTIPLEXREQUEST_COMMAND']._serialized_end=564
-  _globals['_MULTIPLEXREQUEST_OPEN']._serialized_start=567
-  _globals['_MULTIPLEXREQUEST_OPEN']._serialized_end=746
-  _globals['_MULTIPLEXREQUEST_CLOSE']._serialized_start=748
-  _globals['_MULTIPLEXREQUEST_CLOSE']._serialized_end=774
-  _globals['_MULTIPLEXRESPONSE']._serialized_start=785
-  _globals['_MULTIPLEXRESPONSE']._serialized_end=1297
-  _globals['_MULTIPLEXRESPONSE_EVENT']._serialized_start=859
-  _globals['_MULTIPLEXRESPONSE_EVENT']._serialized_end=1234
-  _globals['_MULTIPLEXRESPONSE_FAILURE']._serialized_start=1236
-  _globals['_MULTIPLEXRESPONSE_FAILURE']._serialized_end=1297
-  _globals['_GATEWAYSERVICE']._serialized_start=1299
-  _globals['_GATEWAYSERVICE']._serialized_end=1397
+  _globals['_MULTIPLEXREQUEST_COMMAND']._serialized_end=581
+  _globals['_MULTIPLEXREQUEST_OPEN']._serialized_start=584
+  _globals['_MULTIPLEXREQUEST_OPEN']._serialized_end=763
+  _globals['_MULTIPLEXREQUEST_CLOSE']._serialized_start=765
+  _globals['_MULTIPLEXREQUEST_CLOSE']._serialized_end=791
+  _globals['_MULTIPLEXRESPONSE']._serialized_start=802
+  _globals['_MULTIPLEXRESPONSE']._serialized_end=1332
+  _globals['_MULTIPLEXRESPONSE_EVENT']._serialized_start=894
+  _globals['_MULTIPLEXRESPONSE_EVENT']._serialized_end=1269
+  _globals['_MULTIPLEXRESPONSE_FAILURE']._serialized_start=1271
+  _globals['_MULTIPLEXRESPONSE_FAILURE']._serialized_end=1332
+  _globals['_GATEWAYSERVICE']._serialized_start=1334
+  _globals['_GATEWAYSERVICE']._serialized_end=1432
 # @@protoc_insertion_point(module_scope)

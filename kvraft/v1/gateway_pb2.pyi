@@ -11,7 +11,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 class MultiplexRequest(_message.Message):
     __slots__ = ("gateway_key", "commands")
     class Command(_message.Message):
-        __slots__ = ("handle", "open", "call", "acknowledge_through_seq", "refresh_token", "watch_presence", "close", "background", "timeout_ms")
+        __slots__ = ("handle", "open", "call", "acknowledge_through_seq", "refresh_token", "watch_presence", "close", "background", "timeout_ms", "sent_ms")
         HANDLE_FIELD_NUMBER: _ClassVar[int]
         OPEN_FIELD_NUMBER: _ClassVar[int]
         CALL_FIELD_NUMBER: _ClassVar[int]
@@ -21,6 +21,7 @@ class MultiplexRequest(_message.Message):
         CLOSE_FIELD_NUMBER: _ClassVar[int]
         BACKGROUND_FIELD_NUMBER: _ClassVar[int]
         TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+        SENT_MS_FIELD_NUMBER: _ClassVar[int]
         handle: int
         open: MultiplexRequest.Open
         call: _device_pb2.ConnectDeviceRequest.Call
@@ -30,7 +31,8 @@ class MultiplexRequest(_message.Message):
         close: MultiplexRequest.Close
         background: bool
         timeout_ms: int
-        def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ..., background: _Optional[bool] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+        sent_ms: int
+        def __init__(self, handle: _Optional[int] = ..., open: _Optional[_Union[MultiplexRequest.Open, _Mapping]] = ..., call: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Call, _Mapping]] = ..., acknowledge_through_seq: _Optional[int] = ..., refresh_token: _Optional[str] = ..., watch_presence: _Optional[_Union[_device_pb2.ConnectDeviceRequest.Subscription, _Mapping]] = ..., close: _Optional[_Union[MultiplexRequest.Close, _Mapping]] = ..., background: _Optional[bool] = ..., timeout_ms: _Optional[int] = ..., sent_ms: _Optional[int] = ...) -> None: ...
     class Open(_message.Message):
         __slots__ = ("hello", "is_resumed", "delivered_through_seq", "may_register", "is_reader")
         HELLO_FIELD_NUMBER: _ClassVar[int]
@@ -56,7 +58,7 @@ class MultiplexRequest(_message.Message):
     def __init__(self, gateway_key: _Optional[bytes] = ..., commands: _Optional[_Iterable[_Union[MultiplexRequest.Command, _Mapping]]] = ...) -> None: ...
 
 class MultiplexResponse(_message.Message):
-    __slots__ = ("events",)
+    __slots__ = ("events", "clock_ms")
     class Event(_message.Message):
         __slots__ = ("handle", "frame", "time_ms", "opened", "delivered_through_seq", "responded_id", "failed", "presence_status", "closed_status", "refreshed", "is_ephemeral")
         HANDLE_FIELD_NUMBER: _ClassVar[int]
@@ -92,5 +94,7 @@ class MultiplexResponse(_message.Message):
         is_interrupted: bool
         def __init__(self, id: _Optional[int] = ..., status: _Optional[bytes] = ..., is_interrupted: _Optional[bool] = ...) -> None: ...
     EVENTS_FIELD_NUMBER: _ClassVar[int]
+    CLOCK_MS_FIELD_NUMBER: _ClassVar[int]
     events: _containers.RepeatedCompositeFieldContainer[MultiplexResponse.Event]
-    def __init__(self, events: _Optional[_Iterable[_Union[MultiplexResponse.Event, _Mapping]]] = ...) -> None: ...
+    clock_ms: int
+    def __init__(self, events: _Optional[_Iterable[_Union[MultiplexResponse.Event, _Mapping]]] = ..., clock_ms: _Optional[int] = ...) -> None: ...

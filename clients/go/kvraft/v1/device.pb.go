@@ -642,7 +642,8 @@ func (x *ConnectDeviceRequest_Hello) GetEarlierSeqs() []uint64 {
 
 // A call of any unary RPC, with the connection's credentials. A long poll (`wait`) is not
 // allowed. Stored messages for one recipient or group are accepted in the order of their
-// SendMessage calls; one that fails does not stop the next.
+// SendMessage calls; one that fails does not stop the next. A call's timeout starts when it
+// arrives at the gateway. If it cannot run in time, it fails as not applied.
 type ConnectDeviceRequest_Call struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Returned in the result. The IDs of a connection's calls must be positive and ascending.

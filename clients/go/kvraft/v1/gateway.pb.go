@@ -83,7 +83,9 @@ func (x *MultiplexRequest) GetCommands() []*MultiplexRequest_Command {
 type MultiplexResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Events in order.
-	Events        []*MultiplexResponse_Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	Events []*MultiplexResponse_Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
+	// The node's monotonic clock, in milliseconds.
+	ClockMs       uint64 `protobuf:"varint,2,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +127,13 @@ func (x *MultiplexResponse) GetEvents() []*MultiplexResponse_Event {
 	return nil
 }
 
+func (x *MultiplexResponse) GetClockMs() uint64 {
+	if x != nil {
+		return x.ClockMs
+	}
+	return 0
+}
+
 // A command for one device.
 type MultiplexRequest_Command struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -144,7 +153,10 @@ type MultiplexRequest_Command struct {
 	//	*MultiplexRequest_Command_Background
 	Command isMultiplexRequest_Command_Command `protobuf_oneof:"command"`
 	// With `call`, how long the gateway still waits for it, in milliseconds (0: unknown).
-	TimeoutMs     uint32 `protobuf:"varint,9,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	TimeoutMs uint32 `protobuf:"varint,9,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	// With `call`, the start of `timeout_ms` on the node's clock: the latest `clock_ms` plus the time
+	// since that arrived (0: unknown). The timeout thus includes the time that the command is unread.
+	SentMs        uint64 `protobuf:"varint,10,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -259,6 +271,13 @@ func (x *MultiplexRequest_Command) GetBackground() bool {
 func (x *MultiplexRequest_Command) GetTimeoutMs() uint32 {
 	if x != nil {
 		return x.TimeoutMs
+	}
+	return 0
+}
+
+func (x *MultiplexRequest_Command) GetSentMs() uint64 {
+	if x != nil {
+		return x.SentMs
 	}
 	return 0
 }
@@ -732,11 +751,11 @@ var File_kvraft_v1_gateway_proto protoreflect.FileDescriptor
 
 const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\n" +
-	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\xf8\x06\n" +
+	"\x17kvraft/v1/gateway.proto\x12\tkvraft.v1\x1a\x16kvraft/v1/device.proto\x1a\x19kvraft/v1/operation.proto\"\x91\a\n" +
 	"\x10MultiplexRequest\x12\x1f\n" +
 	"\vgateway_key\x18\x01 \x01(\fR\n" +
 	"gatewayKey\x12J\n" +
-	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandB\t\xe0\xbb\x18\x80\x02\xe8\xbb\x18\x01R\bcommands\x1a\xd4\x03\n" +
+	"\bcommands\x18\x02 \x03(\v2#.kvraft.v1.MultiplexRequest.CommandB\t\xe0\xbb\x18\x80\x02\xe8\xbb\x18\x01R\bcommands\x1a\xed\x03\n" +
 	"\aCommand\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x126\n" +
 	"\x04open\x18\x02 \x01(\v2 .kvraft.v1.MultiplexRequest.OpenH\x00R\x04open\x12:\n" +
@@ -749,7 +768,9 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"background\x18\b \x01(\bH\x00R\n" +
 	"background\x12\x1d\n" +
 	"\n" +
-	"timeout_ms\x18\t \x01(\rR\ttimeoutMsB\t\n" +
+	"timeout_ms\x18\t \x01(\rR\ttimeoutMs\x12\x17\n" +
+	"\asent_ms\x18\n" +
+	" \x01(\x04R\x06sentMsB\t\n" +
 	"\acommand\x1a\xf1\x01\n" +
 	"\x04Open\x12;\n" +
 	"\x05hello\x18\x01 \x01(\v2%.kvraft.v1.ConnectDeviceRequest.HelloR\x05hello\x12\x1d\n" +
@@ -759,9 +780,10 @@ const file_kvraft_v1_gateway_proto_rawDesc = "" +
 	"\fmay_register\x18\x04 \x01(\bR\vmayRegister\x12\x1b\n" +
 	"\tis_reader\x18\x05 \x01(\bR\bisReaderJ\x04\b\x06\x10\aR\x13admits_later_tokens\x1a$\n" +
 	"\x05Close\x12\x1b\n" +
-	"\tis_broken\x18\x01 \x01(\bR\bisBroken:\x06\xa8\xbb\x18\x80\x80 \"\xa2\x05\n" +
+	"\tis_broken\x18\x01 \x01(\bR\bisBroken:\x06\xa8\xbb\x18\x80\x80 \"\xbd\x05\n" +
 	"\x11MultiplexResponse\x12:\n" +
-	"\x06events\x18\x01 \x03(\v2\".kvraft.v1.MultiplexResponse.EventR\x06events\x1a\xf6\x03\n" +
+	"\x06events\x18\x01 \x03(\v2\".kvraft.v1.MultiplexResponse.EventR\x06events\x12\x19\n" +
+	"\bclock_ms\x18\x02 \x01(\x04R\aclockMs\x1a\xf6\x03\n" +
 	"\x05Event\x12\x16\n" +
 	"\x06handle\x18\x01 \x01(\x04R\x06handle\x12\x14\n" +
 	"\x05frame\x18\x02 \x01(\fR\x05frame\x12\x17\n" +
