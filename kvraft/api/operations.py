@@ -96,6 +96,7 @@ def names_of_rpcs() -> Mapping[str, str]:
     return {path: method.name for path, method in rpcs().items()}
 
 
+@cache
 def rpcs() -> Mapping[str, MethodDescriptor]:
     """Returns the RPCs of the public gRPC API by path."""
     return {

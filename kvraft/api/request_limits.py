@@ -85,6 +85,14 @@ def fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
         raise _refusal("", _too_many_values(REQUEST_VALUES_MAX))
 
 
+def integer_field(data: bytes, number: int) -> int:
+    """Returns an integer at the top level of a request that was refused, such as the tag of a batch."""
+    for found, value in fields(data):
+        if found == number and isinstance(value, int):
+            return value
+    return 0
+
+
 class _Field:
     """A list, or a field that holds a message."""
 

@@ -37,6 +37,7 @@ from kvraft.proxy.budget import Budget
 from kvraft.proxy.policy import read_policy
 from kvraft.proxy.problems import TYPE, Problem, stopping
 from kvraft.proxy.web import STOP_GRACE_S, links_of
+from kvraft.transport.limits import HEADERS_MAX, TOO_MANY_HEADERS
 
 _log = structlog.get_logger(__name__)
 
@@ -142,6 +143,9 @@ class Gateway:
     async def _respond(self, scope: Scope, headers: Headers, receive: Receive, send: Send) -> None:
         """Answers a request, and counts it."""
         is_call = is_grpc(scope, headers)
+        if len(scope["headers"]) > HEADERS_MAX:
+            await _refuse_headers(scope, receive, send, is_call=is_call)
+            return
         if is_call and scope["path"] == endpoints.GRPC_PATH:
             if (refusal := self._shared.memory_refusal()) is not None:
                 await relay.refuse_unread(send, refusal)
@@ -198,6 +202,15 @@ class Gateway:
         if self._hook is not None:
             await self._hook.webhook.close()
         await send({"type": "lifespan.shutdown.complete"})
+
+
+async def _refuse_headers(scope: Scope, receive: Receive, send: Send, *, is_call: bool) -> None:
+    """Refuses a request with too many headers as a node would. The web server's own refusal is not gRPC."""
+    problem = Problem(431, "INVALID_ARGUMENT", TOO_MANY_HEADERS)
+    if is_call:
+        await relay.refuse_unread(send, problem)
+    else:
+        await Response(problem.body, problem.status, problem.headers, TYPE)(scope, receive, send)
 
 
 def _handshake_refusal(scope: Scope, origins: Collection[str]) -> Problem | None:

@@ -23,11 +23,11 @@ from google.protobuf.descriptor import Descriptor, FieldDescriptor
 from google.protobuf.descriptor_pb2 import DescriptorProto
 from google.protobuf.message import Message
 
-from kvraft.api.limits import NUMBER_MAX
-from kvraft.proxy.parsing import check_json, invalid, is_cheap_json, off_loop
+from kvraft.api import request_limits
+from kvraft.api.limits import NUMBER_MAX, REQUEST_DEPTH_MAX
+from kvraft.proxy.parsing import check_json, checked, invalid, is_cheap_json, off_loop
 from kvraft.v1 import kv_pb2
 
-DEPTH_MAX = 32
 _WELL_KNOWN_LENGTH_MAX = 256
 """Of a time, duration or field mask: protobuf parses these strings character by character."""
 _BASE64 = re.compile(r"[A-Za-z0-9+/_-]*+={0,2}")
@@ -69,14 +69,20 @@ def parse(data: bytes) -> object:
 
 
 async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
-    """Like `read`, but an expensive text does not block the event loop."""
+    """Like `read`, for a whole request, whose limits it checks. An expensive text does not block the event
+    loop."""
     data = text.encode() if isinstance(text, str) else text
-    return read(data, message) if is_cheap_json(data) else await off_loop(read, data, message)
+    return _within_limits(read(data, message) if is_cheap_json(data) else await off_loop(read, data, message))
 
 
 def fill(message: MessageT, found: object) -> MessageT:
-    """Puts what was found in JSON into a message, and returns it. Raises InvalidArgument."""
-    return message if _try_copy(message, found) else _check_and_parse(message, found)
+    """Completes a request with a JSON value, checks its limits, and returns it. Raises InvalidArgument."""
+    return _within_limits(message if _try_copy(message, found) else _check_and_parse(message, found))
+
+
+def _within_limits(message: MessageT) -> MessageT:
+    checked(request_limits.check, message)
+    return message
 
 
 def _check_and_parse(message: MessageT, found: object) -> MessageT:
@@ -131,8 +137,8 @@ def _check(message: Descriptor, found: object, name: str, depth: int = 0) -> Non
     """Raises InvalidArgument unless it is an object with fields of a message. Drops reserved names."""
     if not isinstance(found, dict):
         raise invalid(f"{name} is not a JSON object")
-    if depth == DEPTH_MAX:
-        raise invalid(f"{name} is nested too deeply; the limit is {DEPTH_MAX} levels")
+    if depth == REQUEST_DEPTH_MAX:
+        raise invalid(f"{name} is nested too deeply; the limit is {REQUEST_DEPTH_MAX} levels")
     for each in reserved_names(message).intersection(found):
         del found[each]
     known: set[str] = set()
@@ -177,7 +183,7 @@ def _try_copy(message: Message, found: object) -> bool:
 
 
 def _copy(message: Any, found: object, depth: int) -> None:
-    if type(found) is not dict or depth == DEPTH_MAX:
+    if type(found) is not dict or depth == REQUEST_DEPTH_MAX:
         raise TypeError
     for (name, is_repeated, convert), value in zip(_steps(message.DESCRIPTOR, *found), found.values()):  # noqa: B905
         if is_repeated:

@@ -1,4 +1,4 @@
-"""gRPC streams, passed to a node and back unchanged, except for batches that the policy or the hook refuses.
+"""gRPC streams, passed to a node and back unchanged, unless a limit, the policy or the hook refuses.
 
 It handles all that `unary` does not: the API's streams, reflection, health checks and unknown methods. A
 stream is opened at an available node, and does not fail over: if that node exits or loses leadership, the
@@ -20,8 +20,9 @@ from starlette.types import Message, Receive, Scope, Send
 from kvraft.api import media_uris
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
-from kvraft.api.operations import names_of_rpcs, of_rpc
+from kvraft.api.operations import of_rpc, rpcs
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
+from kvraft.api.request_limits import check_encoded
 from kvraft.client.errors import Unavailable
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
@@ -43,7 +44,7 @@ from kvraft.gateway.slots import Slot
 from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
-from kvraft.proxy.parsing import decode
+from kvraft.proxy.parsing import checked, decode
 from kvraft.proxy.problems import as_node, stopping
 from kvraft.proxy.routing import LeaderRoute, NodeRoute, attempts_on
 from kvraft.v1.message_pb2 import ReceiveMessagesRequest
@@ -184,7 +185,8 @@ class _Relay:
     def __init__(self, path: str, caller: Caller, call: Call, receive: Receive, send: Send) -> None:
         self._is_pipeline = path == _PIPELINE
         self._is_upload = path == _UPLOAD
-        self._writes = path in names_of_rpcs() and of_rpc(path).changes_state
+        self._method = rpcs().get(path)
+        self._writes = self._method is not None and of_rpc(path).changes_state
         self._unanswered = 0
         """Forwarded requests. Only a Pipeline has a final response for each request, which settles it."""
         self._has_started = False
@@ -265,12 +267,12 @@ class _Relay:
         self._call.cancel()
 
     async def _forward(self, message: bytes) -> None:
-        allowance = self._caller.allowance
-        if self._is_pipeline and allowance.is_restricted:
-            refusal = await pipeline_policy.refusal(allowance, message)
-            if refusal is not None:
+        if self._is_pipeline:
+            if (refusal := await pipeline_policy.refusal(self._caller.allowance, message)) is not None:
                 await self._emit(refusal)
                 return
+        elif self._method is not None:
+            checked(check_encoded, self._method.input_type, message)
         if self.hook is not None:
             message = await self.hook.authorize(message)
         # gRPC replaces a refusal that crosses a write with an internal error, so the content has to wait.

@@ -147,6 +147,7 @@ def _config(settings: WebSettings, private: socket.socket) -> Config:
         # h2corn buffers this much for each caller before the application can refuse it.
         h2_initial_stream_window_size=256 << 10,
         h2_initial_connection_window_size=1 << 20,
+        limit_request_fields=HEAD_BYTES_MAX // 32,  # HTTP/2 counts 32 bytes for each
         limit_request_head_size=HEAD_BYTES_MAX,
         h2_max_header_list_size=HEAD_BYTES_MAX,
         h2_max_header_block_size=HEAD_BYTES_MAX,

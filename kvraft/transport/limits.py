@@ -8,6 +8,9 @@ STREAMS_MAX = 1_024
 """Concurrent calls on one connection."""
 METADATA_BYTES_MAX = 32 << 10
 """The headers of one call, counting 32 bytes extra per field."""
+HEADERS_MAX = 100
+"""Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
+TOO_MANY_HEADERS = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
 CONTINUATIONS_MAX = 16
 """CONTINUATION frames in one header block."""
 CONNECTION_WINDOW_BYTES = 16 << 20

@@ -9,6 +9,7 @@ import grpc
 from kvraft.transport import compression, fields
 from kvraft.transport.fields import StatusError
 from kvraft.transport.interfaces import UnaryHandler
+from kvraft.transport.limits import HEADERS_MAX
 from kvraft.transport.nghttp2 import Fields
 
 CACHE_BYTES_MAX = 2 << 20
@@ -32,7 +33,9 @@ class RequestHead(grpc.HandlerCallDetails):
             self.invocation_metadata = tuple(fields.decode_metadata(pairs))
         except StatusError as error:
             self.refusal = fields.status_only(error.code, error.details)
-        self.unary_handler = None if self.refusal else unary_handlers.get(self.method)
+        # The ordinary handler refuses a call with too many headers.
+        is_batchable = not self.refusal and len(self.invocation_metadata) <= HEADERS_MAX
+        self.unary_handler = unary_handlers.get(self.method) if is_batchable else None
 
 
 def _refusal(found: dict[bytes, bytes], encoding: bytes) -> Fields | None:

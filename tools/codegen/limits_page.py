@@ -32,7 +32,8 @@ So does one message of `BatchSendMessages`, or one command of `ReceiveMessages`.
 | Entries | Lists |
 |--:|---|
 {}
-These requests carry many commands, so they have a higher total. JSON always has `REQUEST_VALUES_MAX`.
+These requests carry many commands, so they have a higher total. It does not apply to JSON, or to a
+`Pipeline` that the authorization hook reads.
 
 | Fields and list entries | Request |
 |--:|---|

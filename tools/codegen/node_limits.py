@@ -8,7 +8,7 @@ from kvraft.node.reads import views
 from kvraft.node.settings import NodeSettings
 from kvraft.peers import channels
 from kvraft.raft.settings import Settings
-from kvraft.rpc.admission import calls, gate, sending
+from kvraft.rpc.admission import calls, sending
 from kvraft.rpc.batching import outbox
 from kvraft.transport import floods
 from kvraft.transport import limits as transport
@@ -85,7 +85,7 @@ def _connections() -> list[Row]:
             _size(transport.METADATA_BYTES_MAX),
             "`RESOURCE_EXHAUSTED`; grpcio refuses some calls from 16 KiB on",
         ),
-        ("Headers per call", f"{gate.HEADERS_MAX}", "`INVALID_ARGUMENT`"),
+        ("Headers per call", f"{transport.HEADERS_MAX}", "`INVALID_ARGUMENT`"),
         (f"Not reading, with {_size(calls.IDLE_BYTES_MAX)} pending", f"{calls.STALL_TIMEOUT_S:g} s", _LOGGED),
         ("Unread stream page or event", f"{sending.READER_TIMEOUT_S:g} s", "`SLOW_READER`, `SLOW_CONSUMER`"),
         ("The same in `ReceiveMessages`", f"{delivery_stream.READER_TIMEOUT_MS // 1000} s", "The same"),

@@ -34,7 +34,6 @@ from kvraft.gateway.identity import WHO_AM_I
 from kvraft.gateway.settings import GatewaySettings
 from kvraft.metrics.histogram import REQUEST_SECONDS, Histogram
 from kvraft.proxy.backend import Caller
-from kvraft.proxy.parsing import invalid
 from kvraft.v1.auth_pb2 import WhoAmIRequest
 from kvraft.v1.common_pb2 import RequestId
 from kvraft.v1.message_pb2 import SendMessageRequest
@@ -48,8 +47,6 @@ CACHE_ENTRIES_MAX = 50_000
 IDENTITY_S = 60.0
 """How long a token's user and rate limit are remembered. The nodes still authenticate every request."""
 _KEY_LENGTH_MAX = 2 * USER_ID_BYTES_MAX + 1
-_PARTS_MAX = 1_000
-"""Nodes accept no larger batch."""
 
 _log = structlog.get_logger(__name__)
 
@@ -153,8 +150,6 @@ class Authorizer:
         if len(parts) == 1:  # saves a task
             refusal = await decide(0)
             return {} if refusal is None else {0: refusal}
-        if len(parts) > _PARTS_MAX:
-            raise invalid(f"the batch has {len(parts):,} entries; split it into smaller ones")
         found: list[RequestError | None] = []
         for start in range(0, len(parts), BATCH_CONCURRENCY):
             chunk = range(len(parts))[start : start + BATCH_CONCURRENCY]

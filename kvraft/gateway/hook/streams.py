@@ -5,13 +5,15 @@ from __future__ import annotations
 from typing import Any
 
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import REQUEST_VALUES_MAX
 from kvraft.api.operations import names_of_rpcs
 from kvraft.api.reasons import Reason
+from kvraft.api.request_limits import check_encoded
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.authorizer import Authorizer
 from kvraft.gateway.hook.refused_sends import Refusals
 from kvraft.proxy.backend import Caller
-from kvraft.proxy.parsing import decode
+from kvraft.proxy.parsing import checked, decode
 from kvraft.v1.message_pb2 import SendMessageRequest
 from kvraft.v1.pipeline_pb2 import PipelineRequest, PipelineResponse, WriteCommand
 
@@ -44,6 +46,8 @@ class PipelineWrites:
 
     async def authorize(self, encoded_batch: bytes) -> bytes:
         """Returns the batch to forward. Raises RequestError or KvraftError if the stream must end."""
+        # The hook reads every command, so the batch has the total of an ordinary request.
+        checked(check_encoded, PipelineRequest.DESCRIPTOR, encoded_batch, REQUEST_VALUES_MAX)
         batch = await decode(PipelineRequest, encoded_batch)
         batch.DiscardUnknownFields()  # a newer node might execute them
         parts = [_request_of(command) for command in batch.writes.commands]

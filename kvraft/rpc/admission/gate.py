@@ -1,7 +1,7 @@
 """Admission control for the calls of the client port.
 
 Every call enters here, except the unary calls that `unary_batches` serves without a task. The gate counts the
-call against its connection's limits, authenticates it, decodes and admits its request, and accounts for its
+call against its connection's limits, authenticates it, checks and admits its request, and accounts for its
 response. An exception of a handler becomes a status with a reason. The parts of a request, such as the
 commands of a batch, are admitted where they are read. `kvraft.api.operations` describes each operation.
 
@@ -23,9 +23,9 @@ from typing import Any, cast
 
 import grpc
 import grpc.aio
-from google.protobuf.message import DecodeError, Message
+from google.protobuf.message import Message
 
-from kvraft.api import errors, relay
+from kvraft.api import errors, relay, request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, of_rpc, operations
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
@@ -38,6 +38,7 @@ from kvraft.rpc.core.context import CallerContext, Context, UnaryContext
 from kvraft.rpc.core.failures import request_error_of
 from kvraft.rpc.core.meters import CANCELLED, SUCCEEDED
 from kvraft.storage.errors import StorageError
+from kvraft.transport.limits import HEADERS_MAX, TOO_MANY_HEADERS
 from kvraft.v1 import gateway_pb2, media_pb2, message_pb2, pipeline_pb2
 from kvraft.wire.servers import Server
 from kvraft.wire.status import to_status
@@ -50,8 +51,6 @@ Authenticate = Callable[[Call, Operation], Awaitable[None]]
 Audit = Callable[[Operation, Message], Awaitable[None]]
 Relay = Callable[[str, bytes, Context], Awaitable[None]]
 
-HEADERS_MAX = 100
-"""Per call. gRPC stores each header separately, so 1,000 empty ones cost as much as a 100 KiB request."""
 CARRIED_RESPONSE_BYTES = 1 << 10
 """The response size that a BatchCall reserves for each of its calls. Larger responses are accounted for."""
 
@@ -100,8 +99,9 @@ class Gate(grpc.GenericRpcHandler):
         self.relay: Relay | None = None
         """Serves a call for another node, given its path and request. That node admits it."""
         self._unimplemented = self._failing_handler(RequestError.of(Reason.UNIMPLEMENTED))
-        what = f"the call has too many headers; at most {HEADERS_MAX} are allowed"
-        self._too_many_headers = self._failing_handler(RequestError(Reason.INVALID_ARGUMENT, what))
+        self._too_many_headers = self._failing_handler(
+            RequestError(Reason.INVALID_ARGUMENT, TOO_MANY_HEADERS)
+        )
         server.add_generic_rpc_handlers((self,))
 
     def add_generic_rpc_handlers(self, _: object) -> None:
@@ -163,7 +163,9 @@ class Gate(grpc.GenericRpcHandler):
         """Wraps a method's handler with admission control. Every method becomes client-streaming, so that a
         call can be refused before its request has been received."""
         operation = of_rpc(name) if name.startswith("kvraft.") else policy.GRPC_OPERATION
-        decode, encode = _decoder(name, handler.request_deserializer), handler.response_serializer
+        # A Pipeline parses its own requests, because a refused batch does not end it.
+        decode = _decoder(None if operation == _PIPELINE else handler.request_deserializer)
+        encode = handler.response_serializer
         if not handler.response_streaming:
             serve = self._unary(operation, handler.unary_unary or handler.stream_unary, decode, encode)
             return grpc.stream_unary_rpc_method_handler(serve)
@@ -398,19 +400,9 @@ async def _read_one(context: Context) -> bytes:
     return raw
 
 
-def _decoder(name: str, decode: Decode | None) -> Decode:
-    """Returns a request decoder that raises RequestError. `name` is the method's."""
-    if decode is None:
-        return lambda raw: raw
-
-    def decoded(raw: bytes) -> Any:
-        try:
-            return decode(raw)
-        except DecodeError:
-            what = f"cannot decode {len(raw):,} bytes as a request for {name}; it was not applied"
-            raise RequestError(Reason.INVALID_ARGUMENT, what) from None
-
-    return decoded
+def _decoder(decode: Any) -> Decode:
+    """Replaces a message type's `FromString`, so that every request is checked before it is parsed."""
+    return bytes if decode is None else request_limits.parser(decode.__self__)
 
 
 def _encoder(encode: Encode | None) -> Encode:

@@ -6,18 +6,14 @@ from string import punctuation
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
-    GRANTS_MAX,
-    ISSUER_AUDIENCES_MAX,
     NAME_BYTES_MAX,
-    PRINCIPAL_ROLES_MAX,
-    REQUIRED_CLAIMS_MAX,
     USER_ID_BYTES_MAX,
     USER_ID_PREFIX_BYTES_MAX,
 )
 from kvraft.machine.caller import END_USER
 from kvraft.machine.users.auth.rbac import BUILT_IN
 from kvraft.rpc.auth import jwks, jwks_download, required_claims
-from kvraft.rpc.core.rules import check_count, invalid, within
+from kvraft.rpc.core.rules import check_not_empty, invalid, within
 from kvraft.rpc.kv.kv_requests import check_range
 from kvraft.rpc.validation.checks import check_bytes, check_id, check_new_id
 from kvraft.rpc.validation.edit_checks import check_different, check_timestamp
@@ -46,7 +42,7 @@ def check_update_role(request: auth_pb2.UpdateRoleRequest) -> None:
     _check_name("role.name", role.name)
     if role.name in BUILT_IN:
         raise invalid("role.name", f"is {role.name}, a built-in role; choose another name")
-    check_count("role.grants", role.grants, GRANTS_MAX)
+    check_not_empty("role.grants", role.grants)
     for position, grant in enumerate(role.grants):
         try:
             _check_grant(grant)
@@ -60,7 +56,6 @@ def check_update_principal(request: auth_pb2.UpdatePrincipalRequest) -> None:
     _check_name("principal.name", request.principal.name)
     if request.principal.name.startswith(END_USER):
         raise invalid("principal.name", f"must not start with {END_USER}, which is reserved for end users")
-    check_count("principal.roles", request.principal.roles, PRINCIPAL_ROLES_MAX, least=0)
     check_different("principal.roles", request.principal.roles)
 
 
@@ -81,10 +76,8 @@ def check_update_issuer(request: auth_pb2.UpdateIssuerRequest) -> None:
     check_id("issuer.name", issuer.name, ISSUER_BYTES_MAX)
     check_new_id("issuer.name", issuer.name)
     check_id("issuer.audience", issuer.audience, ISSUER_BYTES_MAX)
-    if issuer.additional_audiences:
-        check_count("issuer.additional_audiences", issuer.additional_audiences, ISSUER_AUDIENCES_MAX - 1)
-        for audience in issuer.additional_audiences:
-            check_id("issuer.additional_audiences", audience, ISSUER_BYTES_MAX)
+    for audience in issuer.additional_audiences:
+        check_id("issuer.additional_audiences", audience, ISSUER_BYTES_MAX)
     check_bytes("issuer.jwks_url", issuer.jwks_url, URL_BYTES_MAX)
     if issuer.audience_claim:
         check_id("issuer.audience_claim", issuer.audience_claim, ISSUER_BYTES_MAX)
@@ -122,7 +115,6 @@ def _check_identity_options(issuer: auth_pb2.Issuer) -> None:
 
 def _check_required_claims(issuer: auth_pb2.Issuer) -> None:
     field = "issuer.required_claims"
-    check_count(field, issuer.required_claims, REQUIRED_CLAIMS_MAX, least=0)
     for text in issuer.required_claims:
         check_id(field, text, REQUIREMENT_BYTES_MAX)
         try:

@@ -10,14 +10,13 @@ import asyncio
 from collections import deque
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import BATCH_CALL_MAX
 from kvraft.api.reasons import UNREAD, Reason
 from kvraft.rpc.admission.calls import CALL, set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.admission.gate import CARRIED_RESPONSE_BYTES, Gate
 from kvraft.rpc.admission.sending import write
 from kvraft.rpc.core.context import Context
-from kvraft.rpc.core.rules import check_count, check_request_size
+from kvraft.rpc.core.rules import STEP_BYTES_MAX, check_not_empty
 from kvraft.v1 import pipeline_pb2
 
 RESPONSE_BYTES = 256 << 10
@@ -41,9 +40,8 @@ async def serve(
     gate: Gate, request: pipeline_pb2.BatchCallRequest, context: Context, reader_timeout_s: float
 ) -> None:
     """Runs all calls concurrently, and streams their results as they finish. Raises RequestError."""
-    count = check_count("calls", request.calls, BATCH_CALL_MAX)
-    check_request_size("calls", request)
-    batch = CALL.get()
+    check_not_empty("calls", request.calls)
+    batch, count = CALL.get(), len(request.calls)
     # The request stays in memory until the last response has been read.
     if not batch.hold(request.ByteSize() + count * CALL_BYTES):
         raise RequestError.of(Reason.OVERLOADED, batch.refusal(), metadata={UNREAD: "true"})
@@ -59,11 +57,16 @@ async def serve(
         if not call.has_failed:
             await call.sent  # the gate charges a call and its response until its task ends
 
-    tasks = {
-        asyncio.create_task(run_call(call.method, _Carried(position, call, context)))
-        for position, call in enumerate(request.calls)
-    }
+    tasks: set[asyncio.Task[None]] = set()
     _end_with_this_task(tasks)
+    step_bytes = 0
+    for position, call in enumerate(request.calls):
+        if step_bytes > STEP_BYTES_MAX:
+            step_bytes = 0
+            await asyncio.sleep(0)
+        step_bytes += len(call.request)
+        tasks.add(task := asyncio.create_task(run_call(call.method, _Carried(position, call, context))))
+        task.add_done_callback(tasks.discard)
     while batch.in_flight:
         if not ready:
             has_ready.clear()
@@ -84,8 +87,6 @@ def _end_with_this_task(tasks: set[asyncio.Task[None]]) -> None:
         for task in tasks:
             task.cancel()
 
-    for task in tasks:
-        task.add_done_callback(tasks.discard)
     whole = asyncio.current_task()
     assert whole is not None
     whole.add_done_callback(cancel)

@@ -5,13 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
-    BATCH_COMMANDS_MAX,
-    BATCH_KEYS_MAX,
     KEY_BYTES_MAX,
     LIST_WORK_MAX,
-    REQUEST_BYTES_MAX,
     VALUE_BYTES_MAX,
 )
 from kvraft.api.operations import operations
@@ -29,7 +27,7 @@ from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.commands.writes import TRANSLATIONS
 from kvraft.rpc.core import rules
-from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid, within
+from kvraft.rpc.core.rules import STEP_BYTES_MAX, Write, check_not_empty, invalid, within
 from kvraft.rpc.kv.kv_requests import check_key
 from kvraft.rpc.users import user_requests
 from kvraft.rpc.users.messages import message_requests
@@ -40,8 +38,6 @@ from kvraft.wire.status import code_number
 
 RESPONSE_BYTES_MAX = 3 << 20
 """The values in one response may exceed this by one value, which keeps it below gRPC's 4 MiB."""
-STEP_BYTES_MAX = 32 << 10
-"""The size of the commands, other than plain ones, that one step validates: about 20 ms of comparisons."""
 _SPLIT_WORK_MIN = 2_000
 
 _PUT, _SEND = operations()[kv_pb2.PutRequest], operations()[message_pb2.SendMessageRequest]
@@ -63,14 +59,12 @@ class ListBuilder:
     copied as bytes, and only other commands become protobuf objects."""
 
     def __init__(self, batch: pipeline_pb2.WriteBatch) -> None:
-        count = check_count("writes.commands", batch.commands, BATCH_COMMANDS_MAX)
+        check_not_empty("writes.commands", batch.commands)
         encoded = batch.SerializeToString()
-        if len(encoded) > REQUEST_BYTES_MAX:
-            check_request_size("writes.commands", batch)
         self._request_id = command_pb2.Command()
         rules.set_request_id(self._request_id, batch.request_id)
         self._batch, self._commands = batch, batch.commands
-        self._scanned = plain.of_write_batch(encoded, count)
+        self._scanned = plain.of_write_batch(encoded, len(self._commands))
         self._position = 0
         self._has_steps = len(encoded) > STEP_BYTES_MAX
         self._writer = Writer()
@@ -217,6 +211,7 @@ def _add(
         if kind == "user_data":
             # The request is already the log command, so it needs no translation.
             return user_requests.fill_pipelined(command.user_data, request), work_of(state, request)
+        request_limits.check(request)
         policy.admit_part(request)
         write = TRANSLATIONS[type(request)].to_command(request)
     except RequestError as error:
@@ -306,7 +301,7 @@ def fill_error(message: pipeline_pb2.PipelineError, error: RequestError) -> None
 def check_reads(batch: pipeline_pb2.ReadBatch) -> None:
     """Admits a read batch and validates its keys. Raises RequestError."""
     policy.admit_part(batch)
-    check_count("reads.keys", batch.keys, BATCH_KEYS_MAX)
+    check_not_empty("reads.keys", batch.keys)
     for position, key in enumerate(batch.keys):
         if not 0 < len(key) <= KEY_BYTES_MAX:
             check_key(f"reads.keys[{position}]", key)

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Iterable
 
-from kvraft.api import errors
+from kvraft.api import errors, request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys
@@ -41,6 +41,7 @@ from kvraft.v1 import pipeline_pb2
 
 REFUSAL_DELAY_S = 0.1
 """A library sends its next batch as soon as one has ended, and refusing one costs its validation."""
+_parse_request = request_limits.parser(pipeline_pb2.PipelineRequest)
 
 
 class _Writes:
@@ -69,7 +70,7 @@ class PipelineServicer:
     async def BatchCall(self, request: pipeline_pb2.BatchCallRequest, context: Context) -> None:
         await batch_call.serve(self._gate, request, context, self._reader_timeout_s)
 
-    async def Pipeline(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], context: Context) -> None:
+    async def Pipeline(self, requests: AsyncIterator[bytes], context: Context) -> None:
         """Sends the responses that the stream's batches produce. If the credentials lapse, the stream ends
         only after the batches in flight have their results."""
         call, outbox = CALL.get(), Outbox()
@@ -91,7 +92,7 @@ class PipelineServicer:
             await asyncio.wait((reader,))
             outbox.clear()
 
-    async def _serve(self, requests: AsyncIterator[pipeline_pb2.PipelineRequest], outbox: Outbox) -> None:
+    async def _serve(self, requests: AsyncIterator[bytes], outbox: Outbox) -> None:
         """Starts a task for each batch, until the client closes its side and all have finished. An invalid
         request raises RequestError, but only after the earlier batches have their responses."""
         failure: RequestError | None = None
@@ -100,11 +101,13 @@ class PipelineServicer:
         try:
             async with batches:
                 try:
-                    async for request in requests:
+                    async for encoded in requests:
                         await outbox.window.acquire()
+                        request, refusal = _parse(encoded)
+                        del encoded  # an idle stream must not keep it
                         call.in_flight += 1
                         call.last_tag = request.tag
-                        batches.create_task(self._serve_batch(request, outbox, writes))
+                        batches.create_task(self._serve_batch(request, refusal, outbox, writes))
                 # Raised inside the task group, it would cancel the batches in flight.
                 except RequestError as error:
                     failure = error
@@ -116,7 +119,11 @@ class PipelineServicer:
             raise failure
 
     async def _serve_batch(
-        self, request: pipeline_pb2.PipelineRequest, outbox: Outbox, writes: _Writes
+        self,
+        request: pipeline_pb2.PipelineRequest,
+        refusal: RequestError | None,
+        outbox: Outbox,
+        writes: _Writes,
     ) -> None:
         """Executes one batch and queues its response. A failure becomes that response's error."""
         interim = None
@@ -140,7 +147,7 @@ class PipelineServicer:
                 case "reads":
                     revision = await self._read(request.reads, response, outbox)
                 case _:
-                    raise invalid("batch", "is empty; set either `writes` or `reads`")
+                    raise refusal or invalid("batch", "is empty; set either `writes` or `reads`")
             outcome = SUCCEEDED
         except Exception as error:  # noqa: BLE001 - fails this batch only
             failure = request_error_of(error, self._node.fail, "Pipeline")
@@ -260,6 +267,18 @@ class PipelineServicer:
         for _ in batch.keys[len(response.values) :]:
             response.values.add(omitted=True)
         return found.revision
+
+
+def _parse(encoded: bytes) -> tuple[pipeline_pb2.PipelineRequest, RequestError | None]:
+    """Returns a request. For one with a field beyond its limit, returns only the tag, and the error. Raises
+    RequestError for any other fault."""
+    try:
+        return _parse_request(encoded), None
+    except RequestError as error:
+        if error.field is None:
+            raise
+        tag = request_limits.integer_field(encoded, pipeline_pb2.PipelineRequest.TAG_FIELD_NUMBER)
+        return pipeline_pb2.PipelineRequest(tag=tag), error.with_traceback(None)
 
 
 def _push_leases(result: ListResult, positions: Iterable[int]) -> list[int]:

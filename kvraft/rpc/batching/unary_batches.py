@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor, ServiceDescriptor
-from google.protobuf.message import DecodeError
 
 from kvraft.api.authorization import LEADER_PROBE_KEY
+from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
+from kvraft.api.request_limits import parser
 from kvraft.node.serving import Serving
 from kvraft.node.writes.overload import Cause
 from kvraft.rpc.admission.calls import Call, Calls
@@ -109,11 +110,11 @@ class UnaryBatches:
         if request is kv_pb2.GetRequest:
             # Keys are in cell 0, and only the ordinary handler can forward a call.
             needs_task = (lambda _: True) if self._node.cells.cell_id else _is_special_get
-            return _Route(operation, request.FromString, needs_task)
+            return _Route(operation, parser(request), needs_task)
         if not needs_no_task(request, has_handler=has_handler):
             return None
         is_send = request is message_pb2.SendMessageRequest
-        return _Route(operation, request.FromString, _is_ephemeral if is_send else None)
+        return _Route(operation, parser(request), _is_ephemeral if is_send else None)
 
     def _serve(self, route: _Route, unary: UnaryCalls) -> None:
         """Serves the calls that arrived together, except for the excess of writes."""
@@ -134,14 +135,14 @@ class UnaryBatches:
             start = end
 
     def _decode(self, route: _Route, unary: UnaryCalls, arrived: Requests, intake: Intake | None) -> None:
-        """Decodes calls, and batches them. An undecodable one goes to its ordinary handler, which reports the
+        """Decodes calls, and batches them. An invalid one goes to its ordinary handler, which reports the
         error. Only writes have an intake."""
         _, decode, needs_task = route
         requests: Requests = []
         for stream, data in arrived:
             try:
                 request = decode(data)
-            except DecodeError:
+            except RequestError:
                 unary.serve_in_task(stream)
                 continue
             if needs_task is not None and needs_task(request):

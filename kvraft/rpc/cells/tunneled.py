@@ -6,10 +6,6 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from typing import Any, NoReturn
 
-from google.protobuf.message import DecodeError
-
-from kvraft.api.errors import RequestError
-from kvraft.api.reasons import Reason
 from kvraft.internal.v1.cell_peer_pb2 import TunnelRequest, TunnelResponse
 from kvraft.node.cells.tunnel import Write
 from kvraft.rpc.admission.callers import LatestCredentials, credentials_of, credentials_of_token
@@ -77,10 +73,7 @@ class _Context:
     async def __anext__(self) -> Any:
         if (request := await self.read()) is None:
             raise StopAsyncIteration
-        try:
-            return self._decode(request)
-        except DecodeError:
-            raise RequestError.of(Reason.INVALID_ARGUMENT, "cannot decode a request") from None
+        return self._decode(request)
 
     async def send_initial_metadata(self, _headers: tuple[tuple[str, str], ...], /) -> None:
         self._start_reading()

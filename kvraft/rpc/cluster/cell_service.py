@@ -25,11 +25,10 @@ from kvraft.rpc.cells import rejoins, upgrades
 from kvraft.rpc.cluster.placement import PlacementMethods
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.rpc.core.rules import cell_error, check_count, check_most, invalid
+from kvraft.rpc.core.rules import cell_error, check_most, check_not_empty, invalid
 from kvraft.rpc.validation.edit_checks import check_duration
 from kvraft.v1 import cell_pb2, common_pb2
 
-ADDRESSES_MAX = 16
 HOLD_S_MAX = 60
 _SECRET_BYTES = 32
 _HELD_RETRIES, _HELD_RETRY_S = 8, 0.25
@@ -241,7 +240,7 @@ def _check_new_cell(request: cell_pb2.AddCellRequest) -> None:
 
 
 def _check_addresses(peer_addresses: Sequence[str]) -> None:
-    check_count("peer_addresses", peer_addresses, ADDRESSES_MAX)
+    check_not_empty("peer_addresses", peer_addresses)
     for position, address in enumerate(peer_addresses):
         try:
             parse_address(address)

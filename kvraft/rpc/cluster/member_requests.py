@@ -9,7 +9,6 @@ from kvraft.node.health import leader_transfers
 from kvraft.rpc.core.rules import invalid
 from kvraft.v1 import cluster_pb2
 
-LABELS_MAX = 16
 LABEL_BYTES_MAX = 64
 
 
@@ -48,8 +47,6 @@ def _check_address(field: str, address: str) -> None:
 
 
 def _check_labels(labels: Mapping[str, str]) -> None:
-    if len(labels) > LABELS_MAX:
-        raise invalid("labels", f"has {len(labels)} entries; at most {LABELS_MAX} are allowed")
     for text in (*labels, *labels.values()):
         if not (text.isprintable() and 1 <= len(text.encode()) <= LABEL_BYTES_MAX):
             raise invalid(

@@ -101,7 +101,7 @@ def _check(command: command_pb2.Command, term: Term, *, is_inner: bool) -> None:
         case "grant_lease":
             _check_ttl(command.grant_lease.ttl_ms)
         case "renew_leases":
-            lease_requests.check_renewals(command.renew_leases.lease_ids, renewals.LEASES_MAX)
+            _check_renewals(command.renew_leases.lease_ids)
         case "revoke_lease":
             lease_requests.check_lease_id("lease_id", command.revoke_lease.lease_id)
         case "user_data":
@@ -123,6 +123,12 @@ def _check_put(put: command_pb2.PutCommand) -> None:
         check_key("key", key)
     if len(value) > VALUE_BYTES_MAX:
         check_value("value", value)
+
+
+def _check_renewals(lease_ids: Sequence[int]) -> None:
+    if len(lease_ids) > renewals.LEASES_MAX:
+        raise invalid("lease_ids", f"has {len(lease_ids):,} entries, which is out of range")
+    lease_requests.check_renewals(lease_ids)
 
 
 def _check_bounds(start: bytes, end: bytes) -> None:

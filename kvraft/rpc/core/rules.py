@@ -1,4 +1,4 @@
-"""Validation that all services share: field errors, counts and sizes, consistency levels and request IDs."""
+"""Validation that all services share: field errors, page sizes, consistency levels and request IDs."""
 
 from __future__ import annotations
 
@@ -8,17 +8,15 @@ from typing import Any, NamedTuple
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import (
-    IDEMPOTENCY_KEY_BYTES,
-    PAGE_SIZE_MAX,
-    REQUEST_BYTES_MAX,
-)
+from kvraft.api.limits import IDEMPOTENCY_KEY_BYTES, PAGE_SIZE_MAX
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.v1 import common_pb2
 
 PAGE_SIZE_DEFAULT = 100
+STEP_BYTES_MAX = 32 << 10
+"""The size of a request's parts that are validated without a yield: about 20 ms of comparisons."""
 
 
 class Write(NamedTuple):
@@ -90,27 +88,16 @@ def to_write(
     return Write(command.SerializeToString(), operations()[type(request)].grows, work)
 
 
-def check_count(field: str, parts: Sized, most: int, *, least: int = 1) -> int:
-    """Returns the length of a list. Raises RequestError unless it is from `least` to `most`."""
-    count = len(parts)
-    if not least <= count <= most:
-        raise invalid(field, f"has {count:,} entries; {least} to {most:,} are allowed")
-    return count
+def check_not_empty(field: str, entries: Sized) -> None:
+    """Raises RequestError if a list is empty. `kvraft.api.request_limits` has checked its maximum."""
+    if not entries:
+        raise invalid(field, "has 0 entries; at least 1 is required")
 
 
 def check_most(field: str, value: int, most: int) -> None:
     """Raises RequestError if a number is too large."""
     if value > most:
         raise invalid(field, f"is {value:,}; the maximum is {most:,}")
-
-
-def check_request_size(field: str, request: Message) -> None:
-    """Raises RequestError if a request is too large. The error names `field`, its largest part."""
-    size_bytes = request.ByteSize()
-    if size_bytes > REQUEST_BYTES_MAX:
-        raise invalid(
-            field, f"brings the request to {size_bytes:,} bytes; at most {REQUEST_BYTES_MAX:,} are allowed"
-        )
 
 
 def check_page_size(page_size: int, default: int = PAGE_SIZE_DEFAULT) -> int:

@@ -12,11 +12,11 @@ from contextvars import Context
 from typing import Any, NamedTuple, cast
 
 from google.protobuf import message_factory
-from google.protobuf.message import DecodeError
 
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
+from kvraft.api.request_limits import parser
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.rows import receipt_options
 from kvraft.node.admission.submissions import NEXT_TURN, Stages
@@ -119,7 +119,7 @@ class DeviceCalls:
                     f"/{service.full_name}/{method.name}",
                     operations()[request],
                     host.gate.calls.meters.calls[method.name],
-                    request.FromString,
+                    parser(request),
                     needs_no_task(request, has_handler=has_handler),
                 )
 
@@ -133,7 +133,7 @@ class DeviceCalls:
             return
         try:
             request = method.decode(encoded) if method.is_direct else None
-        except DecodeError:  # the gate reports it
+        except RequestError:  # the gate reports it
             request = None
         if type(request) is message_pb2.SendMessageRequest:
             _name_sender(request.message, device)
@@ -171,7 +171,7 @@ class DeviceCalls:
             request = method.decode(encoded)
             is_own = request.user_id == device.user_id and request.watching_device_id == device.device_id
             response = self._history.advance_now(request) if is_own else None
-        except (DecodeError, RequestError):  # the gate reports it
+        except RequestError:  # the gate reports it
             return False
         if response is None:
             return False

@@ -14,6 +14,7 @@ from typing import Any, Protocol
 
 from google.protobuf.timestamp_pb2 import Timestamp
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import WINDOW_MESSAGES_MAX
 from kvraft.api.operations import operations
@@ -30,7 +31,7 @@ from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.admission.redaction import visible_error
 from kvraft.rpc.auth.end_users import DEVICE_LOGGED_OUT, EndUser
 from kvraft.rpc.core.failures import request_error_of
-from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.credentials import DeviceCall, DeviceContext
 from kvraft.rpc.devices.host import DeviceHost
@@ -48,7 +49,6 @@ WINDOW_BYTES = 256 << 10
 """Unacknowledged bytes, which the gateway may have to buffer."""
 
 _ATTACHMENT = 1
-_EARLIER_SEQS_MAX = 16
 _JUMP = 1_000_000
 """Restores take their sequence numbers from the clock, in microseconds, so any two are further apart."""
 _ACKNOWLEDGE = operations()[message_pb2.ReceiveCommand.Acknowledge]
@@ -189,11 +189,11 @@ class Device:
     async def _open(self, request: MultiplexRequest.Open) -> None:
         host, hello = self.carrier.host, request.hello
         try:
+            request_limits.check(request)
             self.user_id, self.device_id = await self.call.authenticate(hello.user_id, hello.device_id)
             check_user_id("hello.user_id", self.user_id)
             check_device_id("hello.device_id", self.device_id)
             check_most("hello.window_messages", hello.window_messages, WINDOW_MESSAGES_MAX)
-            check_count("hello.earlier_seqs", hello.earlier_seqs, _EARLIER_SEQS_MAX, least=0)
             _check_options(hello)
             await self._start(request)
         except Exception as error:  # noqa: BLE001 - closes this connection only

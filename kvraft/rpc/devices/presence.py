@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, cast
 
+from kvraft.api import request_limits
 from kvraft.rpc.admission import policy
 from kvraft.rpc.devices.device import Device
 from kvraft.rpc.devices.output import Event
@@ -24,6 +25,7 @@ async def _serve(device: Device, request: session_pb2.WatchPresenceRequest) -> N
     the credentials have lapsed."""
     host = device.carrier.host
     try:
+        request_limits.check(request)
         policy.admit_part(request)
         presence = cast(Any, host.servicers["SessionService"]).presence
         await presence.serve(request, _Frames(device), is_quiet=True)

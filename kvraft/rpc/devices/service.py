@@ -20,7 +20,7 @@ from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.calls import CALL, DRAIN_S
 from kvraft.rpc.core import pacing
 from kvraft.rpc.core.context import Context
-from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.rpc.core.rules import STEP_BYTES_MAX, invalid
 from kvraft.rpc.devices import presence, reachability, sessions
 from kvraft.rpc.devices.calls import DeviceCalls
 from kvraft.rpc.devices.device import Device
@@ -161,10 +161,15 @@ class _Stream:
         while the output is full, which applies backpressure to the gateway."""
         while request is not None:
             self._silent_ticks = 0
-            check_count("commands", request.commands, MULTIPLEX_COMMANDS_MAX, least=0)
             stream_call, validity = CALL.get(), self.host.authority.validity()
+            is_large, step_bytes = request.ByteSize() > STEP_BYTES_MAX, 0
             for command in request.commands:
                 self._execute(command, validity)
+                if is_large and (step_bytes := step_bytes + command.ByteSize()) > STEP_BYTES_MAX:
+                    CALL.set(stream_call)
+                    self._calls.submit()
+                    await asyncio.sleep(0)
+                    validity, step_bytes = self.host.authority.validity(), 0
             # `_execute` has switched to each device's call.
             CALL.set(stream_call)
             self._calls.submit()

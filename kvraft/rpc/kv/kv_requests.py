@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from kvraft.api.limits import (
-    BATCH_OPERATIONS_MAX,
     BOUND_BYTES_MAX,
     DELETE_RANGE_LIMIT_MAX,
     KEY_BYTES_MAX,
@@ -24,8 +23,7 @@ from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
 from kvraft.rpc.core.rules import (
     Write,
-    check_count,
-    check_request_size,
+    check_not_empty,
     encoded_request_id,
     invalid,
     set_request_id,
@@ -117,8 +115,7 @@ def compare_and_set_command(request: kv_pb2.CompareAndSetRequest) -> Write:
 def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
     """Returns the command of BatchWrite. The loop takes about 1 us per operation, so its checks are inline
     and the puts and deletes are each admitted together."""
-    count = check_count("operations", request.operations, BATCH_OPERATIONS_MAX)
-    check_request_size("operations", request)
+    check_not_empty("operations", request.operations)
     keys: list[bytes] = []
     values: list[bytes] = []
     deletes: list[int] = []
@@ -143,7 +140,7 @@ def batch_write_command(request: kv_pb2.BatchWriteRequest) -> Write:
             raise invalid(f"operations[{position}]", "is empty; set either `put` or `delete`")
         keys.append(key)
         values.append(value)
-    call = CALL.get()
+    call, count = CALL.get(), len(keys)
     if deletes:
         policy.admit(_OPERATIONS[kv_pb2.DeleteOperation], request, call, len(deletes))
     if len(deletes) < count:

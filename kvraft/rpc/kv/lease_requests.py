@@ -9,11 +9,8 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine.leases import Lease
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import Page
-from kvraft.rpc.core.rules import PAGE_SIZE_DEFAULT, Write, check_count, invalid, to_write
+from kvraft.rpc.core.rules import PAGE_SIZE_DEFAULT, Write, check_not_empty, invalid, to_write
 from kvraft.v1 import lease_pb2
-
-RENEWALS_MAX = 1_000
-"""The maximum number of leases in one request of KeepAliveLeases."""
 
 _ID_BYTES = 8
 
@@ -37,9 +34,9 @@ def revoke_command(request: lease_pb2.RevokeLeaseRequest) -> Write:
     return to_write(command, request, request.request_id)
 
 
-def check_renewals(lease_ids: Sequence[int], most: int = RENEWALS_MAX) -> None:
-    """Raises RequestError unless these are 1 to `most` valid lease IDs."""
-    check_count("lease_ids", lease_ids, most)
+def check_renewals(lease_ids: Sequence[int]) -> None:
+    """Raises RequestError unless these are one or more valid lease IDs."""
+    check_not_empty("lease_ids", lease_ids)
     for position, lease_id in enumerate(lease_ids):
         check_lease_id(f"lease_ids[{position}]", lease_id)
 

@@ -30,7 +30,6 @@ _OF_EXISTENCE = (kv_pb2.Compare.RELATION_EQUAL, kv_pb2.Compare.RELATION_NOT_EQUA
 
 def txn_command(request: kv_pb2.TxnRequest) -> Write:
     """Returns the command of Txn. Raises RequestError."""
-    rules.check_request_size("success", request)
     command = command_pb2.Command()
     rules.set_request_id(command, request.request_id)
     conversion = _Conversion()

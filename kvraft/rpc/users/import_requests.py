@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import IMPORT_BYTES_MAX, IMPORT_MESSAGES_MAX, MEMBERS_MAX, REACTION_BYTES_MAX
+from kvraft.api.limits import IMPORT_BYTES_MAX, MEMBERS_MAX, REACTION_BYTES_MAX
 from kvraft.api.media_uris import is_ours
-from kvraft.rpc.core.rules import check_count, invalid, within
+from kvraft.rpc.core.rules import check_not_empty, invalid, within
 from kvraft.rpc.users.groups.group_requests import check_group, check_user_ids
 from kvraft.rpc.users.messages.message_requests import check_message
 from kvraft.rpc.validation.checks import check_group_id, check_new_id, check_user_id
@@ -20,7 +20,8 @@ def check_import_group(request: ImportGroupRequest) -> None:
     """Checks an ImportGroup."""
     check_group(request.group)
     check_new_id("group.group_id", request.group.group_id)
-    check_user_ids("members", [each.user_id for each in request.members], 1, MEMBERS_MAX)
+    check_not_empty("members", request.members)
+    check_user_ids("members", [each.user_id for each in request.members])
     for member in request.members:
         check_fields(member)
         check_new_id("members", member.user_id)
@@ -37,7 +38,6 @@ def check_import_history(request: ImportHistoryRequest) -> None:
         check_user_id(field, getattr(request, field))
         check_new_id(field, getattr(request, field))
     items, last = request.messages[:], (0, 0)
-    check_count("messages", items, IMPORT_MESSAGES_MAX, least=0)
     if request.ByteSize() > IMPORT_BYTES_MAX or sum(len(each.reactions) for each in items) > MEMBERS_MAX:
         raise invalid("messages", f"exceed {IMPORT_BYTES_MAX:,} bytes or {MEMBERS_MAX:,} reactions")
     for position, item in enumerate(items):
@@ -46,7 +46,7 @@ def check_import_history(request: ImportHistoryRequest) -> None:
         except RequestError as error:
             raise within(f"messages[{position}]", error) from None
     check_different("messages", [each.message.message_id for each in items])
-    check_user_ids("read_times", [each.user_id for each in request.read_times], 0, MEMBERS_MAX)
+    check_user_ids("read_times", [each.user_id for each in request.read_times])
     for each in request.read_times:
         check_timestamp("read_times", each.time)
     _check_options(request)
@@ -58,7 +58,6 @@ def _check_options(request: ImportHistoryRequest) -> None:
     if deleted := request.deleted_message_ids[:]:
         if not request.update:
             raise invalid("deleted_message_ids", "needs `update`")
-        check_count("deleted_message_ids", deleted, IMPORT_MESSAGES_MAX, least=0)
         check_different(
             "deleted_message_ids", deleted + [each.message.message_id for each in request.messages]
         )

@@ -14,6 +14,7 @@ from typing import Any
 
 from google.protobuf.message import Message
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.operations import carried, operations
 from kvraft.api.protowire import Writer, field_size
@@ -72,6 +73,7 @@ def fill_pipelined(command: user_data_pb2.UserDataCommand, request: user_data_pb
         raise invalid("command", "is not set or has an unknown type")
     inner = getattr(request, kind)
     try:
+        request_limits.check(inner)
         policy.admit_part(inner)
         if inner.HasField("request_id"):
             raise invalid("request_id", "must not be set inside a batch; set it on the batch")
@@ -104,6 +106,7 @@ def check_command(command: user_data_pb2.UserDataCommand) -> None:
         case "acknowledge_messages":
             message_requests.check_batched_acknowledgement(command.acknowledge_messages)
         case _:
+            request_limits.check(getattr(command, kind))
             # The node that received the request has looked up its IDs.
             _check(kind, getattr(command, kind), lambda *_: True)
 

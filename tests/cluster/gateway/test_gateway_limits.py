@@ -12,15 +12,18 @@ import struct
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import grpc
 import pytest
+from websockets.sync.client import connect
 
 from kvraft.testing import LocalCluster
-from tests.cluster.support.fronts import Front, secured_front
+from kvraft.v1.group_pb2 import AddGroupMembersRequest
+from tests.cluster.support.fronts import Front, bearer, secured_front
 from tests.cluster.support.harness import PATIENCE_S, until
+from tests.cluster.support.routes import REQUEST_ROUTES, Connection
 from tests.faults.hostile import http2
 
 MEMORY_MIB_MAX = 512
@@ -76,7 +79,10 @@ def test_a_million_values_are_refused_cheaply(gateway: Front, path: str, kind: s
     headers = {"Content-Type": f"application/{kind}", "Content-Encoding": encoding}
     before_s = cpu_s(gateway)
     answer = gateway.ask("POST", path, gzip.compress(body, 1) if encoding == "gzip" else body, headers)
-    assert (answer.status, b"more than 16,384 values" in answer.body) == (400, True)
+    assert answer.status == 400
+    assert (
+        b"more than 16,384 values" if kind == "json" else b"operations has too many entries"
+    ) in answer.body
     print(f"CPU time: {cpu_s(gateway) - before_s:.2f} s")
     assert cpu_s(gateway) - before_s < 1
 
@@ -85,9 +91,51 @@ def test_a_million_values_are_refused_cheaply(gateway: Front, path: str, kind: s
 def test_value_count_limit_applies_to_grpc(gateway: Front, compression: grpc.Compression) -> None:
     with (
         grpc.insecure_channel(gateway.address, compression=compression) as channel,
-        pytest.raises(grpc.RpcError, match="more than 16,384 values"),
+        pytest.raises(grpc.RpcError, match="operations has too many entries"),
     ):
         channel.unary_unary(BATCH)(EMPTY_MESSAGES, timeout=PATIENCE_S)
+
+
+@pytest.mark.parametrize("count", [500_000, 2_090_000])
+def test_a_receive_stream_with_too_many_commands_ends(gateway: Front, count: int) -> None:
+    with grpc.insecure_channel(gateway.address) as channel:
+        call = channel.stream_stream("/kvraft.v1.MessageService/ReceiveMessages")(
+            iter([b"\x0a\x00" * count]), metadata=[("authorization", gateway.token)], timeout=PATIENCE_S
+        )
+        assert call.code() is grpc.StatusCode.INVALID_ARGUMENT
+        assert call.details().startswith("commands has too many entries; at most 2,000 are allowed")
+
+
+@pytest.mark.parametrize("route", REQUEST_ROUTES)
+def test_a_list_past_its_limit_is_refused_on_every_route(gateway: Front, route: str) -> None:
+    request = AddGroupMembersRequest(group_id="team", user_ids=[f"user-{number}" for number in range(1_001)])
+    with closing(Connection(route, gateway, gateway.token)) as connection:
+        outcome = connection.call(request)
+    assert outcome.verdict == ("INVALID_ARGUMENT", "no")
+    assert "user_ids has too many entries; at most 1,000 are allowed" in outcome.result
+
+
+def test_a_list_in_a_query_is_counted(gateway: Front) -> None:
+    answer = gateway.ask("GET", "/v1/presence?" + "&".join(["user_ids=bob"] * 101))
+    assert answer.status == 400
+    assert b"user_ids has too many entries" in answer.body
+
+
+def test_a_socket_with_too_many_commands_is_closed(gateway: Front) -> None:
+    with connect(f"ws://{gateway.address}/v1/socket", additional_headers=bearer(gateway.token)) as receiver:
+        receiver.send(json.dumps({"commands": [{}] * 2_001}))
+        assert "commands has too many entries" in json.loads(receiver.recv(PATIENCE_S))["problem"]["detail"]
+
+
+@pytest.mark.parametrize("method", ["Get", "Put", "Watch"])
+def test_too_many_headers_are_refused(gateway: Front, method: str) -> None:
+    headers = {f"x{number}": "1" for number in range(200)}
+    with grpc.insecure_channel(gateway.address) as channel:
+        call = channel.unary_stream(f"/kvraft.v1.KvService/{method}")(b"", metadata=list(headers.items()))
+        assert call.code() is grpc.StatusCode.INVALID_ARGUMENT
+        assert "too many headers" in call.details()
+    answer = gateway.ask("GET", "/v1/keys/chat/small", None, headers)
+    assert (answer.status, answer.json["reason"]) == (431, "INVALID_ARGUMENT")
 
 
 def test_the_size_limit_applies_after_decompression(gateway: Front) -> None:

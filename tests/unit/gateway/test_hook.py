@@ -523,8 +523,6 @@ def test_pending_decisions_are_bounded_per_user_and_in_total(
             assert (await outcome(hook), hook.results["failed"]) == ("HOOK_UNAVAILABLE", 1)
         assert await flood == ["HOOK_REFUSED"] * 32 + ["OVERLOADED"] * 8
         assert (await outcome(hook, user="eve"), hook.pending) == ("HOOK_REFUSED", 0)
-        with pytest.raises(InvalidArgument):
-            await hook.decide_all("eve", [send()] * 1_001)
 
     asyncio.run(story())
 

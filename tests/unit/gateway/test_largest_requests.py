@@ -10,6 +10,7 @@ from google.protobuf import json_format, message_factory
 from google.protobuf.descriptor import FieldDescriptor
 
 from kvraft.api.operations import contract, operations
+from kvraft.api.request_limits import items_max
 from kvraft.gateway import pipeline_policy
 from kvraft.gateway.calls import READ_BYTES_MAX
 from kvraft.gateway.reading import read
@@ -18,27 +19,10 @@ from kvraft.proxy.policy import Policy
 from kvraft.v1.pipeline_pb2 import PipelineRequest
 
 LENGTHS = {
-    **dict.fromkeys(("operations", "member_ids", "user_ids", "lease_ids", "seqs", "nacks"), 1_000),
-    **dict.fromkeys(("members", "read_times"), 1_000),
-    **dict.fromkeys(("messages", "deleted_message_ids"), 100),
     "reactions": 10,  # 1,000 in a request
-    **dict.fromkeys(("compares", "success", "failure", "calls"), 128),
-    **dict.fromkeys(("grants", "requests", "one_time", "GetPresenceRequest.user_ids"), 100),
-    "updates": 500,
-    "results": 256,
-    "AcknowledgeChangesRequest.results": 1_000,
-    "device_payloads": 12,
-    "additional_audiences": 31,
-    "roles": 20,
-    "labels": 16,
-    "required_claims": 16,
-    "peer_addresses": 16,
-    "device_ids": 6,
-    "kinds": 6,
-    "sets": 4,
     "message_ids": 0,  # of `Message.receipt`, which is output only
 }
-"""The API's limit for each repeated field. A new repeated field fails the test until it is listed."""
+"""The lists that other rules keep below their own limit."""
 SCALARS = {
     FieldDescriptor.TYPE_STRING: "\x01" * 64,  # six bytes per character in JSON
     FieldDescriptor.TYPE_BYTES: b"k" * 481,
@@ -64,7 +48,7 @@ def populated(message: Any) -> dict[str, Any]:
             continue
         value: Any = populated(field.message_type) if field.message_type else SCALARS.get(field.type, 1)
         if field.is_repeated:
-            value = [value] * LENGTHS.get(f"{message.name}.{field.name}", LENGTHS[field.name])
+            value = [value] * LENGTHS.get(field.name, items_max(field))
             if field.message_type and field.message_type.GetOptions().map_entry:
                 value = {str(number): each["value"] for number, each in enumerate(value)}
         values[field.name] = value
@@ -80,7 +64,7 @@ def test_the_largest_request_is_parsed(kind: Any) -> None:
     assert operations()[kind].changes_state or len(text) <= READ_BYTES_MAX
 
 
-def test_values_inside_pipeline_commands_are_not_counted() -> None:
+def test_a_pipeline_batch_may_exceed_the_total_of_other_requests() -> None:
     command = {"user_data": {"add_group_members": {"user_ids": ["ann"] * 100}}}
     batch = PipelineRequest(writes={"commands": [command] * 1_000}).SerializeToString()
     allowance = Policy(methods=("Pipeline", "AddGroupMembers")).allowance()

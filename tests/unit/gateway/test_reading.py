@@ -7,8 +7,9 @@ import json
 import pytest
 from google.protobuf.message import Message
 
+from kvraft.api.limits import REQUEST_DEPTH_MAX
 from kvraft.client.errors import InvalidArgument
-from kvraft.gateway.reading import DEPTH_MAX, read
+from kvraft.gateway.reading import read
 from kvraft.v1 import cluster_pb2, kv_pb2, message_pb2
 
 
@@ -48,8 +49,8 @@ def test_json_nesting_depth_is_limited() -> None:
     def nested(depth: int) -> str:
         return '{"success": [{"txn": ' * depth + "{}" + "}]}" * depth
 
-    read(nested(DEPTH_MAX // 2 - 1), kv_pb2.TxnRequest())
-    for depth in (DEPTH_MAX // 2, 200, 100_000):
+    read(nested(REQUEST_DEPTH_MAX // 2 - 1), kv_pb2.TxnRequest())
+    for depth in (REQUEST_DEPTH_MAX // 2, 200, 100_000):
         with pytest.raises(InvalidArgument):
             read(nested(depth), kv_pb2.TxnRequest())
 

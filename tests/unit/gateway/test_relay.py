@@ -26,6 +26,7 @@ from kvraft.v1.kv_pb2 import PutRequest
 from kvraft.v1.pipeline_pb2 import BatchCallRequest, PipelineRequest, PipelineResponse
 from kvraft.wire.status import to_status
 from tests.support.fakes.client_port import client_port
+from tests.support.large_requests import delimited
 from tests.unit.rpc.fake_node import FakeNode
 
 PUT, DELETE = {"put": {"key": b"a"}}, {"delete": {"key": b"a"}}
@@ -114,6 +115,20 @@ def test_a_stream_without_writes_in_flight_leaves_no_doubt() -> None:
             assert await stream.end() == ("SHUTTING_DOWN", {"applied": "no"})
         async with opened("Pipeline", Policy(methods=())) as stream:
             assert await stream.end() == ("FORBIDDEN", {"applied": "no", "unread": "true"})
+
+    asyncio.run(story())
+
+
+def test_a_batch_past_a_limit_is_not_forwarded() -> None:
+    async def story() -> None:
+        async with opened("Pipeline") as stream:
+            stream.send(framed(delimited(2, delimited(2, b"") * 2_000_000) + b"\x08\x07"))
+            while "body" not in (event := await stream.outgoing.get()):
+                pass
+            refused = PipelineResponse.FromString(event["body"][PREFIX_BYTES:])
+            assert (refused.tag, refused.error.field) == (7, "writes.commands")
+            assert not refused.HasField("header"), "a node would set it"
+            assert (await stream.call(writes={"commands": [PUT]})).results
 
     asyncio.run(story())
 

@@ -9,11 +9,12 @@ import pytest
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
+from kvraft.api.limits import REQUEST_VALUES_MAX
 from kvraft.client.errors import InvalidArgument
 from kvraft.gateway.reading import read
 from kvraft.gateway.transcoding import json_of
 from kvraft.proxy.budget import Budget, Upload
-from kvraft.proxy.parsing import VALUES_MAX, decode
+from kvraft.proxy.parsing import decode
 from kvraft.v1 import contact_pb2, group_pb2, kv_pb2, message_pb2
 
 MIB = 1 << 20
@@ -78,17 +79,17 @@ def test_the_largest_batches_are_parsed(largest: Message) -> None:
     "excessive",
     [
         kv_pb2.TxnRequest(success=[{"txn": {"success": [{}] * 200}}] * 100),
-        group_pb2.AddGroupMembersRequest(user_ids=[""] * (VALUES_MAX + 1)),
-        message_pb2.AcknowledgeMessagesRequest(seqs=[1 << 63] * (VALUES_MAX + 1)),
+        group_pb2.AddGroupMembersRequest(user_ids=[""] * (REQUEST_VALUES_MAX + 1)),
+        message_pb2.AcknowledgeMessagesRequest(seqs=[1 << 63] * (REQUEST_VALUES_MAX + 1)),
     ],
 )
 def test_values_are_counted_wherever_they_are(excessive: Message) -> None:
     with pytest.raises(InvalidArgument, match="values"):
         read(json_of(excessive), type(excessive)())
-    with pytest.raises(InvalidArgument, match="values"):
+    with pytest.raises(InvalidArgument, match="has too many entries"):
         asyncio.run(decode(type(excessive), excessive.SerializeToString()))
 
 
 def test_a_field_mask_cannot_hide_values() -> None:
     with pytest.raises(InvalidArgument, match="update_mask is longer"):
-        read(json.dumps({"updateMask": "a," * VALUES_MAX}), group_pb2.UpdateGroupRequest())
+        read(json.dumps({"updateMask": "a," * REQUEST_VALUES_MAX}), group_pb2.UpdateGroupRequest())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.machine.users.accounts import contacts
-from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.rpc.core.rules import check_not_empty, invalid
 from kvraft.rpc.validation.checks import check_bytes, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import (
     check_different,
@@ -14,7 +14,6 @@ from kvraft.rpc.validation.edit_checks import (
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import contact_pb2
 
-UPDATES_MAX = 500
 DISPLAY_NAME_BYTES_MAX = 256
 DATA_BYTES_MAX = 4_096
 
@@ -30,7 +29,7 @@ def check_update_contact(request: contact_pb2.UpdateContactRequest) -> None:
 def check_batch_update_contacts(request: contact_pb2.BatchUpdateContactsRequest) -> None:
     """Checks a BatchUpdateContacts."""
     check_user_id("user_id", request.user_id)
-    check_count("updates", request.updates, UPDATES_MAX)
+    check_not_empty("updates", request.updates)
     for position, update in enumerate(request.updates):
         _check_update(f"updates[{position}]", update)
     check_different("updates", [update.contact.contact_id for update in request.updates])

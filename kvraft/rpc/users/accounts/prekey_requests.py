@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvraft.api.limits import DEVICES_MAX, PREKEY_ALGORITHMS_MAX, PREKEYS_MAX
-from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.api.limits import PREKEYS_MAX
+from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import check_different
 from kvraft.rpc.validation.field_rules import validator
@@ -21,7 +21,6 @@ def check_upload_prekeys(request: prekey_pb2.UploadPrekeysRequest) -> None:
     check_bytes("identity_key", request.identity_key, KEY_BYTES_MAX)
     if request.HasField("signed_prekey"):
         _check_prekey("signed_prekey", request.signed_prekey)
-    check_count("sets", request.sets, PREKEY_ALGORITHMS_MAX, least=0)
     for position, each in enumerate(request.sets):
         _check_set(f"sets[{position}]", each)
     check_different("sets", [each.algorithm for each in request.sets])
@@ -33,7 +32,6 @@ def check_upload_prekeys(request: prekey_pb2.UploadPrekeysRequest) -> None:
 def check_take_prekeys(request: prekey_pb2.TakePrekeysRequest) -> None:
     """Checks a TakePrekeys."""
     check_user_id("user_id", request.user_id)
-    check_count("device_ids", request.device_ids, DEVICES_MAX, least=0)
     for position, device_id in enumerate(request.device_ids):
         check_device_id(f"device_ids[{position}]", device_id)
     if request.actor_id:
@@ -44,7 +42,6 @@ def check_take_prekeys(request: prekey_pb2.TakePrekeysRequest) -> None:
 def _check_set(field: str, prekeys: prekey_pb2.PrekeySet) -> None:
     check_id(f"{field}.algorithm", prekeys.algorithm, ALGORITHM_BYTES_MAX)
     check_new_id(f"{field}.algorithm", prekeys.algorithm)
-    check_count(f"{field}.one_time", prekeys.one_time, PREKEYS_MAX, least=0)
     for position, prekey in enumerate(prekeys.one_time):
         _check_prekey(f"{field}.one_time[{position}]", prekey)
     check_different(f"{field}.one_time", [prekey.key_id for prekey in prekeys.one_time])

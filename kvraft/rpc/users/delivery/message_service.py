@@ -30,7 +30,7 @@ from kvraft.rpc.users.delivery import ephemeral, pulling
 from kvraft.rpc.users.delivery.queue_pages import DeadLetterPage, QueuePage
 from kvraft.rpc.users.delivery.receive_service import ReceiveService
 from kvraft.rpc.users.messages import message_responses
-from kvraft.rpc.users.messages.message_requests import check_batch, check_send
+from kvraft.rpc.users.messages.message_requests import check_send
 from kvraft.rpc.users.messages.message_responses import show_sent
 from kvraft.rpc.users.user_requests import fill_batched_send
 from kvraft.rpc.users.user_service import UserService
@@ -76,7 +76,7 @@ class MessageServicer(UserService):
     ) -> message_pb2.BatchSendMessagesResponse:
         """Proposes the valid messages as one list, and returns a result for every message in request
         order."""
-        check_batch(request)
+        rules.check_not_empty("requests", request.requests)
         batch = command_pb2.Command()
         rules.set_request_id(batch, request.request_id)
         refused: dict[int, RequestError] = {}

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream
@@ -31,6 +32,10 @@ from kvraft.rpc.users.delivery.receive_frames import next_response
 from kvraft.rpc.users.delivery.receive_relay import Relay
 from kvraft.rpc.users.messages.receive_requests import attach_order, checked_acknowledgement
 from kvraft.v1 import message_pb2
+
+STEP_WORK_MAX = 2_000
+"""The work of a request's commands between two yields, in list entries of acknowledgements."""
+_COMMAND_WORK = 10
 
 
 class ReceiveService:
@@ -106,23 +111,32 @@ class ReceiveService:
                     if relay.attachments:
                         await relay.until_room()
                     CALL.get().verify()
-                    self._execute_all(request, stream, relay, unready)
+                    await self._execute_all(request, stream, relay, unready)
 
-    def _execute_all(
+    async def _execute_all(
         self,
         request: message_pb2.ReceiveMessagesRequest,
         stream: DeliveryStream,
         relay: Relay,
         unready: RequestError | None,
     ) -> None:
-        """Executes the commands of one request, and wakes the node if they have advanced the hub's
+        """Executes the commands of one request in steps, and wakes the node if they have advanced the hub's
         deadline."""
         deliveries = self._node.deliveries
         if not request.commands:
             stream.queue(CommandRefused(0, invalid("commands", "is empty; set at least one")))
-        due_ms = deliveries.deadline_ms
+        due_ms, work = deliveries.deadline_ms, 0
         for command in request.commands:
+            if work >= STEP_WORK_MAX:
+                self._node.wake()
+                await asyncio.sleep(0)
+                CALL.get().verify()
+                due_ms, work = deliveries.deadline_ms, 0
             try:
+                if entries := len((acknowledge := command.acknowledge).seqs) + len(acknowledge.nacks):
+                    work += entries
+                    request_limits.check(command)
+                work += _COMMAND_WORK
                 self._execute(command, stream, relay, unready)
             except RequestError as error:
                 stream.queue(CommandRefused(_attachment_id(command), error))

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_EVENTS_MAX, CHANGE_LEASE_S_MAX, NAME_BYTES_MAX
 from kvraft.api.shards import SHARDS
 from kvraft.machine.users.changes.subscriptions import SELECTABLE_KINDS
-from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX
 from kvraft.rpc.validation.checks import check_id, check_new_id
 from kvraft.rpc.validation.edit_checks import check_duration
@@ -19,8 +19,6 @@ def check_update(request: message_pb2.UpdateSubscriptionCommand) -> None:
     subscription = request.subscription
     check_id("subscription.name", subscription.name, NAME_BYTES_MAX)
     check_new_id("subscription.name", subscription.name)
-    if len(subscription.kinds) > len(SELECTABLE_KINDS):
-        raise invalid("subscription.kinds", f"has more than {len(SELECTABLE_KINDS)} items")
     for position, kind in enumerate(subscription.kinds):
         if kind not in SELECTABLE_KINDS:
             kinds = "SEND, EDIT, DELETION, REACTION, GROUP or ERASURE"
@@ -48,8 +46,6 @@ def check_lease(request: change_pb2.LeaseChangesRequest) -> None:
 def check_acknowledge(request: message_pb2.AcknowledgeChangesRequest) -> None:
     """Checks an AcknowledgeChanges."""
     check_id("subscription", request.subscription, NAME_BYTES_MAX)
-    if request.results:
-        check_count("results", request.results, CHANGE_EVENTS_MAX)
     for position, result in enumerate(request.results):
         if result.partition < SHARDS and result.lease_revision and not result.HasField("retry_delay"):
             continue  # the usual result, of which there may be one for every message

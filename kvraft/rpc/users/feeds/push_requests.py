@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kvraft.api.limits import PUSH_ENTRIES_MAX, PUSH_LEASE_S_MAX, PUSH_TOKEN_BYTES_MAX
-from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_user_id
 from kvraft.rpc.validation.edit_checks import check_duration
@@ -50,7 +50,6 @@ def check_lease(request: push_pb2.LeasePushEntriesRequest) -> None:
 @validator(push_pb2.AcknowledgePushEntriesRequest)
 def check_acknowledge(request: push_pb2.AcknowledgePushEntriesRequest) -> None:
     """Checks an AcknowledgePushEntries."""
-    check_count("results", request.results, PUSH_ENTRIES_MAX, least=0)
     for position, result in enumerate(request.results):
         field = f"results[{position}]"
         check_user_id(f"{field}.user_id", result.user_id)

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvraft.api.limits import AHEAD_MS_MAX, MEMBERS_MAX, TITLE_BYTES_MAX
+from kvraft.api.limits import AHEAD_MS_MAX, TITLE_BYTES_MAX
 from kvraft.machine.users.core import group_rows
-from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.rpc.core.rules import check_not_empty, invalid
 from kvraft.rpc.users.accounts.settings_requests import check_retention
 from kvraft.rpc.validation.checks import check_bytes, check_group_id, check_new_id, check_user_id
 from kvraft.rpc.validation.edit_checks import (
@@ -27,8 +27,7 @@ def check_create_group(request: group_pb2.CreateGroupRequest) -> None:
     check_group(request.group)
     check_new_id("group.group_id", request.group.group_id)
     check_user_id("owner_id", request.owner_id)
-    # The owner is a member too.
-    check_user_ids("member_ids", request.member_ids, 0, MEMBERS_MAX - 1)
+    check_user_ids("member_ids", request.member_ids)
     if request.owner_id in request.member_ids:
         raise invalid("member_ids", "must not contain the owner, who is added automatically")
 
@@ -48,7 +47,8 @@ def check_change_members(
 ) -> None:
     """Checks an AddGroupMembers or a RemoveGroupMembers."""
     check_fields(request)
-    check_user_ids("user_ids", request.user_ids, 1, MEMBERS_MAX)
+    check_not_empty("user_ids", request.user_ids)
+    check_user_ids("user_ids", request.user_ids)
 
 
 def check_group(group: group_pb2.Group) -> None:
@@ -62,8 +62,7 @@ def check_group(group: group_pb2.Group) -> None:
         check_retention("group.history_retention", group.history_retention)
 
 
-def check_user_ids(field: str, user_ids: Sequence[str], at_least: int, at_most: int) -> None:
-    check_count(field, user_ids, at_most, least=at_least)
+def check_user_ids(field: str, user_ids: Sequence[str]) -> None:
     for position, user_id in enumerate(user_ids):
         check_user_id(f"{field}[{position}]", user_id)
     check_different(field, user_ids)

@@ -7,13 +7,10 @@ import contextlib
 import math
 import time
 
-from google.protobuf.message import DecodeError
-
-from kvraft.api import media_uris
+from kvraft.api import media_uris, request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.rpc.core.context import Context
-from kvraft.rpc.core.rules import invalid
 from kvraft.v1 import media_pb2
 
 PROGRESS_BYTES = 64 << 10
@@ -47,10 +44,7 @@ class Content:
         if raw is None and left_s <= wait_s:
             what = f"less than {PROGRESS_BYTES >> 10} KiB of content arrived within {self._timeout_s:g} s"
             raise RequestError.of(Reason.MEDIA_UPLOAD_ABORTED, what)
-        try:
-            data = media_pb2.UploadMediaRequest.FromString(raw or b"").data
-        except DecodeError:
-            raise invalid("data", "is in a request that cannot be decoded; nothing was applied") from None
+        data = request_limits.parser(media_pb2.UploadMediaRequest)(raw or b"").data
         self._progress_bytes += len(data)
         return data
 

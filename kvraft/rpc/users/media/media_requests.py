@@ -15,8 +15,8 @@ from kvraft.api.limits import (
     MIME_TYPE_BYTES_MAX,
 )
 from kvraft.api.reasons import Reason
-from kvraft.machine.users.media import media, media_rows
-from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.machine.users.media import media_rows
+from kvraft.rpc.core.rules import check_most, check_not_empty, invalid
 from kvraft.rpc.users.messages.message_requests import SHA256_BYTES, check_file_name
 from kvraft.rpc.validation.checks import check_bytes, check_user_id
 from kvraft.rpc.validation.field_rules import check_fields, validator
@@ -110,6 +110,6 @@ def _check_bind(command: media_pb2.BindMediaStoreCommand) -> None:
 
 @validator(media_pb2.ForgetMediaCommand)
 def _check_forget(command: media_pb2.ForgetMediaCommand) -> None:
-    check_count("entries", command.entries, media.FORGET_MAX)
+    check_not_empty("entries", command.entries)
     for entry in command.entries:
         _check_length("entries", entry, media_rows.GARBAGE_ENTRY_BYTES)

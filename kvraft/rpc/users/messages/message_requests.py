@@ -13,7 +13,6 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import (
-    DEVICES_MAX,
     FILE_NAME_BYTES_MAX,
     MIME_TYPE_BYTES_MAX,
     PAYLOAD_BYTES_MAX,
@@ -24,8 +23,8 @@ from kvraft.api.protowire import Writer, field_size
 from kvraft.machine import fields
 from kvraft.machine.plain import Outgoing, of_send_request
 from kvraft.machine.work import RECIPIENT_WORK
-from kvraft.rpc.core.rules import Write, check_count, check_request_size, invalid
-from kvraft.rpc.users.messages.receive_requests import SEQS_MAX, check_nack
+from kvraft.rpc.core.rules import Write, invalid
+from kvraft.rpc.users.messages.receive_requests import check_nack
 from kvraft.rpc.validation.checks import (
     check_bytes,
     check_device_id,
@@ -43,7 +42,6 @@ DIRECTORY_VERSION_BYTES_MAX = 64
 SHA256_BYTES = 32
 TTL_S_MIN = 1
 TTL_S_MAX = 366 * 24 * 60 * 60
-BATCH_MESSAGES_MAX = 100
 # The range of google.protobuf.Timestamp: the years 1 to 9999.
 _TIMESTAMP_S = range(-62_135_596_800, 253_402_300_800)
 _NANOS = range(1_000_000_000)
@@ -128,8 +126,6 @@ def _check_role(request: message_pb2.SendMessageRequest) -> None:
 def _check_device_payloads(payloads: Sequence[message_pb2.DevicePayload], group_id: str) -> None:
     if payloads and group_id:
         raise invalid("device_payloads", "must not be set for a group message")
-    # The recipient's devices, and the sender's for their copies.
-    check_count("device_payloads", payloads, 2 * DEVICES_MAX, least=0)
     for position, each in enumerate(payloads):
         check_user_id(f"device_payloads[{position}].user_id", each.user_id)
         check_device_id(f"device_payloads[{position}].device_id", each.device_id)
@@ -287,12 +283,6 @@ def _check_timestamp(field: str, time: Timestamp) -> None:
         raise invalid(field, "is not a valid Timestamp")
 
 
-def check_batch(request: message_pb2.BatchSendMessagesRequest) -> None:
-    """Checks the count and size of a BatchSendMessages. Its messages are checked, and fail, one by one."""
-    check_count("requests", request.requests, BATCH_MESSAGES_MAX)
-    check_request_size("requests", request)
-
-
 @validator(message_pb2.AcknowledgeMessagesRequest)
 def check_acknowledge(request: message_pb2.AcknowledgeMessagesRequest) -> None:
     """Checks an AcknowledgeMessages."""
@@ -319,6 +309,5 @@ def check_dead_letters(
 
 
 def _check_seqs(field: str, seqs: Sequence[int]) -> None:
-    check_count(field, seqs, SEQS_MAX, least=0)
     if 0 in seqs:
         raise invalid(f"{field}[{list(seqs).index(0)}]", "is 0; sequence numbers start at 1")

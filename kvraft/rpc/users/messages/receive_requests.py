@@ -8,12 +8,11 @@ from kvraft.api.limits import NACK_DELAY_S_MAX, NACK_REASON_BYTES_MAX, WINDOW_BY
 from kvraft.machine.users.core import policy
 from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.serving import Serving
-from kvraft.rpc.core.rules import check_count, check_most, invalid
+from kvraft.rpc.core.rules import check_most, invalid
 from kvraft.rpc.validation.checks import check_bytes, check_device_id, check_user_id
 from kvraft.v1 import admin_pb2, message_pb2
 
 WINDOW_MESSAGES_DEFAULT = 100
-SEQS_MAX = 1_000
 PULL_MESSAGES_MAX = 256
 PULL_MESSAGES_DEFAULT = 50
 PULL_WAIT_S_MAX = 60
@@ -47,8 +46,6 @@ def checked_acknowledgement(
     seqs, nacks = acknowledge.seqs[:], acknowledge.nacks[:]
     if not seqs and not nacks:
         return [], []
-    check_count("acknowledge.seqs", seqs, SEQS_MAX, least=0)
-    check_count("acknowledge.nacks", nacks, SEQS_MAX, least=0)
     for position, nack in enumerate(nacks):
         check_nack(f"acknowledge.nacks[{position}]", nack)
     return seqs, [

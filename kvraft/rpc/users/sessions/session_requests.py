@@ -11,16 +11,12 @@ from kvraft.node.watches.watched_keys import RowRange
 from kvraft.rpc.cells.lists import Span
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.core.pages import Page, last_id
-from kvraft.rpc.core.rules import check_count, invalid
+from kvraft.rpc.core.rules import check_not_empty, invalid
 from kvraft.rpc.kv.lease_requests import check_lease_id
 from kvraft.rpc.validation.checks import check_user_id
 from kvraft.rpc.validation.edit_checks import check_timestamp
 from kvraft.rpc.validation.field_rules import check_fields, validator
 from kvraft.v1 import session_pb2
-
-WATCHED_USERS_MAX = 1_000
-PRESENCES_MAX = 100
-WATCHED_PRESENCES_MAX = 500
 
 
 @validator(session_pb2.RegisterDeviceRequest, session_pb2.RemoveDeviceRequest)
@@ -33,18 +29,18 @@ def check_device_change(request: session_pb2.RegisterDeviceRequest | session_pb2
 def check_presence(request: session_pb2.GetPresenceRequest) -> None:
     """Checks a GetPresence."""
     check_user_id("viewer_id", request.viewer_id)
-    _check_users(request.user_ids, PRESENCES_MAX)
+    _check_users(request.user_ids)
 
 
 def watched_users(request: session_pb2.WatchPresenceRequest) -> list[str]:
     """Checks a WatchPresence and returns its distinct users."""
     check_user_id("viewer_id", request.viewer_id)
-    _check_users(request.user_ids, WATCHED_PRESENCES_MAX)
+    _check_users(request.user_ids)
     return list(dict.fromkeys(request.user_ids))
 
 
-def _check_users(user_ids: Sequence[str], count_max: int) -> None:
-    check_count("user_ids", user_ids, count_max)
+def _check_users(user_ids: Sequence[str]) -> None:
+    check_not_empty("user_ids", user_ids)
     for position, user_id in enumerate(user_ids):
         check_user_id(f"user_ids[{position}]", user_id)
 
@@ -56,7 +52,7 @@ def watched_rows(request: session_pb2.WatchSessionsRequest) -> list[RowRange]:
         raise invalid("user_ids", "or `lease_id` must be set, but not both")
     if request.lease_id:
         return [keys.lease_history_range(request.lease_id)]
-    _check_users(request.user_ids, WATCHED_USERS_MAX)
+    _check_users(request.user_ids)
     return [keys.of_user_range(user_id, b"s") for user_id in dict.fromkeys(request.user_ids)]
 
 

@@ -16,7 +16,6 @@ from kvraft.peers.channels import MESSAGE_BYTES_MAX
 from kvraft.raft.types import Term
 from kvraft.rpc.admission.auditing import Auditor
 from kvraft.rpc.commands.forwarded_commands import check_commands
-from kvraft.rpc.kv.lease_requests import RENEWALS_MAX
 from kvraft.rpc.kv.renewals import LEASES_MAX, Renewals
 from kvraft.v1 import auth_pb2, cluster_pb2
 from tests.unit.machine.test_plain import MESSAGE, effect_of
@@ -135,8 +134,8 @@ def test_batched_lease_renewals_pass_the_forwarding_check() -> None:
     async def renew() -> None:
         node = Follower()
         renewals = Renewals(node)  # type: ignore[arg-type]
-        calls = range(1, LEASES_MAX, RENEWALS_MAX)
-        await asyncio.gather(*(renewals.renew(range(first, first + RENEWALS_MAX)) for first in calls))
+        calls = range(1, LEASES_MAX, 1_000)
+        await asyncio.gather(*(renewals.renew(range(first, first + 1_000)) for first in calls))
         assert len(node.forwarded) == 1
 
     asyncio.run(renew())

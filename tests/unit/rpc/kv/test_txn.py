@@ -313,8 +313,8 @@ def test_128_compares_and_operations_are_counted_through_all_levels(service: Ser
     assert "128" in refused(service, request, "failure[1]")
     request.compares.append(EXISTS)
     refused(service, request, "failure[0].txn.failure[36]")
-    refused(service, Txn(success=[put(b"k")] * 129), "success[128]")
-    refused(service, Txn(compares=[EXISTS] * 129), "compares[128]")
+    refused(service, Txn(success=[put(b"k")] * 129), "success")
+    refused(service, Txn(compares=[EXISTS] * 129), "compares")
 
 
 def test_txn_nesting_is_limited_to_8_levels(service: Service) -> None:
