@@ -68,9 +68,9 @@ class Stream:
             await asyncio.sleep(self._world.latency_s() / 4)
             self._requests.put_nowait(encoded)
 
-    async def _arrived(self) -> AsyncIterator[PipelineRequest]:
+    async def _arrived(self) -> AsyncIterator[bytes]:
         while True:
-            yield PipelineRequest.FromString(await self._requests.get())
+            yield await self._requests.get()
 
     async def read(self) -> PipelineResponse:
         if (encoded := await self._responses.get()) is None:

@@ -150,8 +150,8 @@ def test_batch_accepts_only_a_limited_number_of_unary_api_calls() -> None:
             strange = "", "/kvraft.v1.PipelineService/BatchCall", "/grpc.health.v1.Health/Check"
             assert await codes(*strange) == [code_pb2.UNIMPLEMENTED] * 3
             assert await codes("/kvraft.v1.KvService/Get") == [code_pb2.INVALID_ARGUMENT]
-            for count in (0, BATCH_CALL_MAX + 1):
-                with pytest.raises(grpc.aio.AioRpcError, match="1 to 128 are allowed"):
+            for count, problem in ((0, "at least 1"), (BATCH_CALL_MAX + 1, "at most 128")):
+                with pytest.raises(grpc.aio.AioRpcError, match=problem):
                     await codes(*[""] * count)
 
     asyncio.run(story())

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import group_rows, keys
@@ -30,6 +31,12 @@ def request_of(to: str, *items: dict, **read: int) -> message_pb2.ImportHistoryR
     ids = {"group_id": GROUP} if to == GROUP else {"user_id": "ada", "peer_id": to}
     times = [{"user_id": user, "time": {"seconds": seconds}} for user, seconds in read.items()]
     return message_pb2.ImportHistoryRequest(messages=items, read_times=times, **ids)
+
+
+def validate(request: message_pb2.ImportHistoryRequest) -> None:
+    """Applies a node's checks."""
+    request_limits.check(request)
+    user_data_command("import_history", request)
 
 
 class Store(HistoryStore):
@@ -307,7 +314,7 @@ def test_retention_counts_from_the_import_and_leaves_no_record(store: Store) -> 
 )
 def test_an_invalid_request_is_refused(items: list[dict], problem: str) -> None:
     with pytest.raises(RequestError, match=problem):
-        user_data_command("import_history", request_of("cy", *items))
+        validate(request_of("cy", *items))
 
 
 def test_a_send_cannot_backdate_its_message() -> None:

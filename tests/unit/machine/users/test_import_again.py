@@ -12,10 +12,9 @@ from kvraft.api.reasons import Reason
 from kvraft.machine import features
 from kvraft.machine.users.core import group_rows
 from kvraft.machine.users.history import reaction_rows, reaction_writes
-from kvraft.rpc.users.user_requests import user_data_command
 from kvraft.v1 import admin_pb2, group_pb2, message_pb2
 from tests.unit.machine.users.history_store import GROUP, destination
-from tests.unit.machine.users.test_import import Store, item, request_of
+from tests.unit.machine.users.test_import import Store, item, request_of, validate
 from tests.unit.machine.users.test_media import REF, SHA256, MediaStore
 
 Response = message_pb2.ImportHistoryResponse
@@ -30,7 +29,7 @@ class Source(Store):
     def run(self, to: str, *items: dict, **options: Any) -> Any:
         request = request_of(to, *items)
         request.MergeFrom(message_pb2.ImportHistoryRequest(**options))
-        user_data_command("import_history", request)
+        validate(request)
         return self.do("import_history", request)
 
     def outcomes(self, to: str, *items: dict, **options: Any) -> list[str]:

@@ -28,6 +28,7 @@ from kvraft.v1 import (
     pipeline_pb2,
     session_pb2,
 )
+from kvraft.v1.pipeline_pb2 import PipelineRequest
 from tests.faults.hostile import http2
 from tests.unit.rpc.auth.test_end_users import ISSUER, NOW_S, signed
 from tests.unit.rpc.secured_port import ISSUER_SETTINGS, SecuredPort, outcome, secured_port, until
@@ -135,7 +136,7 @@ def test_write_racing_a_stream_revocation_is_reported_as_not_applied(
     async def story() -> None:
         async def with_delay(requests: AsyncIterator[Any]) -> AsyncIterator[Any]:
             async for request in requests:
-                if request.writes.commands[0].put.key == b"late":
+                if PipelineRequest.FromString(request).writes.commands[0].put.key == b"late":
                     port.node.do(**command)
                     port.look()
                     await asyncio.Event().wait()
