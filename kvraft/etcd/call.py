@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections import OrderedDict
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
 from functools import cache
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import grpc.aio
 from google.protobuf import message_factory
@@ -19,14 +21,27 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, lease_pb2
 
+if TYPE_CHECKING:
+    from kvraft.etcd.snapshots import Snapshot
+    from kvraft.etcd.wait_queues import WaitQueue
+
 ResponseT = TypeVar("ResponseT", bound=Message)
-T = TypeVar("T")
 
 _STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
 _KEEP_ALIVE = Method("/kvraft.v1.LeaseService/KeepAliveLeases", lease_pb2.KeepAliveLeasesResponse.FromString)
 
-Pages = AsyncIterator[kv_pb2.StreamRangeResponse]
 _Stream = grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCall[Message, ResponseT]
+
+
+@dataclass(slots=True)
+class Shared:
+    """What the calls of one proxy share. A restart loses nothing that a client relies on."""
+
+    snapshots: OrderedDict[Snapshot, Caller] = field(default_factory=OrderedDict)
+    """Those of truncated ranges, least recently used first."""
+    queues: dict[tuple[Caller, bytes], WaitQueue] = field(default_factory=dict)
+    """By the name of a lock or an election."""
+    watches: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +49,7 @@ class EtcdCall:
     """A call in flight."""
 
     backend: Backend
+    shared: Shared
     caller: Caller
     timeout_s: float | None = None
     """The time that remained until the client's deadline when the call arrived; None for the default."""
@@ -48,13 +64,12 @@ class EtcdCall:
         assert isinstance(response, response_type), response
         return response
 
-    async def read(self, request: kv_pb2.StreamRangeRequest, consume: Callable[[Pages], Awaitable[T]]) -> T:
-        """Passes the pages of a range to `consume`, and returns its result. Raises KvraftError.
-
-        There is at least one page, and all have the same revision. After a failover, `consume` is therefore
-        called again from the first page.
-        """
-        return await self._stream(_STREAM_RANGE, lambda node: node.stream(_STREAM_RANGE, request), consume)
+    def read(
+        self, request: Callable[[], kv_pb2.StreamRangeRequest]
+    ) -> AsyncGenerator[kv_pb2.StreamRangeResponse, None]:
+        """Yields the pages of a range, at least one. After a failover, `request` is called again, and the
+        pages may have another revision. Raises KvraftError."""
+        return self._stream(_STREAM_RANGE, lambda node: node.stream(_STREAM_RANGE, request()))
 
     async def renew(self, lease_ids: Sequence[int]) -> lease_pb2.KeepAliveLeasesResponse:
         """Renews up to 1,000 leases. Raises KvraftError."""
@@ -62,19 +77,13 @@ class EtcdCall:
         async def once() -> AsyncIterator[Message]:
             yield lease_pb2.KeepAliveLeasesRequest(lease_ids=lease_ids)
 
-        async def consume(
-            responses: AsyncIterator[lease_pb2.KeepAliveLeasesResponse],
-        ) -> lease_pb2.KeepAliveLeasesResponse:
+        responses = self._stream(_KEEP_ALIVE, lambda node: node.bidirectional(_KEEP_ALIVE, once()))
+        async with aclosing(responses):
             return await anext(responses)
 
-        return await self._stream(_KEEP_ALIVE, lambda node: node.bidirectional(_KEEP_ALIVE, once()), consume)
-
     async def _stream(
-        self,
-        method: Method[ResponseT],
-        open_stream: Callable[[Endpoint], _Stream[ResponseT]],
-        consume: Callable[[AsyncIterator[ResponseT]], Awaitable[T]],
-    ) -> T:
+        self, method: Method[ResponseT], open_stream: Callable[[Endpoint], _Stream[ResponseT]]
+    ) -> AsyncGenerator[ResponseT, None]:
         failover = self.caller.failover
         if self.timeout_s is not None:
             failover = failover.with_timeout(self.timeout_s)
@@ -84,16 +93,14 @@ class EtcdCall:
                 endpoint = await attempts.next()
                 stream = open_stream(endpoint)
                 try:
-                    return await consume(_responses(stream, attempts.time_s))
+                    while isinstance(part := await answer(stream.read(), attempts.time_s), Message):
+                        yield part  # type: ignore[misc]
+                        attempts.succeeded()
+                    return
                 except grpc.aio.AioRpcError as status:
                     attempts.failed(error_of_attempt(status, method, endpoint.address))
                 finally:
                     stream.cancel()
-
-
-async def _responses(stream: _Stream[ResponseT], timeout_s: float) -> AsyncIterator[ResponseT]:
-    while isinstance(part := await answer(stream.read(), timeout_s), Message):
-        yield part  # type: ignore[misc]
 
 
 @cache

@@ -11,8 +11,10 @@ from collections.abc import Callable
 
 import grpc
 
+from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError
+from kvraft.etcd.limits import Budget
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import key_range, to_unsigned
 from kvraft.v1 import kv_pb2
@@ -43,6 +45,16 @@ class ReadSet:
     def __init__(self, call: EtcdCall) -> None:
         self._call = call
         self.compares: list[kv_pb2.Compare] = []
+        self.budget = Budget()
+        """For the reads at past revisions."""
+        self._rewritten_bytes = 0
+
+    def rewritten(self, value: bytes) -> bytes:
+        """Counts a stored value that the transaction writes again, and returns it. Raises EtcdError."""
+        self._rewritten_bytes += len(value)
+        if self._rewritten_bytes > REQUEST_BYTES_MAX:
+            raise EtcdError.of(ErrorKind.TOO_LARGE)
+        return value
 
     async def key(self, key: bytes) -> kv_pb2.KeyValue:
         """Reads a key. Raises KvraftError, EtcdError if it does not exist."""
@@ -85,6 +97,6 @@ async def compare(comparison: rpc_pb2.Compare, read_set: ReadSet) -> kv_pb2.Comp
         return None if holds_if_missing else never
     if not comparison.range_end:
         return kv_pb2.Compare(key=comparison.key, relation=relation, **{field: operand})
-    if not holds_if_missing and not await read_set.has_keys(keys):
+    if not holds_if_missing and not await read_set.has_keys(keys.to_message()):
         return never
-    return kv_pb2.Compare(range=keys, relation=relation, **{field: operand})
+    return kv_pb2.Compare(range=keys.to_message(), relation=relation, **{field: operand})

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import aclosing
+
 from kvraft.client.errors import ResourceExhausted
+from kvraft.client.kv.keys import KeyRange
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError
+from kvraft.etcd.limits import Budget
 from kvraft.etcd.operations import check_put
-from kvraft.etcd.past_revisions import check_readable
+from kvraft.etcd.snapshots import Snapshot, check_readable
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value, to_unsigned
@@ -42,11 +46,13 @@ async def delete_range(call: EtcdCall, request: rpc_pb2.DeleteRangeRequest) -> r
     keys = key_range(request.key, request.range_end)
     if keys is None or not request.range_end:
         return await _delete_one(call, request, can_match=keys is not None)
+    if request.prev_kv:
+        await _check_size(call, keys)
     delete = _delete_with_previous if request.prev_kv else _delete
     response = rpc_pb2.DeleteRangeResponse()
     more = True
     while more:
-        more = await delete(call, keys, response)
+        more = await delete(call, keys.to_message(), response)
     return response
 
 
@@ -56,7 +62,7 @@ async def compact(call: EtcdCall, request: rpc_pb2.CompactionRequest) -> rpc_pb2
     if request.revision > result.header.revision:
         raise EtcdError.of(ErrorKind.FUTURE_REVISION)
     query = kv_pb2.CompactRevisionsRequest(range=kv_pb2.KeyRange(), revision=max(0, request.revision))
-    await check_readable(call, query.range, max(0, request.revision - 1))  # etcd refuses to compact twice
+    await check_readable(call, KeyRange(), max(0, request.revision - 1))  # etcd refuses to compact twice
     await call.invoke(query, kv_pb2.CompactRevisionsResponse)
     return rpc_pb2.CompactionResponse(header=header(result.header))
 
@@ -74,6 +80,14 @@ async def _delete_one(
     return rpc_pb2.DeleteRangeResponse(
         header=header(result.header), deleted=int(result.deleted), prev_kvs=previous
     )
+
+
+async def _check_size(call: EtcdCall, keys: KeyRange) -> None:
+    """Raises EtcdError if a range does not fit in a response. After the first deletion, it is too late."""
+    budget = Budget()
+    async with aclosing(Snapshot(keys, 0).scan(call, keys, keys_only=False)) as chunks:
+        async for rows in chunks:
+            budget.add(sum(key_value(row).ByteSize() for row in rows))
 
 
 async def _delete(call: EtcdCall, keys: kv_pb2.KeyRange, response: rpc_pb2.DeleteRangeResponse) -> bool:

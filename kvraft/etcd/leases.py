@@ -9,6 +9,7 @@ from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.client.errors import LeaseNotFound
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError
+from kvraft.etcd.limits import exceeded
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, to_signed, to_unsigned
 from kvraft.v1 import auth_pb2, lease_pb2
@@ -79,7 +80,7 @@ def _renewed(
 async def time_to_live(
     call: EtcdCall, request: rpc_pb2.LeaseTimeToLiveRequest
 ) -> rpc_pb2.LeaseTimeToLiveResponse:
-    """Serves LeaseTimeToLive. Raises KvraftError."""
+    """Serves LeaseTimeToLive. Raises KvraftError, EtcdError."""
     query = lease_pb2.GetLeaseRequest(lease_id=to_unsigned(request.ID), keys=request.keys)
     try:
         if not request.ID:
@@ -87,6 +88,8 @@ async def time_to_live(
         result = await call.invoke(query, lease_pb2.GetLeaseResponse)
     except LeaseNotFound:
         return rpc_pb2.LeaseTimeToLiveResponse(header=await _current_header(call), ID=request.ID, TTL=-1)
+    if result.more_keys:  # etcd's response cannot say that it is incomplete
+        raise exceeded(f"the lease has more than {len(result.keys):,} keys, too many to list")
     return rpc_pb2.LeaseTimeToLiveResponse(
         header=header(result.header),
         ID=request.ID,
@@ -104,12 +107,13 @@ async def _current_header(call: EtcdCall) -> rpc_pb2.ResponseHeader:
 
 async def leases(call: EtcdCall, _: rpc_pb2.LeaseLeasesRequest) -> rpc_pb2.LeaseLeasesResponse:
     """Serves LeaseLeases. Raises KvraftError."""
-    found: list[rpc_pb2.LeaseStatus] = []
-    token = ""
+    response, token = rpc_pb2.LeaseLeasesResponse(), ""
     while True:
         query = lease_pb2.ListLeasesRequest(page_size=_PAGE_SIZE, page_token=token)
         result = await call.invoke(query, lease_pb2.ListLeasesResponse)
-        found += [rpc_pb2.LeaseStatus(ID=to_signed(lease.lease_id)) for lease in result.leases]
+        for lease in result.leases:
+            response.leases.add(ID=to_signed(lease.lease_id))
         token = result.next_page_token
         if not token:
-            return rpc_pb2.LeaseLeasesResponse(header=header(result.header), leases=found)
+            response.header.CopyFrom(header(result.header))
+            return response

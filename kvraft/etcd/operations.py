@@ -34,7 +34,7 @@ async def put(request: rpc_pb2.PutRequest, read_set: ReadSet) -> Translation:
     value, lease_id = request.value, to_unsigned(request.lease)
     if request.ignore_value or request.ignore_lease:
         kv = await read_set.key(request.key)
-        value = kv.value if request.ignore_value else value
+        value = read_set.rewritten(kv.value) if request.ignore_value else value
         lease_id = kv.lease_id if request.ignore_lease else lease_id
     query = kv_pb2.PutRequest(
         key=request.key, value=value, lease_id=lease_id, return_previous=request.prev_kv
@@ -58,22 +58,22 @@ def check_put(request: rpc_pb2.PutRequest) -> None:
         raise EtcdError.of(ErrorKind.LEASE_PROVIDED)
 
 
-async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> Translation:
+async def read(call: EtcdCall, request: rpc_pb2.RangeRequest, read_set: ReadSet) -> Translation:
     """Translates a Range. A past revision is immutable, so it is read before the transaction. Raises
     KvraftError, EtcdError."""
     ranges.check(request)
     keys = key_range(request.key, request.range_end)
     if request.revision > 0:
-        past = await ranges.read(call, request)
+        past = rpc_pb2.RangeResponse.FromString(await ranges.read(call, request, read_set.budget))
         return Translation([], lambda _: rpc_pb2.ResponseOp(response_range=past))
     if keys is None:
         return Translation([], lambda _: rpc_pb2.ResponseOp(response_range=rpc_pb2.RangeResponse()))
     if request.range_end:
-        return _read_range(request, keys)
+        return _read_range(request, keys.to_message())
 
     def respond(results: Results) -> rpc_pb2.ResponseOp:
         result = next(results).get
-        found = [key_value(result.kv)] if result.HasField("kv") else []
+        found = [result.kv] if result.HasField("kv") else []
         return rpc_pb2.ResponseOp(response_range=ranges.select(request, found))
 
     return Translation([kv_pb2.TxnOperation(get=kv_pb2.GetRequest(key=request.key))], respond)
@@ -92,7 +92,7 @@ def _read_range(request: rpc_pb2.RangeRequest, keys: kv_pb2.KeyRange) -> Transla
 
     def respond(results: Results) -> rpc_pb2.ResponseOp:
         result = next(results).range if is_limited else _untruncated_result(results).range
-        response = ranges.select(request, map(key_value, result.kvs))
+        response = ranges.select(request, result.kvs)
         response.count = result.count
         response.more = response.more or 0 < limit < result.count
         return rpc_pb2.ResponseOp(response_range=response)
@@ -108,7 +108,7 @@ def delete(request: rpc_pb2.DeleteRangeRequest) -> Translation:
         return Translation(
             [], lambda _: rpc_pb2.ResponseOp(response_delete_range=rpc_pb2.DeleteRangeResponse())
         )
-    return _delete_range(request, keys) if request.range_end else _delete_one(request)
+    return _delete_range(request, keys.to_message()) if request.range_end else _delete_one(request)
 
 
 def _delete_one(request: rpc_pb2.DeleteRangeRequest) -> Translation:

@@ -1,78 +1,49 @@
 """Range, with all of etcd's options.
 
-The cluster supports only key order and a limit. For other orders and for filters, the proxy reads the whole
-range and applies `select`.
+The cluster supports only key order and a limit. The proxy applies the filters, and reads the whole range for
+any other order.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from operator import attrgetter, itemgetter
 from typing import Any
 
-from kvraft.client.kv.watch import EventKind
-from kvraft.etcd.call import EtcdCall, Pages
+from kvraft.client.kv.keys import KeyRange
+from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import ErrorKind, EtcdError
-from kvraft.etcd.past_revisions import PastValues, changed_since, check_readable, events_since
-from kvraft.etcd.v3 import kv_pb2 as mvcc
+from kvraft.etcd.limits import Budget
+from kvraft.etcd.snapshots import HistoryLostError, Row, Snapshot, check_readable, events_since
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.etcd.values import header, key_range, key_value
 from kvraft.v1 import common_pb2, kv_pb2
 
 _Request = rpc_pb2.RangeRequest
-_TARGETS: dict[int, Callable[[mvcc.KeyValue], Any]] = {
-    _Request.KEY: lambda kv: kv.key,
-    _Request.VERSION: lambda kv: kv.version,
-    _Request.CREATE: lambda kv: kv.create_revision,
-    _Request.MOD: lambda kv: kv.mod_revision,
-    _Request.VALUE: lambda kv: kv.value,
+_TARGETS: dict[int, Callable[[Row], Any]] = {
+    _Request.KEY: attrgetter("key"),
+    _Request.VERSION: attrgetter("version"),
+    _Request.CREATE: attrgetter("create_revision"),
+    _Request.MOD: attrgetter("mod_revision"),
+    _Request.VALUE: attrgetter("value"),
 }
 _ORDERS = frozenset(_Request.SortOrder.values())
-_STREAMED_KEYS_MAX = 1_000
-"""The maximum number of keys in one RangeStream response."""
+_SORTED_ROW_BYTES = 160
+"""The memory of a row that waits to be sorted, apart from its data."""
+_PART_BYTES = 256 << 10
 
 
-async def read(call: EtcdCall, request: rpc_pb2.RangeRequest) -> rpc_pb2.RangeResponse:
-    """Serves Range. Raises KvraftError, EtcdError."""
-    check(request)
-    keys = key_range(request.key, request.range_end)
-    if is_past := request.revision > 0:
-        one_key = kv_pb2.KeyRange(start=request.key, end=request.key + b"\0")
-        await check_readable(call, keys or one_key, request.revision)
-    if keys is None or not request.range_end:
-        return await _read_one(call, request, can_match=keys is not None)
-    if request.count_only:
-        return await _count(call, request, keys)
-    limit = request.limit if can_push_down_limit(request) and not (is_past and is_reverse(request)) else 0
-    query = kv_pb2.StreamRangeRequest(
-        range=keys,
-        # One more key shows whether the result is truncated. A past read may discard any number of keys.
-        limit=limit + 1 if limit and not is_past else 0,
-        reverse=is_reverse(request) and not is_past,
-        keys_only=not wants_values(request),
-        consistency=_consistency(request),
-    )
-
-    async def consume(pages: Pages) -> rpc_pb2.RangeResponse:
-        found: list[mvcc.KeyValue] = []
-        before: PastValues | None = None
-        last = None
-        async for page in pages:
-            if before is None:
-                now = page.header.revision
-                before = await changed_since(call, keys, request.revision, now) if is_past else {}
-            found += [key_value(kv) for kv in page.kvs if kv.key not in before]
-            if 0 < limit < len(found):
-                last = page.kvs[-1].key
-                break
-        assert before is not None, "there is always a first page"
-        found += [key_value(kv) for key, kv in before.items() if kv and (last is None or key <= last)]
-        return select(request, found, header(page.header))
-
-    response = await call.read(query, consume)
-    if response.more and limit:
-        # The count is a second read, so without a revision it may include later writes.
-        response.count = max(response.count, (await _count(call, request, keys)).count)
-    return response
+async def read(call: EtcdCall, request: rpc_pb2.RangeRequest, budget: Budget | None = None) -> bytes:
+    """Serves Range. Returns the encoded response, because serializing a large message would take several
+    times its size. Raises KvraftError, EtcdError."""
+    budget, encoded = budget or Budget(), list[bytes]()
+    async with aclosing(_parts(call, request)) as parts:
+        async for part in parts:
+            encoded.append(part.SerializeToString())
+            budget.add(len(encoded[-1]))
+    return b"".join(encoded)
 
 
 async def stream(
@@ -80,13 +51,103 @@ async def stream(
     request: rpc_pb2.RangeRequest,
     send: Callable[[rpc_pb2.RangeStreamResponse], Awaitable[None]],
 ) -> None:
-    """Serves RangeStream by splitting the response of `read`. Raises KvraftError, EtcdError."""
-    whole = await read(call, request)
-    while len(whole.kvs) > _STREAMED_KEYS_MAX:
-        part = rpc_pb2.RangeResponse(kvs=whole.kvs[:_STREAMED_KEYS_MAX])
-        del whole.kvs[:_STREAMED_KEYS_MAX]
-        await send(rpc_pb2.RangeStreamResponse(range_response=part))
-    await send(rpc_pb2.RangeStreamResponse(range_response=whole))
+    """Serves RangeStream. Raises KvraftError, EtcdError."""
+    async with aclosing(_parts(call, request)) as parts:
+        async for part in parts:
+            await send(rpc_pb2.RangeStreamResponse(range_response=part))
+
+
+async def _parts(
+    call: EtcdCall, request: rpc_pb2.RangeRequest
+) -> AsyncGenerator[rpc_pb2.RangeResponse, None]:
+    """Yields messages that merge into the response. Only the last has the header, `count` and `more`."""
+    check(request)
+    keys = key_range(request.key, request.range_end)
+    revision, limit = max(0, request.revision), max(0, request.limit)
+    if revision and (keys is None or not request.range_end or request.count_only):
+        await check_readable(call, keys or KeyRange.single(request.key), revision)
+    if keys is None or not request.range_end:
+        yield await _read_one(call, request, can_match=keys is not None)
+        return
+    stops_early = limit and (request.sort_target == _Request.KEY or can_push_down_limit(request))
+    if stops_early and not request.count_only:
+        snapshot = Snapshot.resumed(call, keys, revision, is_stale=request.serializable)
+    else:
+        snapshot = Snapshot(keys, revision, is_stale=request.serializable)
+    if request.count_only:
+        count = await snapshot.count(call, keys)
+        yield rpc_pb2.RangeResponse(header=header(snapshot.header), count=count)
+        return
+    # One more key shows whether the result is truncated.
+    wanted = limit + 1 if stops_early else 0
+    chunks = snapshot.scan(
+        call, keys, expected=wanted, reverse=is_reverse(request), keys_only=not wants_values(request)
+    )
+    ranking, count, matches = _Ranking(request), 0, 0
+    async with aclosing(chunks):
+        async for chunk in chunks:
+            rows = _filtered(request, chunk)[: wanted - matches if wanted else None]
+            count, matches = count + len(chunk), matches + len(rows)
+            if request.sort_target != _Request.KEY:
+                ranking.add(rows)
+            elif returned := rows[:-1] if 0 < limit < matches else rows:
+                yield _part(request, returned)
+            if 0 < wanted == matches:
+                break
+    if 0 < wanted == matches:
+        count = await _count_truncated(call, snapshot, keys, count)
+    for part in ranking.parts():
+        yield part
+        await asyncio.sleep(0)
+    yield rpc_pb2.RangeResponse(header=header(snapshot.header), more=0 < limit < matches, count=count)
+
+
+async def _count_truncated(call: EtcdCall, snapshot: Snapshot, keys: KeyRange, seen: int) -> int:
+    """Counts a range of which `seen` keys were read, and keeps its snapshot for the next page."""
+    try:
+        count = await snapshot.count(call, keys)
+    except HistoryLostError:  # the count of a later revision is better than a failure
+        return max(seen, await Snapshot(keys, 0).count(call, keys))
+    snapshot.keep(call)
+    return count
+
+
+class _Ranking:
+    """Sorts rows that arrive in key order, and drops those beyond the limit. Ties stay in key order."""
+
+    def __init__(self, request: rpc_pb2.RangeRequest) -> None:
+        self._request = request
+        self._rows: list[tuple[Any, bytes]] = []
+        """The sort key of each, and a response with only that row."""
+        self._budget = Budget()
+
+    def add(self, rows: Iterable[Row]) -> None:
+        """Raises EtcdError if the rows take too much memory."""
+        request = self._request
+        for row in rows:
+            self._rows.append((_TARGETS[request.sort_target](row), _part(request, [row]).SerializeToString()))
+            self._budget.add(self._size_of(self._rows[-1]))
+            if 0 < 2 * request.limit < len(self._rows):
+                self._sort()
+
+    def parts(self) -> Iterator[rpc_pb2.RangeResponse]:
+        """Yields the rows in order, and releases them."""
+        self._sort()
+        self._rows.reverse()
+        while self._rows:
+            part, size_bytes = rpc_pb2.RangeResponse(), 0
+            while self._rows and size_bytes < _PART_BYTES:
+                size_bytes += part.MergeFromString(self._rows.pop()[1])
+            yield part
+
+    def _sort(self) -> None:
+        self._rows.sort(key=itemgetter(0), reverse=self._request.sort_order == _Request.DESCEND)
+        while 0 < self._request.limit < len(self._rows):
+            self._budget.add(-self._size_of(self._rows.pop()))
+
+    @staticmethod
+    def _size_of(row: tuple[Any, bytes]) -> int:
+        return _SORTED_ROW_BYTES + len(row[1]) + (len(row[0]) if isinstance(row[0], bytes) else 0)
 
 
 def check(request: rpc_pb2.RangeRequest) -> None:
@@ -97,14 +158,8 @@ def check(request: rpc_pb2.RangeRequest) -> None:
 
 def can_push_down_limit(request: rpc_pb2.RangeRequest) -> bool:
     """Returns whether the limit applies in key order and without filters, so that a read can stop early."""
-    is_filtered = (
-        request.min_mod_revision
-        or request.max_mod_revision
-        or request.min_create_revision
-        or request.max_create_revision
-    )
     in_order = request.sort_order == _Request.NONE or request.sort_target == _Request.KEY
-    return request.limit > 0 and in_order and not is_filtered
+    return request.limit > 0 and in_order and not _has_filters(request)
 
 
 def is_reverse(request: rpc_pb2.RangeRequest) -> bool:
@@ -117,66 +172,62 @@ def wants_values(request: rpc_pb2.RangeRequest) -> bool:
     return not (request.keys_only or request.count_only) or request.sort_target == _Request.VALUE
 
 
-def select(
-    request: rpc_pb2.RangeRequest,
-    found: Iterable[mvcc.KeyValue],
-    header: rpc_pb2.ResponseHeader | None = None,
-) -> rpc_pb2.RangeResponse:
-    """Applies the request's filters, order and limit to the keys of its range."""
-    found = sorted(found, key=_TARGETS[_Request.KEY])  # the next sort is stable: ties stay in key order
-    chosen = [kv for kv in found if _passes_filters(request, kv)]
+def select(request: rpc_pb2.RangeRequest, found: Sequence[Row]) -> rpc_pb2.RangeResponse:
+    """Applies the request's filters, order and limit to all rows of a small range."""
+    chosen = [] if request.count_only else sorted(_filtered(request, found), key=_TARGETS[_Request.KEY])
     chosen.sort(key=_TARGETS[request.sort_target], reverse=request.sort_order == _Request.DESCEND)
-    more = 0 < request.limit < len(chosen) and not request.count_only
-    if more:
-        del chosen[request.limit :]
+    more = 0 < request.limit < len(chosen)
+    response = _part(request, chosen[: request.limit] if more else chosen)
+    response.more, response.count = more, len(found)
+    return response
+
+
+def _part(request: rpc_pb2.RangeRequest, rows: Iterable[Row]) -> rpc_pb2.RangeResponse:
+    response = rpc_pb2.RangeResponse(kvs=map(key_value, rows))
     if request.keys_only:
-        for kv in chosen:
+        for kv in response.kvs:
             kv.ClearField("value")
-    return rpc_pb2.RangeResponse(
-        header=header, kvs=() if request.count_only else chosen, more=more, count=len(found)
+    return response
+
+
+def _has_filters(request: rpc_pb2.RangeRequest) -> bool:
+    return bool(
+        request.min_mod_revision
+        or request.max_mod_revision
+        or request.min_create_revision
+        or request.max_create_revision
     )
 
 
-def _passes_filters(request: rpc_pb2.RangeRequest, kv: mvcc.KeyValue) -> bool:
-    return (
-        request.min_mod_revision <= kv.mod_revision <= (request.max_mod_revision or kv.mod_revision)
+def _filtered(request: rpc_pb2.RangeRequest, rows: Sequence[Row]) -> Sequence[Row]:
+    if not _has_filters(request):
+        return rows
+    return [
+        kv
+        for kv in rows
+        if request.min_mod_revision <= kv.mod_revision <= (request.max_mod_revision or kv.mod_revision)
         and request.min_create_revision <= kv.create_revision
         and kv.create_revision <= (request.max_create_revision or kv.create_revision)
-    )
-
-
-def _consistency(request: rpc_pb2.RangeRequest) -> common_pb2.Consistency:
-    """Returns the read consistency. A read at a revision is always linearizable, because a lagging node would
-    report a valid revision as a future one."""
-    if request.serializable and not request.revision:
-        return common_pb2.CONSISTENCY_STALE
-    return common_pb2.CONSISTENCY_LINEARIZABLE
-
-
-async def _count(
-    call: EtcdCall, request: rpc_pb2.RangeRequest, keys: kv_pb2.KeyRange
-) -> rpc_pb2.RangeResponse:
-    query = kv_pb2.RangeRequest(range=keys, count_only=True, consistency=_consistency(request))
-    result = await call.invoke(query, kv_pb2.RangeResponse)
-    response = rpc_pb2.RangeResponse(header=header(result.header), count=result.count)
-    if request.revision > 0:
-        async for event in events_since(call, keys, request.revision, result.header.revision):
-            response.count += (event.kind is EventKind.DELETE) - (event.previous is None)
-    return response
+    ]
 
 
 async def _read_one(
     call: EtcdCall, request: rpc_pb2.RangeRequest, *, can_match: bool
 ) -> rpc_pb2.RangeResponse:
     """Reads a single key. For an empty range (not `can_match`), the read only supplies the revision."""
-    query = kv_pb2.GetRequest(key=request.key, consistency=_consistency(request))
-    result = await call.invoke(query, kv_pb2.GetResponse)
-    kv = key_value(result.kv) if result.HasField("kv") else None
+    is_stale = request.serializable and not request.revision
+    consistency = common_pb2.CONSISTENCY_STALE if is_stale else common_pb2.CONSISTENCY_LINEARIZABLE
+    result = await call.invoke(
+        kv_pb2.GetRequest(key=request.key, consistency=consistency), kv_pb2.GetResponse
+    )
+    kv: Row | None = result.kv if result.HasField("kv") else None
     now = result.header.revision
     if request.revision > 0 and not (kv and kv.mod_revision <= request.revision <= now):
-        keys = kv_pb2.KeyRange(start=request.key, end=request.key + b"\0")
-        before = await changed_since(call, keys, request.revision, now)
-        if request.key in before:
-            past = before[request.key]
-            kv = key_value(past) if past else None
-    return select(request, [kv] if kv and can_match else [], header(result.header))
+        async with aclosing(
+            events_since(call, KeyRange.single(request.key), request.revision, now)
+        ) as events:
+            if (first := await anext(events, None)) is not None:
+                kv = first.previous
+    response = select(request, [kv] if kv and can_match else [])
+    response.header.CopyFrom(header(result.header))
+    return response

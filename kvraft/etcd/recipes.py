@@ -9,18 +9,16 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 from dataclasses import replace
+from typing import Any
 
 import grpc
 
-from kvraft.client.kv.keys import KeyRange
-from kvraft.client.kv.watch import EventKind
 from kvraft.etcd import keys, leases, ranges
 from kvraft.etcd.call import EtcdCall
 from kvraft.etcd.errors import EtcdError
 from kvraft.etcd.txn import txn
 from kvraft.etcd.v3 import election_pb2, lock_pb2, rpc_pb2
-from kvraft.proxy.changes import Changes
-from kvraft.v1 import kv_pb2
+from kvraft.etcd.wait_queues import WaitQueue, waiter_range
 
 _TTL_S = 60
 """The TTL of the lease for a caller without one. It is never renewed."""
@@ -62,7 +60,10 @@ async def resign(call: EtcdCall, request: election_pb2.ResignRequest) -> electio
 
 async def leader(call: EtcdCall, request: election_pb2.LeaderRequest) -> election_pb2.LeaderResponse:
     """Serves Leader. Raises KvraftError, EtcdError."""
-    first = await _first(call, request.name)
+    waiters, by = waiter_range(request.name), rpc_pb2.RangeRequest
+    first = await _read(
+        call, key=waiters.start, range_end=waiters.end, limit=1, sort_target=by.CREATE, sort_order=by.ASCEND
+    )
     if not first.kvs:
         raise _unknown_error("election: no leader")
     return election_pb2.LeaderResponse(header=first.header, kv=first.kvs[0])
@@ -74,14 +75,16 @@ async def observe(
     send: Callable[[election_pb2.LeaderResponse], Awaitable[None]],
 ) -> None:
     """Serves Observe: sends each new leader and proclaimed value. Raises KvraftError, EtcdError."""
-    start, end = _waiter_range(request.name)
     sent_revision = 0
-    async with aclosing(Changes(call.caller, kv_pb2.KeyRange(start=start, end=end)).follow()) as changes:
-        async for _ in changes:
-            first = await _first(call, request.name)
-            if first.kvs and first.kvs[0].mod_revision != sent_revision:
-                sent_revision = first.kvs[0].mod_revision
-                await send(election_pb2.LeaderResponse(header=first.header, kv=first.kvs[0]))
+    with WaitQueue.joined(call, request.name) as queue:
+        async with aclosing(queue.holders()) as holders:
+            async for key, create_revision in holders:
+                found = await _read(call, key=key)
+                # The key may have been replaced since, by one at the end of the queue.
+                for kv in found.kvs:
+                    if kv.create_revision == create_revision and kv.mod_revision != sent_revision:
+                        sent_revision = kv.mod_revision
+                        await send(election_pb2.LeaderResponse(header=found.header, kv=kv))
 
 
 async def _acquire(
@@ -91,7 +94,7 @@ async def _acquire(
     key, which would otherwise block later waiters until the lease expires."""
     if not lease:
         lease = (await leases.grant(call, rpc_pb2.LeaseGrantRequest(TTL=_TTL_S))).ID
-    key = _waiter_range(name)[0] + b"%x" % lease
+    key = waiter_range(name).start + b"%x" % lease
     put = rpc_pb2.RequestOp(request_put=rpc_pb2.PutRequest(key=key, value=value, lease=lease))
     is_new = rpc_pb2.Compare(key=key, target=rpc_pb2.Compare.CREATE, create_revision=0)
     read = rpc_pb2.RequestOp(request_range=rpc_pb2.RangeRequest(key=key))
@@ -108,41 +111,18 @@ async def _acquire(
 
 
 async def _until_first(call: EtcdCall, waiter: election_pb2.LeaderKey) -> rpc_pb2.ResponseHeader:
-    """Waits until no older waiter remains. Watching only the predecessor avoids a thundering herd."""
-    while True:
-        before = await _first(call, waiter.name, last_before=waiter.rev)
-        if not before.kvs:
-            break
-        key = before.kvs[0].key
-        deletions = Changes(
-            call.caller,
-            kv_pb2.KeyRange(start=key, end=key + b"\0"),
-            start_revision=before.header.revision + 1,
-            exclude=[EventKind.PUT],
-        )
-        async with aclosing(deletions.follow()) as updates:
-            async for _, events in updates:
-                if events:
-                    break
+    """Waits until no older waiter remains."""
+    with WaitQueue.joined(call, waiter.name) as queue:
+        await queue.until_first(waiter.rev)
     # The caller's own lease may have expired during the wait.
-    own = await ranges.read(call, rpc_pb2.RangeRequest(key=waiter.key))
+    own = await _read(call, key=waiter.key)
     if not own.kvs:
         raise _unknown_error("mutex: session is expired")
     return own.header
 
 
-async def _first(call: EtcdCall, name: bytes, last_before: int = 0) -> rpc_pb2.RangeResponse:
-    """Reads the oldest waiter, or the newest one that was created before the revision `last_before`."""
-    start, end = _waiter_range(name)
-    request = rpc_pb2.RangeRequest(
-        key=start,
-        range_end=end,
-        limit=1,
-        sort_target=rpc_pb2.RangeRequest.CREATE,
-        sort_order=rpc_pb2.RangeRequest.DESCEND if last_before else rpc_pb2.RangeRequest.ASCEND,
-        max_create_revision=last_before - 1 if last_before else 0,
-    )
-    return await ranges.read(call, request)
+async def _read(call: EtcdCall, **fields: Any) -> rpc_pb2.RangeResponse:
+    return rpc_pb2.RangeResponse.FromString(await ranges.read(call, rpc_pb2.RangeRequest(**fields)))
 
 
 async def _if_held(
@@ -150,11 +130,6 @@ async def _if_held(
 ) -> rpc_pb2.TxnResponse:
     is_held = rpc_pb2.Compare(key=waiter.key, target=rpc_pb2.Compare.CREATE, create_revision=waiter.rev)
     return await txn(call, rpc_pb2.TxnRequest(compare=[is_held], success=[operation]))
-
-
-def _waiter_range(name: bytes) -> tuple[bytes, bytes]:
-    prefix = KeyRange.prefix(name + b"/")
-    return prefix.start, prefix.end
 
 
 def _unknown_error(text: str) -> EtcdError:

@@ -18,8 +18,8 @@ from grpc_health.v1.health import aio as health_aio
 from kvraft.api.authorization import token_in
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.errors import KvraftError
-from kvraft.etcd import auth, cluster, keys, leases, ranges, recipes, watches
-from kvraft.etcd.call import EtcdCall
+from kvraft.etcd import auth, cluster, keys, leases, limits, ranges, recipes, watches
+from kvraft.etcd.call import EtcdCall, Shared
 from kvraft.etcd.errors import EtcdError, etcd_error_of
 from kvraft.etcd.txn import txn
 from kvraft.etcd.unsupported import Unsupported
@@ -77,6 +77,7 @@ class EtcdServer:
     def __init__(self, backend: Backend, advertised: Sequence[str], *, connections_max: int = 1_000) -> None:
         """`advertised`: the addresses that clients should connect to."""
         self._backend = backend
+        self._shared = Shared()
         self._advertised = advertised
         self._server = grpc.aio.server(
             options=[
@@ -125,9 +126,9 @@ class EtcdServer:
     def _handler(self, method: MethodDescriptor) -> grpc.RpcMethodHandler[Any, Any]:
         serve = _HANDLERS[f"{method.containing_service.name}.{method.name}"]
 
-        async def handle(request: Any, context: _Context) -> Message | None:
+        async def handle(request: Any, context: _Context) -> Message | bytes | None:
             """Runs the handler. For a client stream, `request` is an iterator."""
-            response: Message | None = None
+            response: Message | bytes | None = None
             try:
                 call = await self._call(context)
                 if method.server_streaming:
@@ -139,10 +140,12 @@ class EtcdServer:
                 await context.abort(status.code, status.text)
             return response
 
-        return method_handler(method, handle)
+        return method_handler(method, handle)._replace(response_serializer=_encoded)  # type: ignore[attr-defined, no-any-return]
 
     async def _stream(self, serve: Any, context: _Context) -> None:
         """Sends the responses of a stream, until it ends or `end_streams` is called."""
+        if len(self._streams) >= limits.STREAMS_MAX:
+            raise limits.exceeded(f"a proxy has at most {limits.STREAMS_MAX:,} open streams; use another")
         deadline = asyncio.timeout(None)
         try:
             async with deadline:
@@ -167,11 +170,16 @@ class EtcdServer:
         left_s = context.time_remaining()
         return EtcdCall(
             self._backend,
+            self._shared,
             await self._backend.caller(str(token)),
             timeout_s=max(left_s, 0.001) if left_s else None,
             requires_leader=metadata.get("hasleader") == "true",
             advertised=self._advertised,
         )
+
+
+def _encoded(response: Message | bytes) -> bytes:
+    return response if isinstance(response, bytes) else response.SerializeToString()
 
 
 async def _send_all(serve: Callable[..., Awaitable[None]], context: _Context) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
-from kvraft.api.limits import TXN_OPERATIONS_MAX
+from kvraft.api.limits import BOUND_BYTES_MAX, TXN_OPERATIONS_MAX
 from kvraft.client.errors import Compacted
 from kvraft.etcd import operations, ranges
 from kvraft.etcd.call import EtcdCall
@@ -19,6 +20,7 @@ _Branch = Sequence[operations.Translation]
 _Translate = Callable[[EtcdCall, Iterable[rpc_pb2.RequestOp], ReadSet], Awaitable[_Branch]]
 _STATE_ERRORS = (ErrorKind.KEY_NOT_FOUND.text, ErrorKind.FUTURE_REVISION.text)
 """Errors that depend on the state, which etcd reports only for the branch that runs."""
+_AFTER_ALL_KEYS = b"\xff" * BOUND_BYTES_MAX
 
 
 async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
@@ -26,7 +28,7 @@ async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnRespons
     _check_writes(request.success)
     _check_writes(request.failure)
     if not request.compare and [op.WhichOneof("request") for op in request.success] == ["request_range"]:
-        read = await ranges.read(call, request.success[0].request_range)
+        read = rpc_pb2.RangeResponse.FromString(await ranges.read(call, request.success[0].request_range))
         responses = [rpc_pb2.ResponseOp(response_range=read)]
         return rpc_pb2.TxnResponse(header=read.header, succeeded=True, responses=responses)
     # Optimistic concurrency control: retry if a key that the translation read has changed.
@@ -94,7 +96,7 @@ async def _operation(
 ) -> operations.Translation:
     match operation.WhichOneof("request"):
         case "request_range":
-            return await operations.read(call, operation.request_range)
+            return await operations.read(call, operation.request_range, read_set)
         case "request_put":
             return await operations.put(operation.request_put, read_set)
         case "request_delete_range":
@@ -109,34 +111,54 @@ async def _operation(
             raise AssertionError(other)
 
 
-def _check_writes(ops: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], list[rpc_pb2.DeleteRangeRequest]]:
-    """Returns the keys that a branch puts, and its deletions. Raises EtcdError for an empty operation, or if
-    a put overlaps another write: kvraft would apply both, but etcd rejects that."""
-    puts: set[bytes] = set()
-    deletions = [op.request_delete_range for op in ops if op.HasField("request_delete_range")]
+class _Ranges:
+    """The union of key ranges."""
+
+    def __init__(self) -> None:
+        self._bounds: list[bytes] = []
+        """The start and the end of each disjoint range, ascending."""
+
+    def add(self, start: bytes, end: bytes) -> None:
+        first, last = bisect_left(self._bounds, start), bisect_right(self._bounds, end)
+        # An odd position is within an existing range, whose bound then stays.
+        self._bounds[first:last] = [bound for bound, at in ((start, first), (end, last)) if at % 2 == 0]
+
+    def update(self, other: _Ranges) -> None:
+        for start, end in zip(other._bounds[::2], other._bounds[1::2], strict=True):
+            self.add(start, end)
+
+    def __contains__(self, key: bytes) -> bool:
+        return bisect_right(self._bounds, key) % 2 == 1
+
+
+def _check_writes(ops: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], _Ranges]:
+    """Returns the keys that a branch puts, and those that it deletes. Raises EtcdError for an empty
+    operation, or if a put overlaps another write: kvraft would apply both, but etcd rejects that."""
+    puts, deleted = set[bytes](), _Ranges()
 
     def add(keys: set[bytes]) -> None:
-        if keys & puts or any(_deletes(deletion, key) for deletion in deletions for key in keys):
+        if any(key in puts or key in deleted for key in keys):
             raise EtcdError.of(ErrorKind.DUPLICATE_KEY)
         puts.update(keys)
 
     for op in ops:
         if op.WhichOneof("request") is None:
             raise EtcdError.of(ErrorKind.KEY_NOT_FOUND)
+        if op.HasField("request_delete_range") and (
+            keys := key_range(op.request_delete_range.key, op.request_delete_range.range_end)
+        ):
+            deleted.add(keys.start, keys.end or max(keys.start, _AFTER_ALL_KEYS))
+    for op in ops:
         if op.HasField("request_txn"):
-            success_puts, success_deletions = _check_writes(op.request_txn.success)
-            failure_puts, failure_deletions = _check_writes(op.request_txn.failure)
+            success_puts, success_deleted = _check_writes(op.request_txn.success)
+            failure_puts, failure_deleted = _check_writes(op.request_txn.failure)
             add(success_puts | failure_puts)  # only one branch runs, so they may overlap
-            deletions += success_deletions + failure_deletions
+            deleted.update(success_deleted)
+            deleted.update(failure_deleted)
     for op in ops:
         if op.HasField("request_put"):
             add({op.request_put.key})
-    return puts, deletions
-
-
-def _deletes(deletion: rpc_pb2.DeleteRangeRequest, key: bytes) -> bool:
-    keys = key_range(deletion.key, deletion.range_end)
-    return keys is not None and keys.start <= key and (not keys.end or key < keys.end)
+    return puts, deleted
 
 
 def _size(query: kv_pb2.TxnRequest) -> int:

@@ -5,6 +5,7 @@ Revisions are identical in both. Lease IDs have the same 64 bits, but are signed
 
 from __future__ import annotations
 
+from kvraft.client.kv.keys import KeyRange
 from kvraft.client.results import KeyValue
 from kvraft.etcd.errors import ErrorKind, EtcdError
 from kvraft.etcd.v3 import kv_pb2 as mvcc
@@ -39,15 +40,15 @@ def header(header: common_pb2.ResponseHeader) -> rpc_pb2.ResponseHeader:
     )
 
 
-def key_range(key: bytes, range_end: bytes) -> kv_pb2.KeyRange | None:
+def key_range(key: bytes, range_end: bytes) -> KeyRange | None:
     """Converts etcd's `key` and `range_end`. Returns None if no key can be in the range. Raises EtcdError."""
     if not key:
         raise EtcdError.of(ErrorKind.EMPTY_KEY)
     if not range_end:
-        return kv_pb2.KeyRange(start=key, end=key + b"\0")
+        return KeyRange.single(key)
     if range_end == _NO_END:
-        return kv_pb2.KeyRange(start=key)
-    return kv_pb2.KeyRange(start=key, end=range_end) if key < range_end else None
+        return KeyRange(key)
+    return KeyRange(key, range_end) if key < range_end else None
 
 
 def to_signed(lease_id: int) -> int:

@@ -19,7 +19,7 @@ from kvraft.client.wire.following import Feed, follow
 from kvraft.client.wire.method import Method
 from kvraft.v1 import kv_pb2
 
-_WATCH = Method("/kvraft.v1.KvService/Watch", kv_pb2.WatchResponse.FromString)
+WATCH = Method("/kvraft.v1.KvService/Watch", kv_pb2.WatchResponse.FromString)
 _WATCH_ID = 1
 """Each watch has a stream of its own."""
 
@@ -115,13 +115,13 @@ class KeyFeed(Feed[kv_pb2.WatchResponse, Event]):
         self._watch = watch
 
     def open(self, endpoint: Endpoint) -> grpc.aio.StreamStreamCall[Message, kv_pb2.WatchResponse]:
-        return endpoint.bidirectional(_WATCH, self._requests())
+        return endpoint.bidirectional(WATCH, self._requests())
 
     def changes(self, response: kv_pb2.WatchResponse) -> Iterator[Event]:
         return map(Event.of, response.events)
 
     def failure(self, response: kv_pb2.WatchResponse, endpoint: Endpoint) -> KvraftError | None:
-        return _error_of(response.canceled, endpoint) if response.HasField("canceled") else None
+        return error_of_cancellation(response.canceled, endpoint) if response.HasField("canceled") else None
 
     async def _requests(self) -> AsyncIterator[kv_pb2.WatchRequest]:
         """Nothing is asked for but the watch, so the stream's own direction ends with it."""
@@ -138,7 +138,8 @@ class KeyFeed(Feed[kv_pb2.WatchResponse, Event]):
         )
 
 
-def _error_of(canceled: kv_pb2.WatchCanceled, endpoint: Endpoint) -> KvraftError:
+def error_of_cancellation(canceled: kv_pb2.WatchCanceled, endpoint: Endpoint) -> KvraftError:
+    """Returns the error of a watch that a node has ended."""
     reason, message = canceled.reason, f"Watch at {endpoint.address} ended: {canceled.message}"
     match reason:
         case "COMPACTED":

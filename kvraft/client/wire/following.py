@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing
 from typing import ClassVar, Generic, Protocol, TypeVar
 
 import grpc
@@ -38,36 +39,45 @@ ResponseT = TypeVar("ResponseT", kv_pb2.WatchResponse, session_pb2.WatchSessions
 ChangeT = TypeVar("ChangeT", bound=Change)
 
 
-class Feed(ABC, Generic[ResponseT, ChangeT]):
-    """One watch: its request and its position."""
+class Source(ABC, Generic[ResponseT]):
+    """A watch stream that can be opened at any node."""
 
-    __slots__ = ("_changes", "position", "response_type")
+    __slots__ = ("response_type",)
 
     name: ClassVar[str]
     """Of the RPC."""
     read_again: ClassVar[str]
     """The advice for a caller whose changes have been compacted."""
 
-    def __init__(self, response_type: type[ResponseT], position: int) -> None:
+    def __init__(self, response_type: type[ResponseT]) -> None:
         self.response_type: type[ResponseT] = response_type
+
+    @abstractmethod
+    def open(
+        self, endpoint: Endpoint
+    ) -> grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCall[Message, ResponseT]:
+        """Opens the stream where the last one has ended."""
+
+    def failure(self, response: ResponseT, endpoint: Endpoint) -> KvraftError | None:  # noqa: ARG002
+        """Returns why the stream is over, if a response says so."""
+        return None
+
+
+class Feed(Source[ResponseT], Generic[ResponseT, ChangeT]):
+    """One watch: its request and its position."""
+
+    __slots__ = ("_changes", "position")
+
+    def __init__(self, response_type: type[ResponseT], position: int) -> None:
+        super().__init__(response_type)
         self.position = position
         """The first revision that is still wanted; 0: the next one of the node."""
         self._changes: list[ChangeT] = []
         """Those of an incomplete revision."""
 
     @abstractmethod
-    def open(
-        self, endpoint: Endpoint
-    ) -> grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCall[Message, ResponseT]:
-        """Watches from `position` on."""
-
-    @abstractmethod
     def changes(self, response: ResponseT) -> Iterator[ChangeT]:
         """Returns the changes in a response."""
-
-    def failure(self, response: ResponseT, endpoint: Endpoint) -> KvraftError | None:  # noqa: ARG002
-        """Returns why the watch ended, if a response says so."""
-        return None
 
     def begin(self, response: ResponseT) -> None:
         """Notes the first response of a node, which confirms the watch."""
@@ -98,7 +108,19 @@ async def follow(
 ) -> AsyncGenerator[tuple[int, tuple[ChangeT, ...]], None]:
     """Yields each revision once and in order, across failovers. `attempts`: those of `failover`, if their
     timeout is already running. Raises KvraftError."""
-    attempts = attempts or failover.attempts()
+    async with aclosing(responses(failover, feed, attempts or failover.attempts())) as received:
+        async for response, is_first in received:
+            if is_first:
+                feed.begin(response)
+            else:
+                for whole in feed.take(response):
+                    yield whole
+
+
+async def responses(
+    failover: Failover, feed: Source[ResponseT], attempts: Attempts
+) -> AsyncGenerator[tuple[ResponseT, bool], None]:
+    """Yields each response, and whether it is the first of a stream. Raises KvraftError."""
     compacted: dict[str, int] = {}
     while True:
         endpoint = await attempts.next()
@@ -121,12 +143,8 @@ async def follow(
                     follows = bool(response.header.leader_id)
                     has_followed = has_followed or follows
                     patience_s = SILENCE_S_MAX if follows else ELECTION_S_MAX
-                    if began:
-                        for whole in feed.take(response):
-                            yield whole
-                    else:
-                        began = True
-                        feed.begin(response)
+                    yield response, not began
+                    began = True
                     compacted.clear()
         except grpc.aio.AioRpcError as status:
             error = error_from_status(status, call=feed.name, writes=False, endpoint=endpoint.address)
@@ -147,12 +165,12 @@ async def follow(
 
 
 def _unavailable(
-    feed: Feed[ResponseT, ChangeT], endpoint: Endpoint, why: str, *, reason: str = "CONNECTION_LOST"
+    feed: Source[ResponseT], endpoint: Endpoint, why: str, *, reason: str = "CONNECTION_LOST"
 ) -> Unavailable:
     return Unavailable(f"{feed.name} at {endpoint.address} failed: {why} [{reason}].", reason=reason)
 
 
-def _compacted(feed: Feed[ResponseT, ChangeT], oldest_revision: int) -> Compacted:
+def _compacted(feed: Source[ResponseT], oldest_revision: int) -> Compacted:
     return Compacted(
         "The revision that the watch needs has been compacted on every node [COMPACTED]. "
         f"{feed.read_again}, then watch from the response's revision + 1. The oldest available "

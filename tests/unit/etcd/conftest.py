@@ -43,10 +43,10 @@ class Etcd:
 
 
 @asynccontextmanager
-async def _etcd(timeout_s: float) -> AsyncIterator[Etcd]:
+async def _etcd(timeout_s: float, addresses: int) -> AsyncIterator[Etcd]:
     (port,) = free_ports(1)
     address = f"127.0.0.1:{port}"
-    async with one_node(members=MEMBERS) as served:
+    async with one_node(addresses, members=MEMBERS) as served:
         server = EtcdServer(Backend(served.endpoints, None, timeout_s), [URL])
         async with (
             server.serving(address),
@@ -58,11 +58,13 @@ async def _etcd(timeout_s: float) -> AsyncIterator[Etcd]:
 class Tell:
     """Runs a story."""
 
-    def __call__(self, story: Callable[[Etcd], Awaitable[T]], timeout_s: float = 5.0) -> T:
-        """`timeout_s`: what a call may take."""
+    def __call__(
+        self, story: Callable[[Etcd], Awaitable[T]], timeout_s: float = 5.0, addresses: int = 1
+    ) -> T:
+        """`timeout_s`: what a call may take. `addresses`: at how many the node is served."""
 
         async def run() -> T:
-            async with asyncio.timeout(PATIENCE_S), _etcd(timeout_s) as etcd:
+            async with asyncio.timeout(PATIENCE_S), _etcd(timeout_s, addresses) as etcd:
                 return await story(etcd)
 
         return uvloop.run(run())  # asyncio leaks a connection that arrives as its port closes

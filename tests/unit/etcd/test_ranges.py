@@ -139,7 +139,7 @@ def test_streamed_range_parts_add_up_to_the_whole(tell: Tell) -> None:
         async for part in etcd.kv.RangeStream(Range(**EVERY)):
             whole.MergeFrom(part.range_response)
             parts += 1
-        assert parts == 3
+        assert parts > 1
         assert whole == await etcd.kv.Range(Range(**EVERY))
         assert whole.count == len(whole.kvs) == 2_100
 

@@ -8,11 +8,10 @@ from typing import Any
 import grpc.aio
 import pytest
 
-from kvraft.etcd import watches
 from kvraft.etcd.v3 import kv_pb2 as mvcc
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.node.settings import NodeSettings
-from kvraft.proxy.changes import Changes
+from kvraft.node.watches.watching import WatchHub
 from kvraft.storage.state.history import History
 from tests.unit.etcd.conftest import Etcd, Tell, refusal
 
@@ -177,9 +176,11 @@ def test_progress_request_completes_when_the_last_awaited_watch_is_canceled(
         revision = (await etcd.kv.Put(Put(key=b"k"))).header.revision
         stream = Stream(etcd)
         await stream.create(key=b"a", progress_notify=True)
-        with monkeypatch.context() as patch:
-            patch.setattr(watches, "Changes", SlowChanges)
-            slow = await stream.create(key=b"b")
+        slow = await stream.create(key=b"b", start_revision=revision + 1)
+        report = WatchHub.progress
+        monkeypatch.setattr(
+            WatchHub, "progress", lambda hub, watch: watch.order.start_revision or report(hub, watch)
+        )
         await stream.ask(progress_request={})
         assert (await stream.read()).watch_id == 0
         await stream.ask(cancel_request={"watch_id": slow.watch_id})
@@ -188,10 +189,3 @@ def test_progress_request_completes_when_the_last_awaited_watch_is_canceled(
         assert progress.header.revision == revision
 
     tell(story)
-
-
-class SlowChanges(Changes):
-    """A watch whose node has not yet responded to the progress request."""
-
-    def request_progress(self) -> None:
-        pass
