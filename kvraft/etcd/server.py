@@ -10,6 +10,7 @@ from typing import Any
 
 import grpc.aio
 import structlog
+from google.protobuf import message_factory
 from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 from grpc_health.v1 import health_pb2, health_pb2_grpc
@@ -125,11 +126,13 @@ class EtcdServer:
 
     def _handler(self, method: MethodDescriptor) -> grpc.RpcMethodHandler[Any, Any]:
         serve = _HANDLERS[f"{method.containing_service.name}.{method.name}"]
+        parse = limits.request_parser(message_factory.GetMessageClass(method.input_type))
 
         async def handle(request: Any, context: _Context) -> Message | bytes | None:
-            """Runs the handler. For a client stream, `request` is an iterator."""
+            """Runs the handler. `request` is still encoded, and for a client stream an iterator."""
             response: Message | bytes | None = None
             try:
+                request = _parsed(request, parse) if method.client_streaming else parse(request)
                 call = await self._call(context)
                 if method.server_streaming:
                     await self._stream(partial(serve, call, request), context)
@@ -140,7 +143,8 @@ class EtcdServer:
                 await context.abort(status.code, status.text)
             return response
 
-        return method_handler(method, handle)._replace(response_serializer=_encoded)  # type: ignore[attr-defined, no-any-return]
+        handler: Any = method_handler(method, handle)
+        return handler._replace(request_deserializer=None, response_serializer=_encoded)  # type: ignore[no-any-return]
 
     async def _stream(self, serve: Any, context: _Context) -> None:
         """Sends the responses of a stream, until it ends or `end_streams` is called."""
@@ -176,6 +180,13 @@ class EtcdServer:
             requires_leader=metadata.get("hasleader") == "true",
             advertised=self._advertised,
         )
+
+
+async def _parsed(
+    requests: AsyncIterator[bytes], parse: Callable[[bytes], Message]
+) -> AsyncIterator[Message]:
+    async for request in requests:
+        yield parse(request)
 
 
 def _encoded(response: Message | bytes) -> bytes:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 
+from google.protobuf.message import Message
+
 from kvraft.api.limits import BOUND_BYTES_MAX, TXN_OPERATIONS_MAX
 from kvraft.client.errors import Compacted
 from kvraft.etcd import operations, ranges
@@ -25,6 +27,7 @@ _AFTER_ALL_KEYS = b"\xff" * BOUND_BYTES_MAX
 
 async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnResponse:
     """Serves Txn. Raises KvraftError, EtcdError."""
+    _check_size(request)
     _check_writes(request.success)
     _check_writes(request.failure)
     if not request.compare and [op.WhichOneof("request") for op in request.success] == ["request_range"]:
@@ -35,13 +38,12 @@ async def txn(call: EtcdCall, request: rpc_pb2.TxnRequest) -> rpc_pb2.TxnRespons
     while True:
         read_set = ReadSet(call)
         query, respond = await _translate(call, request, read_set, _outer_branch)
-        if _size(query) + len(read_set.compares) > TXN_OPERATIONS_MAX:
-            raise EtcdError.of(ErrorKind.TOO_MANY_OPERATIONS)
+        if read_set.compares:
+            query = kv_pb2.TxnRequest(compares=read_set.compares, success=[kv_pb2.TxnOperation(txn=query)])
+        _check_size(query)  # an operation may have become several
+        result = await call.invoke(query, kv_pb2.TxnResponse)
         if not read_set.compares:
-            result = await call.invoke(query, kv_pb2.TxnResponse)
             return _with_header(respond(result), header(result.header))
-        outer = kv_pb2.TxnRequest(compares=read_set.compares, success=[kv_pb2.TxnOperation(txn=query)])
-        result = await call.invoke(outer, kv_pb2.TxnResponse)
         if result.succeeded:
             return _with_header(respond(result.results[0].txn), header(result.header))
 
@@ -161,11 +163,20 @@ def _check_writes(ops: Iterable[rpc_pb2.RequestOp]) -> tuple[set[bytes], _Ranges
     return puts, deleted
 
 
-def _size(query: kv_pb2.TxnRequest) -> int:
-    """Counts the comparisons and operations, including nested ones, as kvraft's limit does."""
-    ops = (*query.success, *query.failure)
-    inner = sum(_size(op.txn) for op in ops if op.HasField("txn"))
-    return len(query.compares) + len(ops) + inner
+def _check_size(request: rpc_pb2.TxnRequest | kv_pb2.TxnRequest) -> None:
+    """Raises EtcdError if a transaction of either API has too many comparisons and operations, including
+    nested ones."""
+    compares, nested = (
+        ("compare", "request_txn") if isinstance(request, rpc_pb2.TxnRequest) else ("compares", "txn")
+    )
+    pending, count = [request], 0
+    while pending:
+        part = pending.pop()
+        count += len(getattr(part, compares)) + len(part.success) + len(part.failure)
+        if count > TXN_OPERATIONS_MAX:
+            raise EtcdError.of(ErrorKind.TOO_MANY_OPERATIONS)
+        ops: Iterable[Message] = (*part.success, *part.failure)
+        pending += [getattr(op, nested) for op in ops if op.HasField(nested)]
 
 
 def _with_header(response: rpc_pb2.TxnResponse, header: rpc_pb2.ResponseHeader) -> rpc_pb2.TxnResponse:

@@ -66,6 +66,8 @@ class WatchStream(Source[kv_pb2.WatchResponse]):
         self._requests = asyncio.Queue[kv_pb2.WatchRequest | None]()
         self._unconfirmed: set[int] = set()
         """The watches that the current node has not yet created."""
+        self._new_id = 0
+        """The watch that no node has created yet, if any. A client's watches are added one at a time."""
         self._unreported: set[int] = set()
         """The watches that have not yet answered the last progress request."""
         self._wants_progress = False
@@ -84,7 +86,7 @@ class WatchStream(Source[kv_pb2.WatchResponse]):
 
     def add(self, watch: Subscriber) -> int:
         """Starts a watch, and returns its ID on this stream."""
-        watch_id = next(self._ids)
+        watch_id = self._new_id = next(self._ids)
         self.watches[watch_id] = watch
         self._create(watch_id)
         return watch_id
@@ -162,6 +164,11 @@ class WatchStream(Source[kv_pb2.WatchResponse]):
             self._progress_s = time.monotonic()
             self.request_progress()
 
+    def _note_created(self, watch_id: int) -> None:
+        self._unconfirmed.discard(watch_id)
+        if watch_id == self._new_id:
+            self._new_id = 0
+
     def _note_reported(self, watch_id: int) -> None:
         self._unreported.discard(watch_id)
         if self._wants_progress:
@@ -194,7 +201,7 @@ class WatchStream(Source[kv_pb2.WatchResponse]):
                         await watch.fail(self._refusal)
                         continue
                     if response.created:
-                        self._unconfirmed.discard(response.watch_id)
+                        self._note_created(response.watch_id)
                     elif not response.events:
                         self._note_reported(response.watch_id)
                     await watch.on_response(response)
@@ -203,9 +210,9 @@ class WatchStream(Source[kv_pb2.WatchResponse]):
         """Returns the watches that cannot continue after an error. A node ends the whole stream if it refuses
         to create one."""
         suspects = [self.watches[watch_id] for watch_id in self._unconfirmed or self.watches]
-        if len(suspects) == 1 or not isinstance(error, PermissionDenied):
-            return suspects
-        return [watch for watch in suspects if await self._is_denied(watch)] or suspects
+        if isinstance(error, PermissionDenied) and len(suspects) > 1:
+            return [watch for watch in suspects if await self._is_denied(watch)] or suspects
+        return [self.watches[self._new_id]] if self._new_id in self.watches else suspects
 
     async def _is_denied(self, watch: Subscriber) -> bool:
         try:

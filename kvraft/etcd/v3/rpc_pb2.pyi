@@ -1,4 +1,5 @@
 from kvraft.etcd.v3 import kv_pb2 as _kv_pb2
+from kvraft.v1 import operation_pb2 as _operation_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
