@@ -49,7 +49,7 @@ from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
 from kvraft.storage.errors import DamagedStateError
-from kvraft.storage.interfaces import StateReader, StateView
+from kvraft.storage.interfaces import LayeredReader, StateReader, StateView
 from kvraft.v1 import cluster_pb2
 
 GATHER_S_PER_CALLER = 0.0003
@@ -328,6 +328,10 @@ class Node:
     @property
     def state(self) -> StateReader:
         return self.replica.machine.reader(self.replica.state)
+
+    @property
+    def stored(self) -> LayeredReader:
+        return self.replica.state
 
     @property
     def revision(self) -> int:

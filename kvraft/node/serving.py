@@ -28,7 +28,7 @@ from kvraft.node.watches.watching import WatchHub
 from kvraft.node.writes.overload import Overload
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.storage.interfaces import StateReader, StateView
+from kvraft.storage.interfaces import LayeredReader, StateReader, StateView
 from kvraft.v1 import cluster_pb2
 
 
@@ -107,6 +107,11 @@ class Serving(Protocol):
     def state(self) -> StateReader:
         """The applied state. It is valid only until the next await, because a received snapshot replaces
         it."""
+        ...
+
+    @property
+    def stored(self) -> LayeredReader:
+        """The store behind `state`, for scans that must bound their work."""
         ...
 
     @property

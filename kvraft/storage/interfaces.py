@@ -297,6 +297,17 @@ class StateReader(Protocol):
         ...
 
 
+class LayeredReader(StateReader, Protocol):
+    """Rows whose recent deletions are still in memory."""
+
+    def scan_with_tombstones(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes | None]]:
+        """Like `scan`, but also returns None for the deleted rows that it passes, so that each step is
+        short."""
+        ...
+
+
 class StateTransaction(StateReader, Protocol):
     """The rows to which commands are applied. Reads see earlier writes."""
 
@@ -310,7 +321,7 @@ class StateTransaction(StateReader, Protocol):
         ...
 
 
-class StateView(StateReader, Protocol):
+class StateView(LayeredReader, Protocol):
     """A read snapshot: the rows at one time, unaffected by later writes. It serves backups, Raft snapshots
     and long range reads."""
 
@@ -349,7 +360,7 @@ class ReadSnapshots(Protocol):
         ...
 
 
-class StateStore(StateTransaction, Protocol):
+class StateStore(StateTransaction, LayeredReader, Protocol):
     """The state machine's rows, in memory tables over a durable engine.
 
     One thread owns it. A flush takes three steps so that this thread never waits for a commit: `freeze`, then

@@ -3,17 +3,24 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from dataclasses import dataclass
 
+from kvraft.machine import keys
 from kvraft.machine.records import KvRecord
 from kvraft.rpc.core.page_tokens import unknown_token
 from kvraft.rpc.kv.kv_requests import Bounds, check_key
+from kvraft.storage.interfaces import LayeredReader
 from kvraft.v1 import kv_pb2
 
+SLICE_ROWS_MAX = 100
+SLICE_BYTES_MAX = 256 << 10
+"""The slice that a long read takes between yields to the event loop, and a page of StreamRange. Slices of 500
+rows make streams about a third faster, but triple the latency of concurrent puts."""
+_TOMBSTONE_BYTES = 2 << 10
+"""The share of a slice that a deleted row takes."""
 _QUERY = struct.Struct(">HH??")
 
-Row = tuple[bytes, KvRecord]
+Row = tuple[bytes, bytes]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,33 +47,45 @@ class Query:
         return Bounds(start, last_key) if self.reverse else Bounds(last_key + b"\0", end)
 
 
-def take_page(
-    rows: Iterator[Row], *, rows_max: int, bytes_max: int, keys_only: bool
-) -> list[kv_pb2.KeyValue]:
-    """Returns the next rows, until they reach `rows_max` or `bytes_max`; empty at the end."""
-    page: list[kv_pb2.KeyValue] = []
-    size_bytes = 0
-    for key, record in rows:
-        page.append(key_value(key, record, keys_only=keys_only))
-        size_bytes += len(key) if keys_only else len(key) + len(record.value)
-        if len(page) == rows_max or size_bytes >= bytes_max:
-            break
-    return page
+class Slices:
+    """The rows of a range, in slices of bounded work. Values count even if the caller discards them, and so
+    do deleted rows, so a slice may be empty."""
+
+    def __init__(self, reader: LayeredReader, bounds: Bounds, *, reverse: bool = False) -> None:
+        self._bounds, self._reverse = keys.kv_range(*bounds), reverse
+        self._rows = reader.scan_with_tombstones(*self._bounds, reverse=reverse)
+        self._last = b""
+        self.has_ended = False
+
+    def take(self, rows_max: int = SLICE_ROWS_MAX) -> list[Row]:
+        """Returns the next slice, with at most `rows_max` rows."""
+        rows, size_bytes, rows_max = list[Row](), 0, min(rows_max, SLICE_ROWS_MAX)
+        for row_key, row in self._rows:
+            if row is None:
+                size_bytes += _TOMBSTONE_BYTES
+            else:
+                rows.append((row_key, row))
+                size_bytes += len(row_key) + len(row)
+            if len(rows) == rows_max or size_bytes >= SLICE_BYTES_MAX:
+                self._last = row_key
+                return rows
+        self.has_ended = True
+        return rows
+
+    def continue_in(self, reader: LayeredReader) -> None:
+        """Takes the further slices from another reader of the same revision."""
+        start, end = self._bounds
+        rest = (start, self._last) if self._reverse else (self._last + b"\0", end)
+        self._rows = reader.scan_with_tombstones(*rest, reverse=self._reverse)
 
 
-def count_rows(rows: Iterator[Row], *, rows_max: int, bytes_max: int) -> int:
-    """Consumes and counts the next rows, until they reach either limit; 0 at the end."""
-    count = size_bytes = 0
-    for _, record in rows:
-        count += 1
-        size_bytes += len(record.value)
-        if count == rows_max or size_bytes >= bytes_max:
-            break
-    return count
+def row_message(row: Row, *, keys_only: bool) -> kv_pb2.KeyValue:
+    """Returns a stored row as an API message."""
+    return key_value(keys.kv_user_key(row[0]), KvRecord.decode(row[1]), keys_only=keys_only)
 
 
 def key_value(key: bytes, record: KvRecord, *, keys_only: bool = False) -> kv_pb2.KeyValue:
-    """Returns a row as an API message."""
+    """Returns a record as an API message."""
     return kv_pb2.KeyValue(
         key=key,
         value=b"" if keys_only else record.value,

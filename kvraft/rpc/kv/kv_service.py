@@ -1,8 +1,8 @@
 """KvService's reads and watches. `kvraft.rpc.commands.writes` serves its writes.
 
-A read waits for its consistency level and then reads without an await, so it sees one revision. Counts and
-streams can be long, so they read a snapshot in slices, between which the node's turns continue. A read
-snapshot stays valid even if a Raft snapshot replaces the state.
+A read waits for its consistency level and then reads without an await, so it sees one revision. A long read
+continues in a snapshot, in slices between which the node's turns continue. A read snapshot stays valid
+even if a Raft snapshot replaces the state.
 """
 
 # ruff: noqa: N802 - gRPC names the methods
@@ -11,10 +11,11 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import AsyncIterator, Iterator
-from itertools import islice
+from collections.abc import AsyncIterator
+from contextlib import ExitStack
 
 from kvraft.machine import kv
+from kvraft.machine.records import HEADER
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core import page_tokens, rules
@@ -22,16 +23,16 @@ from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.freshness import until_fresh
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv import kv_requests, kv_responses
-from kvraft.rpc.kv.key_pages import Query, Row, count_rows, take_page
+from kvraft.rpc.kv.key_pages import Query, Slices, row_message
+from kvraft.rpc.kv.kv_requests import Bounds
 from kvraft.rpc.kv.watch_service import WatchService
 from kvraft.v1 import kv_pb2
 
 PAGE_BYTES_MAX = 1 << 20
 """A page of Range ends when its keys and values reach this size, so its last value may exceed it."""
-SLICE_ROWS_MAX = 100
-SLICE_BYTES_MAX = 256 << 10
-"""The slice that a long read takes between yields to the event loop, and a page of StreamRange. Slices of 500
-rows make streams about a third faster, but triple the latency of concurrent puts."""
+_DIRECT_SLICES_MAX = 16
+"""The slices that Range reads without a snapshot. They hold any page, unless it omits large values or passes
+many deleted rows."""
 
 
 class KvServicer:
@@ -59,50 +60,75 @@ class KvServicer:
         if request.count_only:
             return await self._count(query, request)
         last_key, page_revision = page_tokens.decode(query.encoded, request.page_token)
-        start, end = query.after(last_key) if last_key else query.bounds
+        bounds = query.after(last_key) if last_key else query.bounds
         await until_fresh(self._node, request.consistency, request.min_revision, page_revision)
-        node = self._node
-        revision = node.revision
-        rows = kv.scan(node.state, start, end, reverse=query.reverse)
-        page = take_page(rows, rows_max=page_size, bytes_max=PAGE_BYTES_MAX, keys_only=query.keys_only)
-        more = next(rows, None) is not None
+        await self._node.cells.read_turns.take()
+        revision = self._node.revision
+        page, more = await self._page(query, bounds, page_size)
         return kv_pb2.RangeResponse(
             header=self._headers.at(revision),
             kvs=page,
             next_page_token=page_tokens.encode(query.encoded, revision, page[-1].key) if more else "",
         )
 
+    async def _page(self, query: Query, bounds: Bounds, page_size: int) -> tuple[list[kv_pb2.KeyValue], bool]:
+        """Returns a page of the current revision, and whether more keys follow."""
+        page, size_bytes, taken = list[kv_pb2.KeyValue](), 0, 0
+        slices = Slices(self._node.stored, bounds, reverse=query.reverse)
+        with ExitStack() as stack:
+            while not slices.has_ended:
+                if taken == _DIRECT_SLICES_MAX:
+                    slices.continue_in(stack.enter_context(self._node.views.open()))
+                if taken >= _DIRECT_SLICES_MAX:
+                    await self._pause()
+                taken += 1
+                for row in slices.take(page_size + 1 - len(page)):
+                    if len(page) == page_size or size_bytes >= PAGE_BYTES_MAX:
+                        return page, True
+                    page.append(row_message(row, keys_only=query.keys_only))
+                    size_bytes += len(row[0]) - 1 + (0 if query.keys_only else len(row[1]) - HEADER.size)
+        return page, False
+
     async def _count(self, query: Query, request: kv_pb2.RangeRequest) -> kv_pb2.RangeResponse:
         """Counts the keys of a range in a read snapshot, in slices."""
         if request.page_token:
             raise rules.invalid("page_token", "must not be set together with `count_only`")
         await until_fresh(self._node, request.consistency, request.min_revision)
+        await self._node.cells.read_turns.take()
         revision = self._node.revision
-        count = 0
         with self._node.views.open() as view:
-            rows = kv.scan(view, *query.bounds)
-            while counted := count_rows(rows, rows_max=SLICE_ROWS_MAX, bytes_max=SLICE_BYTES_MAX):
-                count += counted
-                await asyncio.sleep(0)
+            slices = Slices(view, query.bounds)
+            count = len(slices.take())
+            while not slices.has_ended:
+                await self._pause()
+                count += len(slices.take())
         return kv_pb2.RangeResponse(header=self._headers.at(revision), count=count)
 
     async def StreamRange(self, request: kv_pb2.StreamRangeRequest, context: Context) -> None:
         bounds = kv_requests.check_range(request.range)
         await until_fresh(self._node, request.consistency, request.min_revision)
+        await self._node.cells.read_turns.take()
         header, compacted = self._headers.at(self._node.revision), kv.compact_revision(self._node.state)
-        limit = min(request.limit, sys.maxsize) if request.limit else None
+        left = request.limit or sys.maxsize
         with self._node.views.open() as view:
             view.verifies_pages = not request.limit  # as for an export
-            rows = islice(kv.scan(view, *bounds, reverse=request.reverse), limit)
-            is_first = True
-            while (page := _next_slice(rows, keys_only=request.keys_only)) or is_first:
-                is_first = False  # sent even if it is empty, for the revision in its header
-                response = kv_pb2.StreamRangeResponse(header=header, kvs=page, compact_revision=compacted)
-                await send(context, response, self._reader_timeout_s)
+            slices, is_first = Slices(view, bounds, reverse=request.reverse), True
+            while True:
+                page = [row_message(row, keys_only=request.keys_only) for row in slices.take(left)]
+                left -= len(page)
+                is_last = slices.has_ended or not left
+                if page or (is_first and is_last):  # an empty one has the revision in its header
+                    response = kv_pb2.StreamRangeResponse(header=header, kvs=page, compact_revision=compacted)
+                    await send(context, response, self._reader_timeout_s)
+                    is_first = False
+                if is_last:
+                    return
+                await self._pause()
+
+    async def _pause(self) -> None:
+        """Lets the event loop run between two slices, however many reads are in flight."""
+        await asyncio.sleep(0)
+        await self._node.cells.read_turns.take()
 
     async def Watch(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:
         await self._watches.serve(requests, context)
-
-
-def _next_slice(rows: Iterator[Row], *, keys_only: bool) -> list[kv_pb2.KeyValue]:
-    return take_page(rows, rows_max=SLICE_ROWS_MAX, bytes_max=SLICE_BYTES_MAX, keys_only=keys_only)

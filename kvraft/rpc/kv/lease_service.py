@@ -105,6 +105,8 @@ class LeaseServicer:
         check_lease_id("lease_id", request.lease_id)
         await until_fresh(self._node, request.consistency, request.min_revision)
         node = self._node
+        if request.keys:
+            await node.cells.read_turns.take()
         lease = leases.get_own(node.state, request.lease_id, CALLER.get())
         if lease is None:
             raise _not_found(request.lease_id)
@@ -133,6 +135,7 @@ class LeaseServicer:
         page, after = page_of(request)
         await until_fresh(self._node, request.consistency, request.min_revision, page.revision)
         node = self._node
+        await node.cells.read_turns.take()
         revision = node.revision
         rows = leases.scan(node.state, after)
         # Leases are small, so only their count limits a page.

@@ -150,6 +150,14 @@ class LayeredState(RowAccess):
         layers = (self._active, *self._frozen)
         return tables.scan(layers, self._reader, start, end, reverse=reverse, tombstones=self._tombstones)
 
+    def scan_with_tombstones(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[tuple[bytes, bytes | None]]:
+        layers = (self._active, *self._frozen)
+        return tables.scan(
+            layers, self._reader, start, end, reverse=reverse, tombstones=self._tombstones, yields_all=True
+        )
+
     def take_scan_work(self) -> int:
         work = _SCAN_WORK * self._scans + self._tombstones.skipped // _TOMBSTONES_PER_WORK
         self._scans = self._tombstones.skipped = 0

@@ -219,9 +219,10 @@ def scan(
     *,
     reverse: bool,
     tombstones: Tombstones,
-) -> Iterator[tuple[bytes, bytes]]:
+    yields_all: bool = False,
+) -> Iterator[tuple[bytes, Any]]:
     """Yields the live rows of `tables`, newest first, over those of `below`, in key order. It reads only as
-    far as the caller iterates."""
+    far as the caller iterates. With `yields_all`, the tombstones that it passes have the value None."""
     first = start if reverse else tombstones.skip_run(start)
     if end is not None and first >= end:
         return
@@ -240,6 +241,8 @@ def scan(
         skipped += 1
         if is_leading and skipped >= RUN_TOMBSTONES_MIN:
             tombstones.note_run(start, key)
+        if yields_all:
+            yield key, None
 
 
 def merge(tables: Iterable[Table]) -> Iterator[Row]:

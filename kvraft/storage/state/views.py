@@ -209,6 +209,12 @@ class LayeredView:
     def scan(
         self, start: bytes, end: bytes | None, *, reverse: bool = False
     ) -> Iterator[tuple[bytes, bytes]]:
+        rows = self.scan_with_tombstones(start, end, reverse=reverse)
+        return ((key, value) for key, value in rows if value is not None)
+
+    def scan_with_tombstones(
+        self, start: bytes, end: bytes | None, *, reverse: bool = False
+    ) -> Iterator[Row]:
         snapshot, reader, row = self._snapshot, None, None
         rows: Iterator[Row] = iter(())
         while True:
@@ -227,8 +233,7 @@ class LayeredView:
                 row = next(rows, None)
             if row is None:
                 return
-            if row[1] is not None:
-                yield row[0], row[1]
+            yield row
 
     def consume(self, *, accepts_mismatch: bool = False) -> Iterator[tuple[bytes, bytes]]:
         self.verifies_pages, digest = True, 0

@@ -84,6 +84,9 @@ class Rows:
                 raise self.failure
             yield key, self.rows[key]
 
+    def scan_with_tombstones(self, *bounds: Any, **options: bool) -> Iterator[tuple[bytes, bytes | None]]:
+        return self.scan(*bounds, **options)
+
     def put(self, key: bytes, value: bytes, previous: bytes | None) -> None:
         self.rows[key] = value
 
@@ -220,6 +223,10 @@ class FakeNode:
             return TunnelResponse(response=self.peer_statuses[peer_address].SerializeToString())
 
         return SimpleNamespace(read=read, close=lambda: None)
+
+    @property
+    def stored(self) -> Rows:
+        return self.state
 
     @property
     def revision(self) -> int:

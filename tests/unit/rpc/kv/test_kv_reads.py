@@ -5,14 +5,21 @@ from __future__ import annotations
 import asyncio
 import base64
 from collections.abc import Iterator
+from contextlib import closing
 
 import grpc
 import grpc.aio
 import pytest
 
 from kvraft.internal.v1 import command_pb2
+from kvraft.machine.keys import kv_key
 from kvraft.node.connection_limits import ConnectionLimit
+from kvraft.raft.configuration import Configuration
+from kvraft.rpc.kv.key_pages import Slices
+from kvraft.rpc.kv.kv_requests import Bounds
+from kvraft.storage.state.store import LayeredState
 from kvraft.v1 import common_pb2, kv_pb2
+from tests.support.fakes.memory_engine import MemoryEngine
 from tests.unit.rpc.conftest import Failed, Service
 from tests.unit.rpc.fake_node import FakeNode, put_rows
 
@@ -154,6 +161,44 @@ def test_keys_only_leaves_the_values_out(service: Service) -> None:
     assert keys_of([answer]) == keys
     assert {kv.value for kv in answer.kvs} == {b""}
     assert {kv.mod_revision for kv in answer.kvs} == {1}
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_the_node_continues_while_a_page_omits_large_values(service: Service, reverse: bool) -> None:
+    keys = put_rows(service.node, 200, value=bytes(256 << 10))
+
+    async def read_and_write() -> kv_pb2.RangeResponse:
+        reading = service.kv.Range(kv_pb2.RangeRequest(keys_only=True, page_size=150, reverse=reverse))
+        await service.node.state.viewed.wait()
+        assert not service.node.state.views[0].closed.is_set()
+        put_rows(service.node, 200)
+        return await reading
+
+    answer = service.runner.run(read_and_write())
+    assert keys_of([answer]) == sorted(keys, reverse=reverse)[:150]
+    assert {kv.version for kv in answer.kvs} == {1}
+    assert answer.next_page_token
+    assert service.node.state.views[0].closed.is_set()
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_slice_passes_a_bounded_number_of_deleted_rows(reverse: bool) -> None:
+    state = LayeredState(MemoryEngine(), configuration=Configuration.of([1]))
+    row_keys = [kv_key(b"%04d" % number) for number in range(2_002)]
+    for row_key in row_keys:
+        state.put(row_key, b"row", None)
+    state.mark_applied(1, 1)
+    state.flush_now()
+    for row_key in row_keys[1:-1]:
+        state.delete(row_key, b"row")
+    slices = Slices(state, Bounds(b"", b""), reverse=reverse)
+    taken = [slices.take()]
+    with closing(state.view()) as view:
+        slices.continue_in(view)
+        while not slices.has_ended:
+            taken.append(slices.take())
+    assert sorted(row_key for rows in taken for row_key, _ in rows) == [row_keys[0], row_keys[-1]]
+    assert len(taken) > 10
 
 
 def test_a_later_page_is_not_older_than_the_one_before(service: Service) -> None:
@@ -304,7 +349,7 @@ def test_a_stream_stops_at_its_limit(service: Service, limit: int) -> None:
 def test_a_page_of_a_stream_ends_at_256_kib(service: Service) -> None:
     put_rows(service.node, 10, value=b"v" * (64 << 10))
     assert [len(answer.kvs) for answer in stream(service)] == [4, 4, 2]
-    assert [len(answer.kvs) for answer in stream(service, keys_only=True)] == [10]
+    assert [len(answer.kvs) for answer in stream(service, keys_only=True)] == [4, 4, 2]
 
 
 def test_a_stream_sees_no_later_write(service: Service) -> None:
