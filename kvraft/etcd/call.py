@@ -7,7 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Se
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import cache
-from typing import TYPE_CHECKING, TypeVar
+from typing import Any, TypeVar
 
 import grpc.aio
 from google.protobuf import message_factory
@@ -21,10 +21,6 @@ from kvraft.client.wire.status import error_of_attempt
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, lease_pb2
 
-if TYPE_CHECKING:
-    from kvraft.etcd.snapshots import Snapshot
-    from kvraft.etcd.wait_queues import WaitQueue
-
 ResponseT = TypeVar("ResponseT", bound=Message)
 
 _STREAM_RANGE = Method("/kvraft.v1.KvService/StreamRange", kv_pb2.StreamRangeResponse.FromString)
@@ -37,10 +33,10 @@ _Stream = grpc.aio.UnaryStreamCall[Message, ResponseT] | grpc.aio.StreamStreamCa
 class Shared:
     """What the calls of one proxy share. A restart loses nothing that a client relies on."""
 
-    snapshots: OrderedDict[Snapshot, Caller] = field(default_factory=OrderedDict)
-    """Those of truncated ranges, least recently used first."""
-    queues: dict[tuple[Caller, bytes], WaitQueue] = field(default_factory=dict)
-    """By the name of a lock or an election."""
+    snapshots: OrderedDict[Any, Caller] = field(default_factory=OrderedDict)
+    """The `Snapshot` of each truncated range, least recently used first."""
+    queues: dict[tuple[Caller, bytes], Any] = field(default_factory=dict)
+    """Each `WaitQueue`, by the name of its lock or election."""
     watches: int = 0
 
 
