@@ -2,7 +2,7 @@ cimport cython
 from libc.stdint cimport int64_t
 
 cdef int _VARINT, _FIXED64, _LENGTH, _FIXED32
-cdef Py_ssize_t _BYTES_MAX, _DEPTH_MAX
+cdef Py_ssize_t _BYTES_MAX, _DEPTH_MAX, _SMALL_PART_BYTES
 
 @cython.locals(limits=_Limits)
 cpdef check_encoded(descriptor, bytes data, Py_ssize_t values_max=*)
@@ -36,7 +36,7 @@ cdef class _Parser:
 cdef class _Scan:
     cdef bytes _data
     cdef Py_ssize_t _values_max, _values_left
-    cdef bint _enters_parts
+    cdef bint _enters_small_parts
     cdef readonly int64_t tag
     cdef readonly Py_ssize_t start
     cdef object problem, path

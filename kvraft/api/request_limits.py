@@ -5,8 +5,8 @@ counted in the encoded request, up to the first that exceeds a limit. The limits
 and `max_values` of `operation.proto`, and those of `limits`. A list without the option is bounded only by
 the total. Every function raises RequestError.
 
-A message in a field with `checked_alone` counts only toward the total, so its handler must `check` it. It can
-then fail without the others, and a batch of puts is not read twice.
+The handler of a field with `checked_alone` must `check` each of its messages. One can then fail without the
+others, and a batch of small puts is not read twice.
 """
 
 from __future__ import annotations
@@ -28,6 +28,10 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 _VARINT, _FIXED64, _LENGTH, _FIXED32 = 0, 1, 2, 5
 _BYTES_MAX, _DEPTH_MAX = REQUEST_BYTES_MAX, REQUEST_DEPTH_MAX
+_SMALL_PART_BYTES = 256
+"""A larger message that is checked alone is also read with its request."""
+_BATCH_COMMANDS = "kvraft.v1.WriteBatch.commands"
+"""An invalid command fails its whole batch, so its lists need not be left to the handler."""
 _UINT64_MAX = (1 << 64) - 1
 _CONTINUATION_BYTES = bytes(range(0x80, 0x100))
 _FIXED_BYTES = {
@@ -105,7 +109,8 @@ class _Field:
         self.is_checked_alone = field.GetOptions().Extensions[operation_pb2.checked_alone]
         self.nested = None
         if field.message_type is not None:
-            self.nested = _fields_of(field.message_type, checks_lists and not self.is_checked_alone, known)
+            fails_alone = self.is_checked_alone and field.full_name != _BATCH_COMMANDS
+            self.nested = _fields_of(field.message_type, checks_lists and not fails_alone, known)
 
 
 def _fields_of(
@@ -169,8 +174,8 @@ class _Scan:
     def __init__(self, data: bytes, values_max: int) -> None:
         self._data = data
         self._values_max = self._values_left = values_max
-        self._enters_parts = len(data) > values_max
-        """Whether the messages that are checked alone could exceed the total."""
+        self._enters_small_parts = len(data) > values_max
+        """Whether the small messages that are checked alone could exceed the total."""
         self.tag = self.start = 0
         """The last field's tag, and the position of its value."""
         self.problem: str | None = None
@@ -204,7 +209,11 @@ class _Scan:
             if depth == _DEPTH_MAX:
                 self._fail(f"is nested too deeply; at most {_DEPTH_MAX} levels are allowed", field)
                 break
-            if self.start == at or (field.is_checked_alone and not self._enters_parts):
+            if (
+                field.is_checked_alone
+                and at - self.start <= _SMALL_PART_BYTES
+                and not self._enters_small_parts
+            ):
                 continue
             inner = None if counts is None or field.is_list else counts.get(number)
             inner = self.message(field.nested, self.start, at, depth + 1, inner)

@@ -91,6 +91,13 @@ def test_a_field_that_is_no_list_cannot_be_repeated_without_end(value: Any, fiel
     assert "limit of 16,384 fields and list entries" in str(error)
 
 
+def test_a_long_list_within_a_pipeline_command_is_not_parsed(visited: list[int]) -> None:
+    for each in lists_of(PipelineRequest.DESCRIPTOR):
+        visited.clear()
+        assert refusal(PipelineRequest, each.request(100_000)).field == each.name
+        assert len(visited) <= len(each.path) + each.limit
+
+
 def test_nested_lists_are_limited_in_total() -> None:
     command = {"user_data": {"acknowledge_messages": {"seqs": [1] * 1_000}}}
     parser(PipelineRequest)(PipelineRequest(writes={"commands": [command] * 500}).SerializeToString())

@@ -461,7 +461,7 @@ var (
 	// optional uint32 max_items = 50108;
 	E_MaxItems = &file_kvraft_v1_operation_proto_extTypes[8]
 	// Whether each message in this field is checked like a request of its own, when its turn comes.
-	// Before that, its values count only toward the total of the whole request.
+	// Its values also count toward the total of the whole request.
 	//
 	// optional bool checked_alone = 50109;
 	E_CheckedAlone = &file_kvraft_v1_operation_proto_extTypes[9]
