@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
@@ -14,6 +15,7 @@ from kvraft.client.kv.keyspace import Kv
 from kvraft.client.leases.leases import Leases
 from kvraft.client.recipes.names import queue_range
 from kvraft.client.recipes.place import Held, Place, first_place
+from kvraft.client.results import KeyValue
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,17 +77,20 @@ class Election:
 
     async def leader(self) -> Leader | None:
         """Returns the current leader, or None. Raises KvraftError."""
-        first = await first_place(self._kv, self._range)
+        return await self._leader(deque())
+
+    async def _leader(self, places: deque[KeyValue]) -> Leader | None:
+        first = await first_place(self._kv, self._range, places)
         return None if first is None else Leader(first.value, first.create_revision)
 
     async def observe(self) -> AsyncIterator[Leader | None]:
         """Yields the current leader (or None), then every change, indefinitely. Raises KvraftError."""
         seen: Leader | None = None
-        is_first = True
+        is_first, places = True, deque[KeyValue]()
         while True:
             # The watch begins before the look: a change in between is looked at twice, and none is missed.
             revision = (await self._kv.count(self._range)).header.revision
-            leader = await self.leader()
+            leader = await self._leader(places)
             if is_first or leader != seen:
                 is_first, seen = False, leader
                 yield leader
@@ -93,7 +98,7 @@ class Election:
             with suppress(Compacted):
                 async with aclosing(batches):
                     async for _ in batches:
-                        leader = await self.leader()
+                        leader = await self._leader(places)
                         if leader != seen:
                             seen = leader
                             yield leader

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import deque
 from collections.abc import Callable
 
 from kvraft.client.errors import LeaseLost, LeaseNotFound
@@ -152,10 +153,18 @@ class Held:
             raise loss_of(self.lease_id)
 
 
-async def first_place(kv: Kv, keys: KeyRange) -> KeyValue | None:
-    """Returns the place at the head of a queue."""
-    places = [each async for each in kv.stream_range(keys)]
-    return min(places, key=lambda each: each.create_revision, default=None)
+async def first_place(kv: Kv, keys: KeyRange, known: deque[KeyValue]) -> KeyValue | None:
+    """Returns the place at the head of a queue. `known` keeps the places between calls: no later one can
+    overtake them, so the queue is read again only when all are gone."""
+    while known:
+        place = (await kv.get(known[0].key)).kv
+        if place is not None and place.create_revision == known[0].create_revision:
+            return place
+        known.popleft()
+    known.extend(
+        sorted([each async for each in kv.stream_range(keys)], key=lambda each: each.create_revision)
+    )
+    return known[0] if known else None
 
 
 def _lost(lease_id: int) -> LeaseLost:

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from itertools import pairwise
 
 import pytest
 
-from kvraft.client import Client, KeyRange, Leader, LeaseLost
+from kvraft.client import Client, Delete, KeyRange, Leader, LeaseLost, Put
+from kvraft.client.recipes.names import queue_prefix
 from tests.cluster.support.harness import eventually
 from tests.support.fakes.one_node import OneNode, one_node
+from tests.unit.rpc.fake_node import put_rows
 
 PATIENCE_S = 20.0
 
@@ -188,6 +191,22 @@ def test_observer_sees_each_elected_leader() -> None:
         assert await anext(seen) is None
         async with await election.campaign(b"one") as leadership:
             assert await anext(seen) == Leader(b"one", leadership.fencing_token)
+        assert await anext(seen) is None
+
+    with_client(scenario)
+
+
+def test_an_observer_reads_the_queue_once_for_all_its_candidates() -> None:
+    async def scenario(served: OneNode, client: Client) -> None:
+        keys = put_rows(served.node, 10, prefix=queue_prefix("election", "name"))
+        seen = client.election("name").observe()
+        assert await anext(seen) == Leader(b"v", 1)
+        reads = len(served.node.state.views)
+        for key, successor in pairwise(keys):
+            await client.kv.batch_write([Delete(key), Put(successor, successor)])
+            assert await anext(seen) == Leader(successor, 1)
+        assert len(served.node.state.views) == reads
+        await client.kv.delete(keys[-1])
         assert await anext(seen) is None
 
     with_client(scenario)
