@@ -172,7 +172,7 @@ FRAME_BYTES_MAX = 1 << 20
 FRAME_CALLS_MAX = 128
 """Maximum calls in a frame."""
 DEVICE_CALLS_MAX = 16
-"""Calls of a connection that run at a time. A full frame of further ones can wait without delaying pings."""
+"""Calls of a connection that run at a time. Up to 1 MiB of further ones wait without delaying pings."""
 DEVICE_READS_MAX = 2
 """Reads among them that run at a time, because a response can have 3 MiB."""
 DEVICE_READERS_MAX = 16

@@ -13,8 +13,7 @@ import (
 	pb "kvraft.dev/go/kvraft/v1"
 )
 
-// The calls of a connection that the gateway runs at a time. It does not know when a caller gives up, and would
-// run any further ones later.
+// The calls of a connection that the gateway runs at a time.
 const deviceCallsMax = 16
 
 // Device is a sender's WebSocket to the gateway.

@@ -5,5 +5,6 @@
 endpoints    the WebSocket and the gRPC stream; start here
 json_frames  the frames as JSON
 connection   one device: its frames and calls
+call_queue   its calls that wait
 outbox       the frames that wait for it
 """

@@ -12,17 +12,21 @@ cdef class Connection(Handle):
     cdef object _control_s, _error, _hello, _refresh, _time_offset_s, _watched
     cdef object _reading, _room, _starter, _waiting
     cdef uint64_t _acknowledged_seq, _delivered_seq, _last_call_id
-    cdef Py_ssize_t _running_reads, _waiting_bytes
+    cdef Py_ssize_t _running_reads
     cdef bint _has_ephemeral_receipts, _is_background_unsent, _lacks_receipts
+    cdef double _caught_up_s, _timeout_s, _wait_s
     cdef Outbox _outbox
     cdef list _reads
 
     cdef _on_acknowledgement(self, uint64_t through_seq)
     cdef _on_call_id(self, uint64_t call_id)
-    cdef bint _must_wait(self) except -1
-    cdef _admit_now(self, call_id, method, bytes request)
+    @cython.locals(age_s=double, now_s=double)
+    cdef double _arrival_s(self) except? -1
+    cdef bint _has_room(self) except -1
+    cdef bint _may_start(self, double arrived_s) except -1
+    cdef _admit_now(self, call_id, method, bytes request, double arrived_s)
     cdef bint _is_checked(self, method) except -1
-    cdef _accept(self, call_id, method, bytes request, checked)
+    cdef _accept(self, call_id, method, bytes request, double arrived_s, checked)
     cdef _start_reads(self)
     @cython.locals(call=PendingCall)
     cpdef on_response(self, call_id, bytes frame)

@@ -3,13 +3,15 @@
 It keeps what the next leader needs in order to continue: the token, the sequence numbers that were delivered
 and acknowledged, the presence subscription, and the calls without a result. A call is repeated only if that
 cannot apply it twice.
+
+A call's timeout starts when it arrives. It may wait for half of that behind the connection's other calls, so
+that those that start in a flood still have time to finish.
 """
 
 from __future__ import annotations
 
 import asyncio
 import time
-from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
 from typing import Any, NamedTuple, Protocol
@@ -25,6 +27,8 @@ from kvraft.api.receipts import request_to_synchronize
 from kvraft.client.errors import KvraftError, PermissionDenied
 from kvraft.client.wire.status import doubt_results
 from kvraft.gateway.calls import Shared
+from kvraft.gateway.devices import json_frames
+from kvraft.gateway.devices.call_queue import Call, CallQueue
 from kvraft.gateway.devices.outbox import Outbox, Sink, Total
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import CHECKED
@@ -36,7 +40,7 @@ from kvraft.gateway.multiplexing.methods import Method, method_named, methods
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.callers import is_long_poll
 from kvraft.proxy.cells import claimed_user
-from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decode, invalid
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decode, invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import stopping
 from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse, DeviceError
 from kvraft.v1.gateway_pb2 import MultiplexRequest, MultiplexResponse
@@ -48,6 +52,10 @@ CONTROL_INTERVAL_S = 0.05
 """Between the token refreshes, presence subscriptions and background reports of one connection."""
 WATCHED_USERS_MAX = 500
 _FRAMES_PER_TURN = 16
+_BRIEF_S = 0.02
+"""Shorter work on a frame counts as a pause only in a flood. A busy device that waits for its results would
+otherwise seem to fall ever further behind."""
+_NO_HELLO = "the first frame must have `hello`"
 _NO_BACKGROUND = "`background` needs hello.push_when_unreachable"
 
 _ACKNOWLEDGE_THROUGH_SEQ = ConnectDeviceRequest.ACKNOWLEDGE_THROUGH_SEQ_FIELD_NUMBER
@@ -55,9 +63,6 @@ _CALLS = ConnectDeviceRequest.CALLS_FIELD_NUMBER
 _CALL_ID = ConnectDeviceRequest.Call.ID_FIELD_NUMBER
 _CALL_METHOD = ConnectDeviceRequest.Call.METHOD_FIELD_NUMBER
 _CALL_REQUEST = ConnectDeviceRequest.Call.REQUEST_FIELD_NUMBER
-
-Frame = tuple[ConnectDeviceRequest, Mapping[int, Exception]]
-"""A frame, and the errors of its malformed calls by ID."""
 
 
 class Transport(Sink, Protocol):
@@ -70,9 +75,9 @@ class Transport(Sink, Protocol):
         """Returns the token in the request's headers, or "". Raises KvraftError."""
         ...
 
-    async def read(self) -> Frame | None:
+    async def read(self) -> bytes | None:
         """Returns the next frame, or None if the device sends no more. Raises ClientDisconnect, whose
-        argument is true after a clean close, or the error of a malformed frame."""
+        argument is true after a clean close, or the error of an unacceptable frame."""
         ...
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
@@ -100,6 +105,7 @@ class Connection(Handle):
     __slots__ = (
         "_acknowledged_seq",
         "_caller",
+        "_caught_up_s",
         "_cells",
         "_control_s",
         "_delivered_seq",
@@ -119,9 +125,10 @@ class Connection(Handle):
         "_shared",
         "_starter",
         "_time_offset_s",
+        "_timeout_s",
         "_transport",
+        "_wait_s",
         "_waiting",
-        "_waiting_bytes",
         "_watched",
         "_writes",
     )
@@ -134,6 +141,7 @@ class Connection(Handle):
         super().__init__()
         self._shared, self._meters = devices.shared, devices.meters
         self._cells = devices.shared.cells
+        self._timeout_s, self._wait_s = self._cells.timeout_s, self._cells.wait_s
         self._transport = transport
         self._outbox = Outbox(transport, devices.backlog, self._on_progress)
         self._hello = b""
@@ -153,11 +161,10 @@ class Connection(Handle):
         self._running_reads = 0
         self._writes: DeviceWrites | None = None
         """Set if the authorization hook applies. The first token decides that, not an unverified refresh."""
-        self._waiting: deque[tuple[int, str, bytes]] | None = None
-        """The ID, method and request of the calls that wait for room, while there are any."""
-        self._waiting_bytes = 0
+        self._waiting: CallQueue | None = None
+        """The calls that wait for room, while there are any."""
         self._starter: asyncio.Task[None] | None = None
-        self._control_s = 0.0
+        self._control_s = self._caught_up_s = 0.0
         self._room: asyncio.Future[None] | None = None
         self._error: DeviceError | None = None
 
@@ -186,32 +193,60 @@ class Connection(Handle):
             await self._close(is_gone=is_gone or self._outbox.has_failed)
 
     async def _read(self, held: ExitStack) -> None:
-        first = await self._transport.read()
-        if first is None or not first[0].HasField("hello"):
-            raise invalid("the first frame must have `hello`")
-        self.token = first[0].hello.token or self._transport.token()
+        frames = 0
+        while not self.has_ended and (data := await self._transport.read()) is not None:
+            read_s, arrived_s = time.monotonic(), self._arrival_s()
+            frame, errors = await self._decode(data)
+            if not frames:
+                await self._begin(frame, held)
+            if not self.has_ended:
+                await self._on_frame(frame, errors, arrived_s)
+            del data, frame, errors  # an idle connection must not keep them
+            if not (frames := frames + 1) % _FRAMES_PER_TURN:
+                await asyncio.sleep(0)
+            now_s = time.monotonic()
+            is_flood = self._waiting is not None and 2 * self._waiting.size_bytes > FRAME_BYTES_MAX
+            if is_flood or now_s - read_s > _BRIEF_S:
+                self._caught_up_s = now_s + min(now_s - arrived_s, self._timeout_s)
+        if not frames:
+            raise invalid(_NO_HELLO)
+        # A gRPC client has half-closed.
+        while self.calls or self._waiting or (self.is_new and not self.has_ended):
+            await self._progress()
+
+    async def _begin(self, first: ConnectDeviceRequest, held: ExitStack) -> None:
+        if not first.HasField("hello"):
+            raise invalid(_NO_HELLO)
+        hello = first.hello
+        self.token = hello.token or self._transport.token()
         self._caller = await self._shared.backend.caller(self.token, METHOD)
         self._shared.backend.headers(self.token)  # refuses to forward it in plaintext
         if (hook := self._shared.hook_for(self.token)) is not None:
             self._writes = DeviceWrites(hook, self._shared.backend, self._start, lambda: self._last_call_id)
-        held.enter_context(self._caller.connected((first[0].hello.user_id, first[0].hello.device_id)))
+        held.enter_context(self._caller.connected((hello.user_id, hello.device_id)))
         if not self.has_ended:
             self._reading.reschedule(None)
-            self._on_hello(first[0].hello)
-            first[0].ClearField("hello")
+            self._on_hello(hello)
+            first.ClearField("hello")
             self._transport.offer_to(self._take)
-        frame: Frame | None = first
-        del first
-        frames = 0
-        while frame is not None and not self.has_ended:
-            await self._on_frame(*frame)
-            frames, frame = frames + 1, None
-            if not frames % _FRAMES_PER_TURN:
-                await asyncio.sleep(0)
-            frame = await self._transport.read()
-        # A gRPC client has half-closed.
-        while self.calls or self._waiting or (self.is_new and not self.has_ended):
-            await self._until_progress()
+
+    async def _decode(self, data: bytes) -> tuple[ConnectDeviceRequest, Mapping[int, Exception]]:
+        """Returns a frame, and the errors of its malformed calls by ID."""
+        if self._transport.is_binary:
+            return await decode(ConnectDeviceRequest, data), {}
+        if is_cheap_json(data):
+            return json_frames.read_frame(data)
+        return await off_loop(json_frames.read_frame, data)
+
+    def _arrival_s(self) -> float:
+        """Returns the earliest time at which the frame that was just read can have arrived.
+
+        Frames wait unseen in socket buffers while this connection or the whole process does not read. After
+        such a pause they are taken to be as old as the pause, and that age falls with the time spent reading.
+        It is 0 at `caught_up_s`."""
+        now_s = time.monotonic()
+        age_s = max(0.0, self._caught_up_s - now_s, self._cells.caught_up_s - now_s)
+        return min(now_s - age_s, self._cells.tick_due_s)
 
     def _on_hello(self, hello: ConnectDeviceRequest.Hello) -> None:
         hello.DiscardUnknownFields()
@@ -239,7 +274,7 @@ class Connection(Handle):
         if self.has_ended or len(frame) > self._shared.backend.policy.bytes_max(TRIVIAL_BYTES_MAX):
             return False
         reader = Reader(frame)
-        call_id, method, request = 0, None, b""
+        call_id, method, request, arrived_s = 0, None, b"", 0.0
         through_seq = reader.integer(_ACKNOWLEDGE_THROUGH_SEQ)
         if outer := reader.enter(_CALLS):
             call_id = reader.integer(_CALL_ID)
@@ -247,7 +282,8 @@ class Connection(Handle):
             request = reader.data(_CALL_REQUEST)
             if not reader.leave(outer) or method is None:
                 return False
-            if method.can_wait or self._is_checked(method) or self._must_wait():
+            arrived_s = self._arrival_s()
+            if method.can_wait or self._is_checked(method) or not self._may_start(arrived_s):
                 return False
         if reader.at < reader.end:
             return False
@@ -255,23 +291,25 @@ class Connection(Handle):
             self._on_acknowledgement(through_seq)
             if method is not None:
                 self._on_call_id(call_id)
-                self._admit_now(call_id, method, request)
+                self._admit_now(call_id, method, request, arrived_s)
         except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
             self.end(error)
         return True
 
-    async def _on_frame(self, frame: ConnectDeviceRequest, errors: Mapping[int, Exception]) -> None:
+    async def _on_frame(
+        self, frame: ConnectDeviceRequest, errors: Mapping[int, Exception], arrived_s: float
+    ) -> None:
         for field, value in frame.ListFields():
             if field.name == "calls":
                 if len(value) > FRAME_CALLS_MAX:
                     raise invalid(f"a frame may have at most {FRAME_CALLS_MAX} calls")
                 for call in value:
-                    await self._on_call(call, errors)
+                    await self._on_call(Call(call.id, call.method, call.request, arrived_s), errors)
             elif field.name == "acknowledge_through_seq":
                 self._on_acknowledgement(value)
             elif field.name == "ping":
                 while self._outbox.is_behind:
-                    await self._until_progress()
+                    await self._progress()
                 self._emit_with_time(ConnectDeviceResponse(pong=value))
             elif field.name == "hello":
                 raise invalid("only the first frame may have `hello`")
@@ -309,100 +347,115 @@ class Connection(Handle):
             raise invalid(f"the call ID {call_id} is not greater than {self._last_call_id}")
         self._last_call_id = call_id
 
-    def _must_wait(self) -> bool:
-        """Returns whether a new call has to wait for room."""
-        return bool(self._waiting) or len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind
+    def _has_room(self) -> bool:
+        return len(self.calls) < DEVICE_CALLS_MAX and not self._outbox.is_behind
 
-    async def _on_call(self, call: ConnectDeviceRequest.Call, errors: Mapping[int, Exception]) -> None:
+    def _may_start(self, arrived_s: float) -> bool:
+        """Returns whether a new call can bypass the queue, which also refuses those that are late."""
+        return self._waiting is None and self._has_room() and time.monotonic() < arrived_s + self._wait_s
+
+    async def _on_call(self, call: Call, errors: Mapping[int, Exception]) -> None:
         """Starts a call, or lets it wait so that pings and acknowledgements behind it are still read."""
-        call_id, method, request = call.id, call.method, call.request
-        self._on_call_id(call_id)
-        if call_id in errors:
+        self._on_call_id(call.call_id)
+        if call.call_id in errors:
             while self._outbox.is_behind:
-                await self._until_progress()
-            await self._admit(call_id, method, request, errors[call_id])
-        elif self._must_wait():
-            await self._defer(call_id, method, request)
+                await self._progress()
+            await self._admit(call, errors[call.call_id])
+        elif self._may_start(call.arrived_s):
+            await self._admit(call, None)
         else:
-            await self._admit(call_id, method, request, None)
+            await self._defer(call)
 
-    async def _defer(self, call_id: int, method: str, request: bytes) -> None:
-        size_bytes = len(method) + len(request)
-        while self._waiting and (
-            len(self._waiting) >= FRAME_CALLS_MAX or self._waiting_bytes + size_bytes > FRAME_BYTES_MAX
-        ):
-            await self._until_progress()
+    async def _defer(self, call: Call) -> None:
+        """Queues a call. A full queue pauses the reading, at the longest until its calls expire."""
+        while self._waiting is not None and not self._waiting.has_room_for(call):
+            await self._progress()
         if self._waiting is None:
-            self._waiting = deque()
+            self._waiting = CallQueue()
             self._starter = asyncio.create_task(self._start_waiting(self._waiting))
-        self._waiting.append((call_id, method, request))
-        self._waiting_bytes += size_bytes
+        self._waiting.append(call)
 
-    async def _start_waiting(self, waiting: deque[tuple[int, str, bytes]]) -> None:
+    async def _start_waiting(self, waiting: CallQueue) -> None:
         try:
-            while waiting:
-                while len(self.calls) >= DEVICE_CALLS_MAX or self._outbox.is_behind:
-                    await self._until_progress()
-                await self._admit(*waiting[0], None)  # it stays listed, so that no later call overtakes it
-                _, method, request = waiting.popleft()
-                self._waiting_bytes -= len(method) + len(request)
+            while waiting.calls:
+                late_s = time.monotonic() - self._wait_s
+                if late := waiting.take_late(late_s):
+                    self._refuse_late(late)
+                    await asyncio.sleep(0)
+                elif self._has_room():
+                    await self._admit(waiting.pop(), None)
+                else:
+                    await asyncio.wait((self._progress(),), timeout=waiting.calls[0].arrived_s - late_s)
+                    continue
                 self._on_progress()
             self._waiting = self._starter = None
         except Exception as error:  # noqa: BLE001 - `as_node` hides and logs unexpected errors
             self.end(error)
 
-    async def _admit(self, call_id: int, method_name: str, request: bytes, fault: Exception | None) -> None:
+    def _refuse_late(self, calls: list[Call]) -> None:
+        """Refuses calls in one frame. A flood could outpace one refusal per turn."""
+        frame, error = ConnectDeviceResponse(), failures.device_error(failures.waited_too_long())
+        for call in calls:
+            name = call.method if call.method.encode() in methods() else ""
+            self._meters.note(name, Reason.OVERLOADED.code, None)
+            frame.results.add(id=call.call_id, error=error)
+        self._emit(frame)
+
+    async def _admit(self, call: Call, fault: Exception | None) -> None:
         name = ""
         try:
-            method = method_named(method_name)
+            method = method_named(call.method)
             self._caller.allowance.take(name := method.name)
             if fault is not None:
                 raise fault
             checked = None
             if self._is_checked(method):
                 while self.is_new and not self.has_ended:  # until a node has verified `user_id`
-                    await self._until_progress()
-                checked = await decode(method.request, request)
+                    await self._progress()
+                checked = await decode(method.request, call.request)
             # Decoding a large request bounds what it will cost the node.
-            is_decoded = checked is None and (len(request) > TRIVIAL_BYTES_MAX or method.can_wait)
-            if is_decoded and is_long_poll(await decode(method.request, request)):
+            is_decoded = checked is None and (len(call.request) > TRIVIAL_BYTES_MAX or method.can_wait)
+            if is_decoded and is_long_poll(await decode(method.request, call.request)):
                 raise invalid("`wait` is not supported on a device's connection")
         except KvraftError as error:
-            self._emit_error(call_id, name, failures.device_error(error))
+            self._emit_error(call.call_id, name, failures.device_error(error))
             await asyncio.sleep(0)  # no other limit slows such calls down
             return
         if not self.has_ended:
-            self._accept(call_id, method, request, checked)
+            self._accept(call.call_id, method, call.request, call.arrived_s, checked)
 
-    def _admit_now(self, call_id: int, method: Method, request: bytes) -> None:
+    def _admit_now(self, call_id: int, method: Method, request: bytes, arrived_s: float) -> None:
         """Like `_admit`, for a call whose request need not be decoded."""
         try:
             self._caller.allowance.take(method.name)
         except KvraftError as error:
             self._emit_error(call_id, method.name, failures.device_error(error))
         else:
-            self._accept(call_id, method, request, None)
+            self._accept(call_id, method, request, arrived_s, None)
 
     def _is_checked(self, method: Method) -> bool:
         """Returns whether the authorization hook decides on a method's calls."""
         return self._writes is not None and method.request in CHECKED
 
-    def _accept(self, call_id: int, method: Method, request: bytes, checked: Message | None) -> None:
-        pending = PendingCall(self, call_id, method, request, self._fail)
+    def _accept(
+        self, call_id: int, method: Method, request: bytes, arrived_s: float, checked: Message | None
+    ) -> None:
+        pending = PendingCall(self, call_id, method, request, arrived_s)
         self.calls[call_id] = pending
         if not method.operation.changes_state:
-            pending.is_held = True
+            pending.is_held, pending.deadline_s = True, arrived_s + self._wait_s
+            self._cells.calls[pending] = None
             self._reads.append(pending)
             self._start_reads()
         elif self._writes is not None:
+            pending.deadline_s = arrived_s + self._timeout_s
             self._writes.submit(pending, checked)
         else:
             self._start(pending)
 
     def _start(self, call: PendingCall) -> None:
-        """Its timeout begins now, because until now it has waited only for this device."""
         if not self.has_ended:
-            call.is_held, call.began_s = False, time.monotonic()
+            call.is_held, call.deadline_s = False, call.arrived_s + self._timeout_s
             self._cells.calls[call] = None
             if self.cell is not None:
                 self.cell.submit(call)
@@ -417,7 +470,7 @@ class Connection(Handle):
         self._caller.allowance.take(METHOD)
         self._shared.backend.headers(token)  # validates it
         while (self._refresh or self.is_new) and not self.has_ended:
-            await self._until_progress()
+            await self._progress()
         self.token = self._refresh = token
         self._command(refresh_token=token)
 
@@ -440,10 +493,11 @@ class Connection(Handle):
         if self.is_open and self.cell is not None:
             self.cell.command(self.handle, **command)
 
-    async def _until_progress(self) -> None:
+    def _progress(self) -> asyncio.Future[None]:
+        """Returns a future that completes at the next `_on_progress`."""
         if self._room is None:
             self._room = asyncio.get_running_loop().create_future()
-        await self._room
+        return self._room
 
     def _on_progress(self) -> None:
         if self._outbox.has_failed:
@@ -510,7 +564,7 @@ class Connection(Handle):
             if self._lacks_receipts and call.method.name == "Synchronize":
                 self._request_synchronization()  # first, or the device would keep an advanced cursor
             self._transport.expect(call_id, call.method)
-            self._meters.note(call.method.name, "OK", time.monotonic() - call.began_s)
+            self._meters.note(call.method.name, "OK", time.monotonic() - call.arrived_s)
             self._relay(_amended(call, frame) if call.refusals or call.is_in_doubt else frame)
             self._forget(call)
 
@@ -548,16 +602,16 @@ class Connection(Handle):
                 and (refusal := refused_sends.error_for(call.refusals.get(0), error)) is not error
             ):
                 call.is_in_doubt = False  # every attempt was undeliverable
-                self._fail(call, refusal)
+                self.on_failure(call, refusal)
             else:
-                self._fail(call, error)
+                self.on_failure(call, error)
 
     def _relay(self, frame: bytes) -> None:
         if not self.has_ended and not self._outbox.put(frame):
             self._outbox.clear()
             self.end(RequestError(Reason.SLOW_READER, "the device did not read its frames; reconnect"), True)
 
-    def _fail(self, call: PendingCall, error: Exception) -> None:
+    def on_failure(self, call: PendingCall, error: Exception) -> None:
         result = failures.device_error(error, is_in_doubt=call.may_be_applied)
         self._forget(call)
         self._emit_error(call.call_id, call.method.name, result)
@@ -567,7 +621,9 @@ class Connection(Handle):
         self._cells.calls.pop(call, None)
         if call.slot is not None and self.cell is not None:
             self.cell.release(call)
-        if not call.method.operation.changes_state:
+        if call in self._reads:
+            self._reads.remove(call)
+        elif not call.method.operation.changes_state:
             self._running_reads -= 1
         if self._room is not None or self._reads:
             self._on_progress()

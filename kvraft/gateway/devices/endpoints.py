@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from google.protobuf.message import Message
@@ -15,14 +15,14 @@ from kvraft.api.reasons import Applied, Reason
 from kvraft.gateway import grpc_frames
 from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.devices import json_frames
-from kvraft.gateway.devices.connection import Connection, Devices, Frame
+from kvraft.gateway.devices.connection import Connection, Devices
 from kvraft.gateway.devices.outbox import BEHIND_BYTES
 from kvraft.gateway.multiplexing.methods import Method
 from kvraft.proxy.budget import Upload, too_large
 from kvraft.proxy.h2corn_workarounds.websocket import EXTENSION, WebSocket
-from kvraft.proxy.parsing import decode, invalid, is_cheap_json, off_loop
+from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import problem_of
-from kvraft.v1.device_pb2 import ConnectDeviceRequest, DeviceError
+from kvraft.v1.device_pb2 import DeviceError
 
 SOCKET_PATH = "/v1/device"
 GRPC_PATH = "/kvraft.v1.DeviceService/ConnectDevice"
@@ -32,7 +32,6 @@ _ERROR_CODE = 4_000
 """A WebSocket's close code is this plus the error's HTTP status."""
 _SMALL_BYTES = 16 << 10
 _SERVER_QUEUE_MESSAGES = 33
-_NO_ERRORS: Mapping[int, Exception] = {}
 
 
 class _Socket:
@@ -54,21 +53,19 @@ class _Socket:
         # Browsers add a site's Basic credentials to the handshake; those are meant for a proxy.
         return "" if self._token[:6].lower() == b"basic " else token_of({b"authorization": self._token})
 
-    async def read(self) -> Frame | None:
+    async def read(self) -> bytes | None:
         event = await self._receive()
         if event["type"] == "websocket.disconnect":
             raise ClientDisconnect(event.get("code") in _CLEAN_CODES)
-        data = event.get("bytes")
-        is_text = data is None
-        data = event["text"].encode() if data is None else data
+        is_text = event.get("bytes") is None
+        data: bytes = event["text"].encode() if is_text else event["bytes"]
         if len(data) > (size_bytes_max := self._shared.backend.policy.bytes_max(FRAME_BYTES_MAX)):
             raise too_large(size_bytes_max)
-        return await self._decode(data, is_text)
-
-    async def _decode(self, data: bytes, is_text: bool) -> Frame:
-        if is_text:
+        if is_text and self.is_binary:
             raise invalid(f"the subprotocol {PROTOBUF} has binary messages, not text")
-        return await decode(ConnectDeviceRequest, data), _NO_ERRORS
+        if not (is_text or self.is_binary):
+            raise invalid(f"binary messages need the WebSocket subprotocol {PROTOBUF}")
+        return data
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
         if self._websocket is not None and self.is_binary:
@@ -118,13 +115,6 @@ class _JsonSocket(_Socket):
         super().__init__(shared, scope, receive, send)
         self._responses: dict[int, type[Message]] = {}
 
-    async def _decode(self, data: bytes, is_text: bool) -> Frame:
-        if not is_text:
-            raise invalid(f"binary messages need the WebSocket subprotocol {PROTOBUF}")
-        if is_cheap_json(data):
-            return json_frames.read_frame(data)
-        return await off_loop(json_frames.read_frame, data)
-
     def expect(self, call_id: int, method: Method) -> None:
         self._responses[call_id] = method.response
 
@@ -147,10 +137,9 @@ class _Stream:
     def token(self) -> str:
         return token_of(self._headers)
 
-    async def read(self) -> Frame | None:
+    async def read(self) -> bytes | None:
         size_bytes_max = self._shared.backend.policy.bytes_max(FRAME_BYTES_MAX)
-        data = await grpc_frames.next_message(self._upload, self._headers, size_bytes_max)
-        return None if data is None else (await decode(ConnectDeviceRequest, data), _NO_ERRORS)
+        return await grpc_frames.next_message(self._upload, self._headers, size_bytes_max)
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None: ...
 

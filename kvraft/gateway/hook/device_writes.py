@@ -8,12 +8,14 @@ then fail with it. Otherwise they would overtake its retry.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Hashable
 from contextlib import suppress
 
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
+from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.gateway.hook.actions import action_of, parts_of
 from kvraft.gateway.hook.authorizer import Authorizer
@@ -53,17 +55,7 @@ class DeviceWrites:
     async def _run(
         self, call: PendingCall, request: Message | None, previous: asyncio.Task[None] | None
     ) -> None:
-        error, token = None, call.connection.token
-        try:
-            if request is not None:
-                with suppress(KvraftError, RequestError, TimeoutError):  # the last known rate limit stays
-                    async with asyncio.timeout(1):
-                        await self._hook.user_of(await self._backend.caller(token), token)
-                call.refusals = await self._hook.authorize(call.connection.user_id, request)
-                if call.refusals:
-                    call.request = request.SerializeToString()
-        except Exception as failure:  # noqa: BLE001 - becomes the result of the call
-            error = failure
+        error = None if request is None else await self._decide_in_time(call, request)
         if previous is not None:
             await previous
         if self._last is asyncio.current_task():
@@ -74,6 +66,28 @@ class DeviceWrites:
             self._start(call)
         else:
             call.fail(error)
+
+    async def _decide_in_time(self, call: PendingCall, request: Message) -> Exception | None:
+        """Returns the error of a call. A decision that outlasts it continues, so that the hook's own timeout
+        can still detect an outage."""
+        decision = asyncio.create_task(self._decide(call, request))
+        await asyncio.wait((decision,), timeout=call.deadline_s - time.monotonic())
+        if decision.done() and time.monotonic() < call.deadline_s:
+            return decision.result()
+        return RequestError.of(Reason.HOOK_UNAVAILABLE, "the call timed out during its authorization")
+
+    async def _decide(self, call: PendingCall, request: Message) -> Exception | None:
+        token = call.connection.token
+        try:
+            with suppress(KvraftError, RequestError, TimeoutError):  # the last known rate limit stays
+                async with asyncio.timeout(1):
+                    await self._hook.user_of(await self._backend.caller(token), token)
+            call.refusals = await self._hook.authorize(call.connection.user_id, request)
+        except Exception as error:  # noqa: BLE001 - becomes the result of the call
+            return error
+        if call.refusals:
+            call.request = request.SerializeToString()
+        return None
 
     def _share_failure(self, call: PendingCall, request: Message, own: Exception | None) -> Exception | None:
         """Returns the error of a call, which may be that of an earlier one, and records a retryable one."""

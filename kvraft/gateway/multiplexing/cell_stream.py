@@ -56,6 +56,7 @@ _RESUMED = (Reason.NOT_LEADER.name, Reason.SESSION_EXPIRED.name)
 """After these, the handle is opened again in the same cell."""
 
 _EVENTS = MultiplexResponse.EVENTS_FIELD_NUMBER
+_CLOCK_MS = MultiplexResponse.CLOCK_MS_FIELD_NUMBER
 _HANDLE = MultiplexResponse.Event.HANDLE_FIELD_NUMBER
 _FRAME = MultiplexResponse.Event.FRAME_FIELD_NUMBER
 _DELIVERED_THROUGH_SEQ = MultiplexResponse.Event.DELIVERED_THROUGH_SEQ_FIELD_NUMBER
@@ -70,9 +71,6 @@ class Owner(Protocol):
 
     key: bytes
     detached: dict[Handle, float]
-
-    @property
-    def timeout_s(self) -> float: ...
 
     @property
     def wait_s(self) -> float: ...
@@ -103,6 +101,8 @@ class CellStream:
         self._is_draining = False
         """Whether calls wait for the next stream."""
         self._silent_s = 0.0
+        self._clock_ms, self._clock_read_s = 0, 0.0
+        """The node's clock in its last response, and when that was read. A delay only shortens timeouts."""
         self.task: asyncio.Task[None] | None = None
 
     # --- connections ----------------------------------------------------------------------------
@@ -197,9 +197,15 @@ class CellStream:
             self._owner.refuse(call.connection.token, retry_after_s, call.fail)
 
     def _send(self, call: PendingCall) -> None:
-        call.slot, call.is_sent, self._slots[call] = self, True, (now_s := time.monotonic())
-        left_ms = 1000 * (call.began_s + self._owner.timeout_s - now_s)
-        self._requests.add_call(call, int(min(max(1.0, left_ms), _TIMEOUT_MS_MAX)))
+        """Sends a call that has a slot, unless it has expired. The multiplexer then fails it."""
+        now_s = time.monotonic()
+        left_ms = 1000 * (call.deadline_s - now_s)
+        if left_ms < 1:
+            self.admission.release(is_completed=False)
+            return
+        call.slot, call.is_sent, self._slots[call] = self, True, now_s
+        sent_ms = self._clock_ms and self._clock_ms + int(1000 * (now_s - self._clock_read_s))
+        self._requests.add_call(call, sent_ms, int(min(left_ms, _TIMEOUT_MS_MAX)))
 
     def release(self, holder: PendingCall | Handle, is_completed: bool = True) -> None:
         """Gives up a slot, or the place in the queue for one."""
@@ -229,6 +235,7 @@ class CellStream:
         while event := reader.data(_EVENTS):
             if not self._relay(event):
                 self._on_event(MultiplexResponse.Event.FromString(event))
+        self._clock_ms, self._clock_read_s = reader.integer(_CLOCK_MS), time.monotonic()
         if reader.at < reader.end:
             for parsed in MultiplexResponse.FromString(encoded[reader.at :]).events:
                 self._on_event(parsed)

@@ -6,6 +6,7 @@ import random
 
 from google.rpc import error_details_pb2, status_pb2
 
+from kvraft.api.errors import RequestError, overloaded
 from kvraft.client.errors import KvraftError
 from kvraft.client.wire.endpoint import failed
 from kvraft.client.wire.status import CODES, error_from_status
@@ -14,6 +15,7 @@ from kvraft.v1.device_pb2 import DeviceError
 from kvraft.wire.status import DETAILS_TRAILER, code_number
 
 _TRANSIENT_RETRY_MS = (500, 2_000)
+_LATE_RETRY_MS = 1_000
 
 
 def from_node(encoded_status: bytes, method: str, *, writes: bool) -> KvraftError:
@@ -28,6 +30,11 @@ def detail(encoded_status: bytes, name: str) -> str:
     info = error_details_pb2.ErrorInfo()
     any(each.Unpack(info) for each in status_pb2.Status.FromString(encoded_status).details)
     return str(info.metadata.get(name, ""))
+
+
+def waited_too_long() -> RequestError:
+    """Returns the refusal of a call whose turn has not come in time."""
+    return overloaded("the call waited too long at the gateway", _LATE_RETRY_MS)
 
 
 def device_error(error: Exception, *, is_in_doubt: bool = False) -> DeviceError:

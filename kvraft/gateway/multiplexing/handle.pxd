@@ -12,7 +12,7 @@ cdef class Handle:
 @cython.final
 cdef class PendingCall:
     cdef public Handle connection
-    cdef public object call_id, method, on_failure, refusals, slot
+    cdef public object call_id, method, refusals, slot
     cdef public bytes request
-    cdef public double began_s
+    cdef public double arrived_s, deadline_s
     cdef public bint is_held, is_in_doubt, is_sent

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import secrets
-import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Protocol
 
@@ -36,33 +35,28 @@ class PendingCall:
     """A call without a result."""
 
     __slots__ = (
-        "began_s",
+        "arrived_s",
         "call_id",
         "connection",
+        "deadline_s",
         "is_held",
         "is_in_doubt",
         "is_sent",
         "method",
-        "on_failure",
         "refusals",
         "request",
         "slot",
     )
 
     def __init__(
-        self,
-        connection: Handle,
-        call_id: int,
-        method: Method,
-        request: bytes,
-        on_failure: Callable[[PendingCall, Exception], None],
+        self, connection: Handle, call_id: int, method: Method, request: bytes, arrived_s: float
     ) -> None:
         self.connection = connection
         self.call_id = call_id
         self.method = method
         self.request = request
-        self.on_failure = on_failure
-        self.began_s = time.monotonic()
+        self.arrived_s = self.deadline_s = arrived_s
+        """On the monotonic clock. Its connection sets the deadline, at which it fails."""
         self.is_sent = False
         """Whether the node that has the connection's handle open was given it."""
         self.is_in_doubt = False
@@ -77,7 +71,7 @@ class PendingCall:
     def fail(self, error: Exception) -> None:
         """Makes an error its result, unless it has one."""
         if self.call_id in self.connection.calls:
-            self.on_failure(self, error)
+            self.connection.on_failure(self, error)
 
     @property
     def may_be_applied(self) -> bool:
@@ -132,6 +126,9 @@ class Handle:
 
     def on_response(self, call_id: int, frame: bytes) -> None:
         """Takes the frame with the response of a call."""
+
+    def on_failure(self, call: PendingCall, error: Exception) -> None:
+        """Takes the error of a call."""
 
     def on_delivery(self, seq: int, frame: bytes) -> None:
         """Takes the frame with a message. An ephemeral one has the sequence number 0."""

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 import time
 from collections.abc import Callable
-from itertools import takewhile
 
 import structlog
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
+from kvraft.gateway.multiplexing import failures
 from kvraft.gateway.multiplexing.cell_stream import CellStream
 from kvraft.gateway.multiplexing.handle import METHOD, Handle, PendingCall
 from kvraft.gateway.open_streams import OpenStreams
@@ -44,7 +45,7 @@ class Multiplexer:
         self._slots = slots
         self.key = secrets.token_bytes(_KEY_BYTES)
         self.calls: dict[PendingCall, None] = {}
-        """Those whose timeout has begun, oldest first."""
+        """Those that fail at their deadline."""
         self.detached: dict[Handle, float] = {}
         """The connections whose handle is not open, and since when."""
         self._cells: dict[Nodes, CellStream] = {}
@@ -52,6 +53,10 @@ class Multiplexer:
         """Those that wait for a newer shard map."""
         self._relocation: asyncio.Task[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self.tick_due_s = math.inf
+        """When the timer is due. While it is overdue, this process has stalled and reads no frames."""
+        self.caught_up_s = 0.0
+        """When the frames from the last stall will have been read (`Connection._arrival_s`)."""
         self._log_due_s = 0.0
         self.timeouts = 0
         """The connections that were closed for lack of a leader."""
@@ -62,7 +67,7 @@ class Multiplexer:
 
     @property
     def wait_s(self) -> float:
-        """How long a call may wait for admission. It is the same for all, so that they stay in order."""
+        """How long a call may wait in a queue. It is the same for all, so that they stay in order."""
         return self._slots.wait_s(self.timeout_s)
 
     @property
@@ -75,7 +80,7 @@ class Multiplexer:
         """Takes a connection whose hello has arrived."""
         self.detached[connection] = time.monotonic()
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
+            self._schedule_tick()
         self._cell_of(connection).add(connection)
 
     def remove(self, connection: Handle, *, is_broken: bool) -> None:
@@ -135,11 +140,16 @@ class Multiplexer:
                 cell.remove(connection, closes=False)
                 owner.add(connection)
 
+    def _schedule_tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick)
+        self.tick_due_s = time.monotonic() + _TICK_S
+
     def _tick(self) -> None:
         now_s, timeout_s = time.monotonic(), self.timeout_s
-        for call in list(takewhile(lambda each: now_s - each.began_s >= timeout_s, self.calls)):
-            reason = Reason.OUTCOME_UNKNOWN if call.may_be_applied else Reason.NO_LEADER
-            call.fail(RequestError.of(reason, "the cluster did not respond in time"))
+        self.caught_up_s = max(self.caught_up_s, now_s + min(now_s - self.tick_due_s, timeout_s))
+        for call in list(self.calls):
+            if now_s >= call.deadline_s:
+                call.fail(_timeout_of(call))
         if now_s >= self._log_due_s and (devices := self.detached_devices):
             self._log_due_s = now_s + LOG_INTERVAL_S
             nodes = {
@@ -160,8 +170,10 @@ class Multiplexer:
                 )
         for cell in self._cells.values():
             cell.release_slow(now_s)
-        is_used = self.detached or any(cell.connections for cell in self._cells.values())
-        self._timer = asyncio.get_running_loop().call_later(_TICK_S, self._tick) if is_used else None
+        if self.detached or any(cell.connections for cell in self._cells.values()):
+            self._schedule_tick()
+        else:
+            self._timer, self.tick_due_s = None, math.inf
 
     async def close(self) -> None:
         """Ends the streams."""
@@ -171,3 +183,12 @@ class Multiplexer:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+def _timeout_of(call: PendingCall) -> RequestError:
+    """Returns the error of a call that has reached its deadline."""
+    if call.may_be_applied:
+        return RequestError.of(Reason.OUTCOME_UNKNOWN, "the cluster did not respond in time")
+    if call.is_sent or not call.connection.is_open:
+        return RequestError.of(Reason.NO_LEADER, "the cluster did not respond in time")
+    return failures.waited_too_long()

@@ -24,6 +24,7 @@ _CALL_ID = ConnectDeviceRequest.Call.ID_FIELD_NUMBER
 _CALL_METHOD = ConnectDeviceRequest.Call.METHOD_FIELD_NUMBER
 _CALL_REQUEST = ConnectDeviceRequest.Call.REQUEST_FIELD_NUMBER
 _TIMEOUT_MS = MultiplexRequest.Command.TIMEOUT_MS_FIELD_NUMBER
+_SENT_MS = MultiplexRequest.Command.SENT_MS_FIELD_NUMBER
 _ACKNOWLEDGE_THROUGH_SEQ = MultiplexRequest.Command.ACKNOWLEDGE_THROUGH_SEQ_FIELD_NUMBER
 
 
@@ -53,7 +54,7 @@ class Requests:
         self._writer.data(_COMMANDS, encoded)
         self._count(len(encoded))
 
-    def add_call(self, call: PendingCall, timeout_ms: int) -> None:
+    def add_call(self, call: PendingCall, sent_ms: int, timeout_ms: int) -> None:
         writer = self._writer
         command = writer.begin(_COMMANDS)
         writer.integer(_HANDLE, call.connection.handle)
@@ -64,6 +65,7 @@ class Requests:
             writer.data(_CALL_REQUEST, call.request)
         writer.end(nested)
         writer.integer(_TIMEOUT_MS, timeout_ms)
+        writer.integer(_SENT_MS, sent_ms)
         writer.end(command)
         self._count(len(call.request))
 

@@ -28,7 +28,7 @@ cdef class DeviceCalls:
 
     cdef bint _advance(self, Device device, call_id, method, bytes encoded) except -1
     @cython.locals(write=_Write, writes=_Writes)
-    cdef _accept(self, Device device, call_id, method, request, timeout_ms)
+    cdef _accept(self, Device device, call_id, method, request, deadline_ms)
     @cython.locals(write=_Write, writes=_Writes)
     cpdef _on_ended(self, list ended, outcomes, stages)
 

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, cast
 
 from google.protobuf import message_factory
 
-from kvraft.api.errors import RequestError
+from kvraft.api.errors import RequestError, overloaded
 from kvraft.api.operations import Operation, operations
 from kvraft.api.reasons import Reason
 from kvraft.api.request_limits import parser
@@ -22,7 +22,9 @@ from kvraft.machine.users.core.rows import receipt_options
 from kvraft.node.admission.submissions import NEXT_TURN, Stages
 from kvraft.node.cells.parts import ListOptions, Order, Outcome
 from kvraft.node.connection_limits import CONNECTION
+from kvraft.node.writes.overload import Cause
 from kvraft.node.writes.stages import STAGES, TRACES
+from kvraft.node.writes.waiter import NO_DEADLINE_MS
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import set_deadline
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
@@ -123,11 +125,17 @@ class DeviceCalls:
                     needs_no_task(request, has_handler=has_handler),
                 )
 
-    def execute(self, device: Device, call: ConnectDeviceRequest.Call, timeout_ms: int) -> None:
+    def execute(self, device: Device, call: ConnectDeviceRequest.Call, sent_ms: int, timeout_ms: int) -> None:
         """Starts a call of an open device. `submit` must follow."""
         method, call_id, encoded = self._methods.get(call.method), call.id, call.request
         if method is None or not call_id:
             self._fail(device, call_id, invalid("method", "is not a unary RPC, or the call has no ID"))
+            return
+        now_ms = self._node.now_ms()
+        deadline_ms = min(sent_ms or now_ms, now_ms) + timeout_ms if timeout_ms else NO_DEADLINE_MS
+        if deadline_ms <= now_ms:
+            self._node.overload.count(Cause.DEADLINE, method.operation.changes_state)
+            self._fail(device, call_id, overloaded("the call timed out before the node read it"))
             return
         if method.operation is _SYNCHRONIZE and self._advance(device, call_id, method, encoded):
             return
@@ -145,10 +153,10 @@ class DeviceCalls:
                 encoded = request.SerializeToString()
                 request = None
         if request is not None:
-            self._accept(device, call_id, method, request, timeout_ms)
+            self._accept(device, call_id, method, request, deadline_ms)
             return
         work = self._in_task(
-            device, call_id, method.path, EmbeddedCall(device.call.context, encoded), timeout_ms
+            device, call_id, method.path, EmbeddedCall(device.call.context, encoded), deadline_ms
         )
         # A write must finish, so that the gateway learns its outcome. A read can be cancelled and repeated.
         if method.operation.changes_state:
@@ -186,11 +194,12 @@ class DeviceCalls:
         return True
 
     async def _in_task(
-        self, device: Device, call_id: int, path: str, context: EmbeddedCall, timeout_ms: int
+        self, device: Device, call_id: int, path: str, context: EmbeddedCall, deadline_ms: int
     ) -> None:
         """Serves a call through the gate, and queues its response or error for the device."""
         output = device.carrier.output
-        set_deadline(timeout_ms / 1000 or None)
+        if deadline_ms < NO_DEADLINE_MS:
+            set_deadline((deadline_ms - self._node.now_ms()) / 1000)
         await context.run(self._host.gate.unary(path))
         if context.has_failed:
             self._fail(device, call_id, from_status(context.result))
@@ -198,13 +207,12 @@ class DeviceCalls:
             output.response(device.handle, call_id, context.result)
             await output.until_room()  # the gate accounts for the response until this task ends
 
-    def _accept(self, device: Device, call_id: int, method: _Method, request: Any, timeout_ms: int) -> None:
+    def _accept(self, device: Device, call_id: int, method: _Method, request: Any, deadline_ms: int) -> None:
         """Admits and proposes a write without a task. `_on_ended` receives its outcome."""
         call = device.call
         write = _Write(call.connection, call.caller, (), self._on_ended)
         write.begin(device, call_id, method.meter)
-        if timeout_ms:
-            write.deadline_ms = self._node.now_ms() + timeout_ms
+        write.deadline_ms = deadline_ms
         try:
             write.submit(self._node, method.operation, request, call, NEXT_TURN)
         except Exception as error:  # noqa: BLE001 - becomes the result of this call

@@ -16,6 +16,7 @@ BUFFERED_BYTES_MAX = 1 << 20
 """Above this size, the stream reads no commands and takes no deliveries."""
 
 Event = MultiplexResponse.Event
+_CLOCK_MS = MultiplexResponse.CLOCK_MS_FIELD_NUMBER
 
 
 class Output:
@@ -72,14 +73,15 @@ class Output:
             self._events.append(event)
             self.size_bytes += len(event)
 
-    def take(self) -> bytes:
-        """Returns the next MultiplexResponse, which is empty if there are no events."""
+    def take(self, now_ms: int) -> bytes:
+        """Returns the next MultiplexResponse."""
         events, writer, size_bytes = self._events, self._writer, 0
         while events and size_bytes < RESPONSE_BYTES:
             event = events.popleft()
             size_bytes += len(event)
             writer.data(fields.MultiplexResponse_events, event)
         self.size_bytes -= size_bytes
+        writer.integer(_CLOCK_MS, now_ms)
         return writer.take()
 
     def note_sent(self) -> None:

@@ -144,9 +144,9 @@ class _Stream:
             due.pop(device, None)
         # Draining has set the event, for output that is sent below.
         output.is_due.clear()
-        if (response := output.take()) or self._needs_heartbeat:
+        if output.size_bytes or self._needs_heartbeat:
             self._needs_heartbeat = False
-            await sending.write(context, response, sending.READER_TIMEOUT_S)
+            await sending.write(context, output.take(self.host.node.now_ms()), sending.READER_TIMEOUT_S)
             output.note_sent()
         if due or output.size_bytes:
             output.is_due.set()
@@ -195,7 +195,7 @@ class _Stream:
                 if device.call.is_lapsed_at(validity):
                     raise device.call.lapse_error()
                 if kind == "call":
-                    self._calls.execute(device, command.call, command.timeout_ms)
+                    self._calls.execute(device, command.call, command.sent_ms, command.timeout_ms)
                 elif kind == "acknowledge_through_seq":
                     device.on_acknowledgement(command.acknowledge_through_seq)
                 elif kind == "refresh_token":

@@ -151,24 +151,6 @@ def test_a_call_can_wait_for_admission_for_half_of_its_timeout(monkeypatch: pyte
     asyncio.run(story())
 
 
-def test_reads_that_wait_for_a_slow_reader_do_not_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
-        async with phones() as site:
-            gateway, phone = site.gateway, await site.connect()
-            await Exchange(gateway, "PUT /v1/keys/k", {}, body(bytes(600_000))).response()
-            phone.is_reading.clear()
-            phone.frame(calls=[{"id": n + 1, "method": "Get", "request": {"key": "aw=="}} for n in range(5)])
-            await until(lambda: gateway._meters.ended["Get", "OK"] == 2)
-            with monkeypatch.context() as patch:  # the timeout passes
-                patch.setattr(gateway._backend, "timeout_s", 0)
-                gateway._shared.cells._tick()
-            phone.is_reading.set()
-            await until(lambda: len(phone.results) == 5)
-            assert [each.get("error") for each in phone.results] == [None] * 5
-
-    asyncio.run(story())
-
-
 def test_every_device_gets_silent_messages() -> None:
     async def story() -> None:
         async with phones() as site:
