@@ -22,8 +22,10 @@ const ROUND_TRIP_MAX_MS = 10_000;
 /** A ping waits behind a request, whose upload shows no progress. This is 32 kbit/s. */
 const UPLOAD_BYTES_PER_MS = 4;
 const CLOSING_MS = 1_000;
-/** The gateway stops reading frames, including pings, while 16 calls run. */
+/** The gateway runs 16 calls at a time, and refuses further ones that wait too long. */
 const CALLS_MAX = 12;
+/** Calls also wait there while the device has this much to download. */
+const BACKLOG_BYTES = 512 << 10;
 /** The gateway closes the connection after a frame of 1 MiB. */
 const REQUEST_BYTES_MAX = 1_000_000;
 
@@ -65,6 +67,7 @@ export class Socket {
   readonly #callEnded = new Alarm();
   readonly #closing = new Alarm();
   #lastId = 0n;
+  #receivedBytes = 0;
   #parts: Uint8Array[] = [];
   #helloTime = 0;
   #roundTripMs = 0;
@@ -101,6 +104,7 @@ export class Socket {
     socket.onmessage = ({ data }) => {
       if (this.#error) return;
       this.noteActivity();
+      this.#receivedBytes += data.byteLength;
       try {
         const frame = this.#assemble(new Uint8Array(data));
         if (!frame) return;
@@ -137,23 +141,30 @@ export class Socket {
     this.#socket.send(toBinary(ConnectDeviceRequestSchema, create(ConnectDeviceRequestSchema, frame)));
   }
 
-  /** Calls an RPC once. If the connection ends first, it fails with `OFFLINE`. */
+  /**
+   * Calls an RPC once. If the connection ends first, it fails with `OFFLINE`.
+   * Only a read that has expired behind a slow download is sent again.
+   */
   async call<M extends Method>(method: M, fields: RequestOf<M>): Promise<ResponseOf<M>> {
     const { input, output } = METHODS.get(method) ?? {};
     if (!input || !output) throw new ChatError("UNIMPLEMENTED", `There is no unary RPC ${method}.`);
     const request = toBinary(input, create(input, fields as never));
     if (request.length > REQUEST_BYTES_MAX) throw new ChatError("MESSAGE_TOO_LARGE", "The request is too large.");
     while (this.#calls.size >= CALLS_MAX) await this.#callEnded.wait();
+    const receivedBytes = this.#receivedBytes;
     const response = await new Promise<Uint8Array>((resolve, reject) => {
       if (this.#error) return reject(this.#lost());
       const id = ++this.#lastId;
       this.#calls.set(id, { size: request.length, isWrite: isWrite(method), resolve, reject });
       this.send({ calls: [{ id, method, request }] });
     }).catch((error: ChatError) => {
+      const wasBehind = this.#receivedBytes - receivedBytes > BACKLOG_BYTES;
+      if (wasBehind && error.reason === "OVERLOADED" && !isWrite(method)) return undefined;
       if (error.retryAfterMs) this.retries.failed(method, error);
       else this.retries.ended(method);
       throw error;
     });
+    if (!response) return this.call(method, fields);
     this.retries.ended(method);
     return fromBinary(output, response) as ResponseOf<M>;
   }

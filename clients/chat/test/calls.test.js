@@ -131,3 +131,27 @@ test("a write through `call` is synchronized at once, and a read is not", async 
   await settle();
   assert.deepEqual(periodic(gateway), [false, false]);
 });
+
+for (const [method, downloadBytes, attempts] of [
+  ["GetUnreadTotal", 600_000, 2],
+  ["GetUnreadTotal", 0, 1],
+  ["MarkRead", 600_000, 1],
+]) {
+  test(`${method} that expires behind ${downloadBytes} bytes is sent ${attempts} times`, async (t) => {
+    const gateway = new Gateway(t);
+    const chat = await gateway.open();
+    gateway.handlers[method] = async () => {
+      gateway.handlers[method] = () => ({});
+      await gateway.send({
+        results: [{ id: 999n, outcome: { case: "response", value: new Uint8Array(downloadBytes) } }],
+      });
+      throw refusal("OVERLOADED", { retryAfterMs: 1_000n });
+    };
+    const outcome = await chat.call(method, { userId: "ann" }).then(
+      () => "OK",
+      ({ reason }) => reason,
+    );
+    assert.equal(outcome, attempts === 2 ? "OK" : "OVERLOADED");
+    assert.equal(gateway.requests(method).length, attempts);
+  });
+}
