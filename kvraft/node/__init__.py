@@ -32,6 +32,7 @@ Shared by them:
 
     core               the replica's interface to its components
     scan_results       the digest mismatches that scans have found
+    pacing             spreads fan-outs over iterations of the event loop
     ports              its I/O interfaces
     settings           timeouts and limits
     lease_batches      how many leases and sessions end in one log entry

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from kvraft.machine.machine import Machine
+from kvraft.node.pacing import Pacer
 from kvraft.node.settings import NodeSettings
 from kvraft.node.writes.waiter import OnAnswer
 from kvraft.raft.events import Event
@@ -35,6 +36,7 @@ class Proposer(Protocol):
     """A replica as seen by the components that read the state and submit commands as clients do."""
 
     machine: Machine
+    pacer: Pacer
 
     @property
     def state(self) -> ReadableState: ...

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 
 from kvraft.internal.v1.cell_peer_pb2 import HandOverResponse
 from kvraft.machine.plain import Recipient
 from kvraft.machine.users.accounts.fanout import recipients
 from kvraft.machine.users.core import keys
-from kvraft.node.reads.read_turns import TURN_S
 from kvraft.node.serving import Serving
 from kvraft.v1 import message_pb2
 
@@ -17,15 +15,15 @@ _UNPAUSED_USERS_MAX = 32
 
 
 async def cache_users(node: Serving, user_ids: Sequence[str]) -> None:
-    """Reads the rows of many users with pauses, so that `recipients` does not block the node on the disk."""
+    """Reads the rows of many users in turns, so that `recipients` does not block the node on the disk. It
+    ends with a turn for the hand-over."""
     if len(user_ids) > _UNPAUSED_USERS_MAX:
-        now_s = node.cells.now_s
-        until_s = now_s() + TURN_S
+        turns = node.cells.read_turns
         for user_id in user_ids:
+            if not turns.has_time():
+                await turns.take()
             node.state.get(keys.user_key(user_id))
-            if now_s() >= until_s:
-                await asyncio.sleep(0)
-                until_s = now_s() + TURN_S
+        await turns.take()
 
 
 def to_members(node: Serving, message: message_pb2.Message, member_ids: Sequence[str]) -> HandOverResponse:

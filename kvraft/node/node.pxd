@@ -11,8 +11,8 @@ cdef class Node:
     cdef readonly Replica replica
     cdef readonly Histogram command_seconds, turn_seconds
     cdef readonly object alarms, cells, deliveries, jobs, node_id, propose, queue_waiters, scans, submissions
-    cdef readonly object views, watches
-    cdef object _context, _failure, _gathering, _loop, _stopped, _timer
+    cdef readonly object pacer, views, watches
+    cdef object _context, _failure, _gathering, _loop, _read_pacer, _stopped, _timer
     cdef dict _collectors
     cdef double _concurrency, _concurrency_s, _timer_s, _turn_ended_s, _turn_share
     cdef Py_ssize_t _arrived

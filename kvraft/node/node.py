@@ -33,6 +33,7 @@ from kvraft.node.cells.cells import Cells
 from kvraft.node.cells.parts import DEFAULT_OPTIONS, ListOptions, Outcome
 from kvraft.node.connection_limits import CALLER, CONNECTION, CREDENTIALS, DEADLINE
 from kvraft.node.disk.erasures import ErasureProgress
+from kvraft.node.pacing import Pacer
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ChangeRequest
 from kvraft.node.reads.pending_reads import OnFresh
@@ -48,7 +49,7 @@ from kvraft.node.writes.refusals import request_error
 from kvraft.node.writes.stages import STAGES, TRACES
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, NodeId, Term
-from kvraft.storage.errors import DamagedStateError
+from kvraft.storage.errors import DamagedStateError, StorageError
 from kvraft.storage.interfaces import LayeredReader, StateReader, StateView
 from kvraft.v1 import cluster_pb2
 
@@ -128,6 +129,10 @@ class Node:
         self._context = contextvars.Context()
         """An empty context for turns, which must not inherit the caller or connection of the task that woke
         them."""
+        self.pacer, self._read_pacer = replica.pacer, Pacer()
+        """One read index can release 30,000 calls. They do not wait for the wakeups of a fan-out."""
+        for pacer in (self.pacer, self._read_pacer):
+            pacer.start(partial(self._loop.call_soon, self._resume, pacer, context=self._context))
         self._collectors: dict[Callable[[], None], None] = {}
         """An ordered set of the `collect` callbacks for the next turn that takes requests."""
         self._timer: asyncio.TimerHandle | None = None
@@ -195,6 +200,17 @@ class Node:
         self.replica.fence.report(damage)
         self.wake()
 
+    def _resume(self, pacer: Pacer) -> None:
+        try:
+            pacer.resume()
+        except StorageError as error:
+            self.fail(error)
+        if pacer is self.pacer:
+            self.schedule()  # ending an attachment may have left a failed delivery to propose
+
+    def _release(self, done: asyncio.Future[None], error: RequestError | None) -> None:
+        self._read_pacer.wake(partial(_resolve, done, error))
+
     async def write(
         self, command: bytes, *, grows_state: bool, work: int = 0, options: ListOptions = DEFAULT_OPTIONS
     ) -> Answer:
@@ -239,7 +255,7 @@ class Node:
             return
         done: asyncio.Future[None] = self._loop.create_future()
         accepted_ms = self.now_ms()
-        self.replica.read(now_ms=accepted_ms, on_fresh=partial(_resolve, done))
+        self.replica.read(now_ms=accepted_ms, on_fresh=partial(self._release, done))
         self.gather()
         try:
             await done
@@ -249,7 +265,7 @@ class Node:
     async def at_least(self, revision: int) -> None:
         """Waits until the state has `revision`. Raises RequestError."""
         done: asyncio.Future[None] = self._loop.create_future()
-        self.replica.read_at_least(revision, now_ms=self.now_ms(), on_fresh=partial(_resolve, done))
+        self.replica.read_at_least(revision, now_ms=self.now_ms(), on_fresh=partial(self._release, done))
         # Otherwise the turn that applies the revision completes the read.
         if not done.done() and self.replica.has_work:
             self.advance()

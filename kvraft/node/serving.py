@@ -20,6 +20,7 @@ from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.queue_waiters import QueueWaiters
 from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.node.disk.jobs import Jobs
+from kvraft.node.pacing import Pacer
 from kvraft.node.protocols.forwarding import ChangeRequest
 from kvraft.node.reads.pending_reads import OnFresh
 from kvraft.node.reads.views import Views
@@ -38,6 +39,8 @@ class Serving(Protocol):
     node_id: NodeId
     cells: Cells
     """Ownership and the other cells. Writes are routed without the caller's help."""
+    pacer: Pacer
+    """Runs work on many calls or devices."""
     watches: WatchHub
     """Sends changes to watch streams."""
     deliveries: DeliveryHub

@@ -386,9 +386,12 @@ class StateStore(StateTransaction, LayeredReader, Protocol):
     @property
     def history(self) -> History: ...
 
-    def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
+    def read_history(self, first: int, skip: int | None = None) -> list[tuple[int, Sequence[Change]]]:
         """Returns about 1 ms worth of whole revisions from `first` on, or an empty list if there are none
-        yet. Raises HistoryCompactedError, StorageError."""
+        yet. Raises HistoryCompactedError, StorageError.
+
+        With `skip`, a large revision comes in parts. A last item without changes means that it continues:
+        read it again, and skip the changes that have been returned."""
         ...
 
     @property

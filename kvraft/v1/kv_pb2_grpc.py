@@ -155,7 +155,7 @@ class KvServiceServicer:
         """Streams changes to keys. One stream can carry many watches. A duplicate watch ID or an empty
         request ends the stream with INVALID_ARGUMENT. Other errors cancel only the affected watch.
 
-        The node buffers 1 MiB plus one revision per stream. Beyond that, watches catch up from the
+        The node buffers up to 1 MiB plus one revision per stream. Beyond that, watches catch up from the
         watch history. If the client reads nothing for 30 s, its watches are canceled with
         SLOW_CONSUMER. If it does not read that either, the stream fails with SLOW_READER.
         """

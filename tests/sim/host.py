@@ -256,7 +256,19 @@ class Host:
             # Each step of this node waits 2 ms for a page, so it pauses where the others do not.
             replica.applying.timer = TurnTimer(count(step=0.002).__next__, count().__next__)
             replica.settings = replace(replica.settings, flush_replay_ms=200)
+        replica.pacer.start(
+            lambda: self.world.timeline.after(MS_US, self.post, self.life, self._resume_fanouts)
+        )
         return replica
+
+    def _resume_fanouts(self) -> None:
+        """As `Node._resume`."""
+        self.world.report.events["fan-out continues"] += 1
+        try:
+            self.replica.pacer.resume()
+        except DamagedStateError as error:
+            self.find_damage(error)
+        self._schedule(self._time_of(self.replica.deadline_ms))
 
     def find_damage(self, error: DamagedStateError) -> None:
         """As `Node.fail`."""

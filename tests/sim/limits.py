@@ -11,8 +11,9 @@ from kvraft.machine import lease_commands, work
 from kvraft.machine.users.accounts import fanout
 from kvraft.machine.users.messages import acknowledgements
 from kvraft.machine.users.queues import dead_letters, queues
+from kvraft.node import pacing
 from kvraft.node.deliveries import delivery_stream
-from kvraft.node.watches import watching
+from kvraft.node.watches import batches, watching
 from kvraft.storage.state import history
 from tests.sim.chat.packing import pack_eagerly
 
@@ -24,9 +25,12 @@ LEASE_KEYS_AT_ONCE = 2
 def small_limits() -> Iterator[None]:
     """Of streams, of slices of the history, of leases, of message queues and of patience with a message."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(watching, "STREAM_BYTES_MAX", 600)
-        patch.setattr(watching, "MERGED_BYTES_MAX", 250)
+        patch.setattr(pacing, "WORK_MAX", 12)
+        patch.setattr(watching, "STREAM_BYTES_MAX", 3_000)
+        patch.setattr(watching, "BACKLOG_BYTES_MAX", 2_000)
+        patch.setattr(batches, "BATCH_BYTES_MAX", 1_500)
         patch.setattr(history, "SLICE_CHANGES", 5)
+        patch.setattr(history, "PART_BYTES", 1)
         patch.setattr(history, "BLOCK_CHANGES", 7)
         patch.setattr(lease_commands, "KEYS_AT_ONCE_MAX", LEASE_KEYS_AT_ONCE)
         patch.setattr(queues, "MESSAGES_MAX", 12)

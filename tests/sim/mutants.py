@@ -37,7 +37,9 @@ from kvraft.node.reads import pending_reads
 from kvraft.node.replica.applying import Applying
 from kvraft.node.replica.follower_batches import FollowerBatches
 from kvraft.node.replica.leader_clock import LeaderClock
-from kvraft.node.watches.watching import WatchHub, WatchStream, _Place
+from kvraft.node.watches import watching
+from kvraft.node.watches.batches import Batch, extend_batches
+from kvraft.node.watches.watching import Watch, WatchHub, WatchStream
 from kvraft.node.writes import proposals
 from kvraft.raft import follower, read_index, replication, snapshotting, validation
 from kvraft.raft.configuration import Configuration
@@ -459,30 +461,28 @@ def _transactions_compare_absent_keys_as_equal(patch: Patch) -> None:
 
 
 def _transactions_told_in_pieces(patch: Patch) -> None:
-    publish = WatchHub.publish
+    def piece_by_piece(batches: list[Batch], revisions: Sequence[Revision]) -> None:
+        extend_batches(batches, [(each, [change]) for each, changes in revisions for change in changes])
 
-    def piece_by_piece(hub: WatchHub, revisions: Sequence[Revision], revision: int) -> None:
-        publish(hub, [(each, [change]) for each, changes in revisions for change in changes], revision)
-
-    patch.setattr(WatchHub, "publish", piece_by_piece)
+    patch.setattr(watching, "extend_batches", piece_by_piece)
 
 
 def _last_revision_told_again_after_catching_up(patch: Patch) -> None:
-    catch_up = WatchHub.catch_up
+    unpark = WatchHub.unpark
 
-    def once_more(hub: WatchHub) -> None:
-        passing = list(hub._passing.all())
-        catch_up(hub)
-        for watch in passing:
-            if watch.place is _Place.LIVE and hub._state.history.oldest_revision <= hub.revision:
-                hub._leave(watch)
-                hub._passing.add(watch.order.bounds, watch)
-                for revision, changes in hub._state.read_history(hub.revision):
-                    hub._deliver(hub._passing, revision, changes)
-                hub._passing.remove(watch.order.bounds, watch)
-                hub._enter(watch, _Place.LIVE)
+    def once_more(hub: WatchHub, stream: WatchStream) -> None:
+        for watch in stream.parked:
+            watch.position -= 1
+        unpark(hub, stream)
 
-    patch.setattr(WatchHub, "catch_up", once_more)
+    patch.setattr(WatchHub, "unpark", once_more)
+
+
+def _progress_ignores_a_paused_feed(patch: Patch) -> None:
+    def resume_revision(watch: Watch) -> int:
+        return watch.position if watch.feed is None else max(watch.position, watch.feed.horizon)
+
+    patch.setattr(Watch, "resume_revision", property(resume_revision))
 
 
 def _history_trimmed_but_not_told(patch: Patch) -> None:
@@ -511,6 +511,7 @@ def _parked_watches_go_on_from_now(patch: Patch) -> None:
 def _watches_not_told_of_a_snapshot(patch: Patch) -> None:
     def replace_state(hub: WatchHub, state: StateStore, revision: int) -> None:
         hub._state, hub.revision = state, revision
+        hub._live.restart(revision + 1)
 
     patch.setattr(WatchHub, "replace_state", replace_state)
 
@@ -582,6 +583,7 @@ MUTANTS = (
     Mutant("a transaction finds any absent key equal", _transactions_compare_absent_keys_as_equal),
     Mutant("a transaction told to watches in pieces", _transactions_told_in_pieces),
     Mutant("last revision told again after catching up", _last_revision_told_again_after_catching_up),
+    Mutant("a watch's position ignores a paused feed", _progress_ignores_a_paused_feed),
     Mutant("history trimmed but not told", _history_trimmed_but_not_told),
     Mutant("a parked watch goes on from now", _parked_watches_go_on_from_now),
     Mutant("watches not told of an installed snapshot", _watches_not_told_of_a_snapshot),

@@ -28,6 +28,7 @@ from kvraft.storage.interfaces import Change as RowChange
 from tests.sim.clients import KEYS
 from tests.sim.history import Change, Violation, Watched, WatchStory
 from tests.sim.timeline import MS_US
+from tests.support.watch_events import revisions_of
 
 if TYPE_CHECKING:
     from tests.sim.host import Host, World
@@ -140,9 +141,9 @@ class Watcher:
                 first = self._start or revision + 1
                 self._story = WatchStory(self.number, self._watched, first, first)
                 self.stories.append(self._story)
-            case Events(revisions=revisions):
+            case Events():
                 assert story is not None
-                for revision, changes in revisions:
+                for revision, changes in revisions_of(delivery):
                     story.told.append((revision, tuple(map(_decoded, changes))))
                     story.next = revision + 1
                     events["watch event"] += 1
@@ -221,7 +222,7 @@ class _Connection:
         self._stream.create(self._watcher.order(replica.watches.revision))
 
     def _on_ready(self) -> None:
-        """As the handler of the call does, it reads a little later, one delivery or slice at a time."""
+        """As the handler of the call does, it reads a little later, one delivery at a time."""
         if not self._reads_soon and not self.is_over:
             self._reads_soon = True
             pause_us = MS_US if self._watcher.is_stopped else self._pause_us
@@ -237,13 +238,11 @@ class _Connection:
         if stream.parked:
             self._world.report.events["watch parked"] += 1
         delivery = stream.take()
-        if delivery is not None:
-            self._watcher.was_told(delivery)
-        elif replica.watches.lags:
-            self._world.report.events["watch catches up"] += 1
-            replica.watches.catch_up()
-        else:
+        if delivery is None:
             return
+        if isinstance(delivery, Events) and delivery.watch.feed is replica.watches._pass:
+            self._world.report.events["watch catches up"] += 1
+        self._watcher.was_told(delivery)
         if isinstance(delivery, Canceled):
             self.is_over = True
             self._close()

@@ -12,7 +12,7 @@ cdef class InFlight:
 
 cdef class Attachment:
     cdef public object ack_floor, delivered_seq, empty_seq, gone, in_flight_bytes, order, position
-    cdef public object complete_from, redelivered_seq, skipped_through_seq, stream, unconfirmed
+    cdef public object complete_from, ending, redelivered_seq, shard, skipped_through_seq, stream, unconfirmed
     cdef public tuple device
     cdef public list again
     cdef public dict delayed, in_flight

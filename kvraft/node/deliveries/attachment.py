@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from bisect import insort
 from dataclasses import dataclass
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from kvraft.api.limits import QUEUE_MESSAGES_MAX
+from kvraft.api.reasons import Reason
+from kvraft.api.shards import shard_of
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import conversations
 from kvraft.machine.users.queues import queues
@@ -49,6 +51,17 @@ class Nack:
     delay_ms: int
     reason: str
     always_count: bool = False
+
+
+class Ending(NamedTuple):
+    """Why an attachment ends. Without a reason, it was detached."""
+
+    reason: Reason | None
+    message: str
+    leader_id: int = 0
+    failed: bool = False
+    """Whether a message may have crashed the receiver. With `fail_on_disconnect`, the oldest unanswered one
+    then counts as a failed delivery."""
 
 
 class InFlight:
@@ -99,6 +112,7 @@ class Attachment:
         "delivered_seq",
         "device",
         "empty_seq",
+        "ending",
         "gone",
         "in_flight",
         "in_flight_bytes",
@@ -106,6 +120,7 @@ class Attachment:
         "order",
         "position",
         "redelivered_seq",
+        "shard",
         "skipped_through_seq",
         "stream",
         "unconfirmed",
@@ -116,6 +131,7 @@ class Attachment:
         self.stream = stream
         self.order = order
         self.device = order.user_id, order.device_id
+        self.shard = shard_of(order.user_id)
         self._queue_key = keys.queue_key(order.user_id, order.device_id)
         self.ack_floor = row.ack_floor
         """All messages up to this one had left the queue at the last `settle`."""
@@ -140,6 +156,8 @@ class Attachment:
         self.unconfirmed = 0
         """Commands with acknowledgements that are not yet applied."""
         self.is_detaching = False
+        self.ending: Ending | None = None
+        """Why it has ended, until a job of the hub removes it. It counts as detaching meanwhile."""
         self.complete_from = 0
         """While the device is watching, it has been sent every change after this revision."""
 
@@ -194,9 +212,9 @@ class Attachment:
     def fill(self) -> None:
         """Sends as many messages as the window and the stream allow, redeliveries first. Raises
         StorageError."""
-        row = self.settle()
         if self.is_detaching:
             return
+        row = self.settle()
         if not (self._deliver_again(row) and self._deliver_next(row)):
             # The stream is full, so this attachment continues after the others have had their turn.
             self.stream.mark(self)

@@ -18,6 +18,7 @@ cdef class DeliveryHub:
     cdef set _watching
     cdef Gathering _gathering
     cdef readonly object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _proposals_in_flight
+    cdef object _stale_delays
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)
@@ -26,6 +27,8 @@ cdef class DeliveryHub:
     cpdef tick(self, now_ms, bint has_proposals=*)
     cpdef notify(self, str user_id)
     cdef _hand_over_receipt(self, Attachment attachment, bytes event)
+    @cython.locals(attachment=Attachment)
+    cdef _end_all(self, list attachments, ending)
     cdef _end_if_detached(self, Attachment attachment)
     cdef bint _is_attached(self, Attachment attachment) except -1
     @cython.locals(attachment=Attachment)

@@ -14,8 +14,8 @@ begins again after the ack floor. A negative acknowledgement counts as a failed 
 `fail_on_disconnect`, so does an attachment that breaks off, for the oldest message that its receiver had not
 answered. A change of leader or a shutdown never counts.
 
-An entry costs a look-up for each queue it touched, however many devices are attached. Everything runs in the
-owner's thread, between two awaits, without clock or I/O.
+An entry costs a look-up for each queue it touched, however many devices are attached. Many attachments end
+together by a flag, and a paced job removes them. Everything runs in the owner's thread, without clock or I/O.
 """
 
 from __future__ import annotations
@@ -29,7 +29,6 @@ from kvraft.api.errors import RequestError
 from kvraft.api.protowire import Reader, Writer
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
-from kvraft.api.shards import shard_of
 from kvraft.machine import fields
 from kvraft.machine.plain import is_read_event, outgoing, sender_of
 from kvraft.machine.results import Answer, Failed, ListResult, UserDataResult
@@ -52,7 +51,7 @@ from kvraft.node.deliveries.acknowledgements import (
     Item,
     proposal,
 )
-from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Nack, Outlet
+from kvraft.node.deliveries.attachment import Attachment, AttachOrder, Ending, Nack, Outlet
 from kvraft.node.deliveries.delivery_stream import READER_TIMEOUT_MS, DeliveryStream, Stalled
 from kvraft.node.deliveries.events import (
     AckConfirmed,
@@ -61,23 +60,32 @@ from kvraft.node.deliveries.events import (
     CommandRefused,
     Delivered,
 )
+from kvraft.node.pacing import Steps
 from kvraft.node.writes.refusals import request_error
 from kvraft.v1 import message_pb2
 
 NODE_ATTACHMENTS_MAX = 100_000
 REMEMBERED_MAX = 10_000
 """The most detached devices whose last delivered message is remembered, to flag redeliveries."""
+END_WORK = 8
+"""The cost of removing an attachment (`kvraft.node.pacing`)."""
+TIMERS_PER_TICK = 500
 
+# An expired lease suggests that the receiver crashed. The other ends are deliberate.
 _ENDS = {
-    SessionEnd.CLOSED: (Reason.SESSION_CLOSED, "the session was closed"),
-    SessionEnd.REVOKED: (Reason.SESSION_REVOKED, "the user was logged out; sign in again"),
-    SessionEnd.EXPIRED: (
-        Reason.SESSION_EXPIRED,
-        "the session's lease expired or was revoked; open a new session",
+    SessionEnd.CLOSED: Ending(Reason.SESSION_CLOSED, "the session was closed"),
+    SessionEnd.REVOKED: Ending(Reason.SESSION_REVOKED, "the user was logged out; sign in again"),
+    SessionEnd.EXPIRED: Ending(
+        Reason.SESSION_EXPIRED, "the session's lease expired or was revoked; open a new session", failed=True
     ),
-    SessionEnd.REMOVED: (Reason.DEVICE_NOT_FOUND, "the device was removed"),
+    SessionEnd.REMOVED: Ending(Reason.DEVICE_NOT_FOUND, "the device was removed"),
 }
-_SUPERSEDED = "another session of the device took over; open a new session to receive here"
+_SUPERSEDED = Ending(
+    Reason.SESSION_SUPERSEDED,
+    "another session of the device took over; open a new session to receive here",
+    failed=True,
+)
+_BROKEN_OFF = Ending(Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True)
 _WRONG_EPOCH = (
     "the epoch does not match the device's session, which ended or was taken over; open a new session"
 )
@@ -109,6 +117,7 @@ class DeliveryHub:
         "_now_ms",
         "_proposals_in_flight",
         "_replica",
+        "_stale_delays",
         "_stalled",
         "_streams",
         "_watching",
@@ -125,6 +134,8 @@ class DeliveryHub:
         """A heap of redeliveries: due time, delay number, attachment and sequence number."""
         self._delays_counted = 0
         """Breaks ties in `_delays`, because attachments cannot be compared."""
+        self._stale_delays = 0
+        """The delays of attachments that have ended since the heap was last rebuilt."""
         self._stalled = Stalled()
         self._delivered: dict[tuple[str, str, int], int] = {}
         """The highest sequence number sent to each recently detached device. The key includes the revision of
@@ -173,19 +184,18 @@ class DeliveryHub:
                     now_ms=now_ms,
                     on_answer=partial(self._answered, items),
                 )
-        while self._delays and self._delays[0][0] <= now_ms:
+        left = TIMERS_PER_TICK  # the others keep the next turn due
+        while left and self._delays and self._delays[0][0] <= now_ms:
+            left -= 1
             due_ms, _, attachment, seq = heappop(self._delays)
             if attachment.delayed.get(seq) == due_ms:  # otherwise the heap item is stale
                 attachment.deliver_again(seq)
                 attachment.stream.mark(attachment)
-        while self._stalled and now_ms >= self._stalled.deadline_ms:
+        while left and self._stalled and now_ms >= self._stalled.deadline_ms:
+            left -= 1
             stream = next(iter(self._stalled))
-            self._end_stream(
-                stream,
-                Reason.SLOW_CONSUMER,
-                f"the stream was not read for {READER_TIMEOUT_MS // 1000} s; attach again to resume",
-                failed=True,
-            )
+            message = f"the stream was not read for {READER_TIMEOUT_MS // 1000} s; attach again to resume"
+            self._end_stream(stream, Ending(Reason.SLOW_CONSUMER, message, failed=True))
             self._stalled.pop(stream, None)
 
     def publish(self, touched: Touched) -> None:
@@ -193,10 +203,7 @@ class DeliveryHub:
         if not self._by_device:
             return
         if touched.lost_shards:
-            table = self._replica.machine.shards or b""
-            for (user_id, _), each in list(self._by_device.items()):
-                if table[shard_of(user_id)] not in SERVED:
-                    self.interrupt(each.stream)
+            self._interrupt_unserved()
         for device in touched.queues:
             attachment = self._by_device.get(device)
             if attachment is not None:
@@ -217,12 +224,17 @@ class DeliveryHub:
             if attachment is None:
                 continue
             # The session changed without ending. Only a new epoch means that another one took over.
-            if end is None:
-                if self._epoch(device) != attachment.order.epoch:
-                    self._end(attachment, Reason.SESSION_SUPERSEDED, _SUPERSEDED, failed=True)
-            else:
-                # An expired lease suggests that the receiver crashed. The other ends are deliberate.
-                self._end(attachment, *_ENDS[end], failed=end is SessionEnd.EXPIRED)
+            if end is not None:
+                self._end_all([attachment], _ENDS[end])
+            elif self._epoch(device) != attachment.order.epoch:
+                self._end_all([attachment], _SUPERSEDED)
+
+    def _interrupt_unserved(self) -> None:
+        """Interrupts the streams that have a device of a shard that this cell no longer serves."""
+        table = self._replica.machine.shards or b""
+        streams = {each.stream for each in self._by_device.values() if table[each.shard] not in SERVED}
+        interrupted = [each for each in self._by_device.values() if each.stream in streams]
+        self._end_all(interrupted, Ending(Reason.NOT_LEADER, INTERRUPTED, self._replica.leader_id or 0))
 
     def _hand_over_receipt(self, attachment: Attachment, event: bytes) -> None:
         """Sends an event that is not stored. A full stream gets one request to synchronize for all events
@@ -256,22 +268,20 @@ class DeliveryHub:
         """Ends all attachments because this node is not the leader. `leader_id` is 0 if that is unknown.
         Unproposed acknowledgements are dropped: the new leader redelivers their messages."""
         self._gathering.clear()
-        for attachment in list(self._by_device.values()):
-            attachment.stream.was_interrupted = True
-            self._end(attachment, Reason.NOT_LEADER, _NOT_LEADER, leader_id=leader_id)
+        self._end_all(list(self._by_device.values()), Ending(Reason.NOT_LEADER, _NOT_LEADER, leader_id))
         self._delivered.clear()
 
     def interrupt(self, stream: Outlet) -> None:
         """Ends a stream's attachments as a failover does, because another cell serves one of its devices."""
-        stream.was_interrupted = True
-        for attachment in list(stream.attachments.values()):
-            self._end(attachment, Reason.NOT_LEADER, INTERRUPTED, leader_id=self._replica.leader_id or 0)
+        ending = Ending(Reason.NOT_LEADER, INTERRUPTED, self._replica.leader_id or 0)
+        self._end_all(list(stream.attachments.values()), ending)
 
     def shut_down(self, why: str = "this node is stopping") -> None:
         """Ends every attachment and every stream; new ones end at once, until `reopen`."""
         self._is_shut = True
-        for stream in list(self._streams):
-            self._end_stream(stream, Reason.SHUTTING_DOWN, f"{why}; attach at the next leader")
+        ending = Ending(Reason.SHUTTING_DOWN, f"{why}; attach at the next leader")
+        self._end_all(list(self._by_device.values()), ending)
+        self._replica.pacer.for_each(self._streams, partial(self._end_stream, ending=ending), END_WORK)
 
     def reopen(self) -> None:
         """Accepts streams again after `shut_down`."""
@@ -303,7 +313,7 @@ class DeliveryHub:
         device = order.user_id, order.device_id
         earlier = self._by_device.get(device)
         if earlier is not None:
-            self._end(earlier, Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True)
+            self._end(earlier, Ending(Reason.SESSION_SUPERSEDED, _ATTACHED_AGAIN, failed=True))
         # `_refused` has checked the limit. Replacing an attachment is allowed even above it.
         self.limit.add(stream.connection)
         row = queues.find(self._replica.state, *device)
@@ -334,7 +344,7 @@ class DeliveryHub:
         undelivered message would delete it unseen, and causes `CommandRefused`. An ended attachment is
         ignored."""
         attachment = stream.attachments.get(attachment_id)
-        if attachment is None:
+        if attachment is None or attachment.ending is not None:
             return
         highest = through_seq
         if seqs or refusals:
@@ -414,7 +424,7 @@ class DeliveryHub:
         deliveries show every change since."""
         attachment = self._by_device[device] if device in self._watching else None
         is_unbroken = attachment and attachment.order.may_advance and attachment.complete_from <= revision
-        return attachment if is_unbroken else None
+        return attachment if attachment and is_unbroken and attachment.ending is None else None
 
     def notify(self, user_id: str) -> None:
         """Sends a deferrable `synchronize` event to a user's watching devices, and ends their watches."""
@@ -430,7 +440,7 @@ class DeliveryHub:
         """Returns the event that rejects an attach request, or None if it is allowed."""
         replica = self._replica
         attachment_id = order.attachment_id
-        if stream.has_ended:
+        if stream.has_ended or self._is_shut:
             return Closed(attachment_id, Reason.SHUTTING_DOWN, "the stream has ended; open another one")
         # A new leader may not have applied the latest sessions and acknowledgements yet.
         if not replica.knows_all_committed:
@@ -460,17 +470,24 @@ class DeliveryHub:
         session = sessions.find(self._replica.state, *device)
         return None if session is None else session.epoch
 
-    def _end(
-        self,
-        attachment: Attachment,
-        reason: Reason | None,
-        message: str,
-        *,
-        leader_id: int = 0,
-        failed: bool = False,
-    ) -> None:
-        """Ends an attachment. `failed`: a message may have crashed the receiver, so with `fail_on_disconnect`
-        the oldest unanswered one counts as a failed delivery."""
+    def _end_all(self, attachments: list[Attachment], ending: Ending) -> None:
+        """Stops the deliveries of attachments now, and removes them as the pacer allows."""
+        interrupts = ending.reason is Reason.NOT_LEADER
+        for attachment in attachments:
+            if attachment.ending is None:
+                attachment.ending, attachment.is_detaching = ending, True
+                attachment.stream.was_interrupted |= interrupts
+        self._replica.pacer.run(self._remove(attachments, ending))
+
+    def _remove(self, attachments: list[Attachment], ending: Ending) -> Steps:
+        for attachment in attachments:
+            if self._is_attached(attachment):
+                self._end(attachment, ending)
+            yield END_WORK
+
+    def _end(self, attachment: Attachment, ending: Ending) -> None:
+        """Removes an attachment and notifies its receiver. An earlier cause takes precedence."""
+        reason, message, leader_id, failed = attachment.ending or ending
         stream, device = attachment.stream, attachment.device
         if failed and attachment.order.fail_on_disconnect and (seq := stream.oldest_unanswered(attachment)):
             self._gathering.fail(FailedDelivery(device, seq, message), self._batch_due_ms)
@@ -482,28 +499,25 @@ class DeliveryHub:
                 del self.reaction_devices[device[0]]
         self.limit.give_back(stream.connection)
         stream.forget(attachment)
-        if attachment.delayed:
-            self._delays = [delay for delay in self._delays if delay[2] is not attachment]
+        self._stale_delays += len(attachment.delayed)
+        attachment.delayed.clear()
+        if 2 * self._stale_delays > len(self._delays):
+            self._delays, self._stale_delays = [delay for delay in self._delays if delay[2].delayed], 0
             heapify(self._delays)
         # Lets the device's next attachment flag the unacknowledged messages as redelivered.
-        if attachment.delivered_seq > attachment.ack_floor:
+        if attachment.delivered_seq > attachment.ack_floor and self._replica.knows_all_committed:
             self._delivered[*device, self._registered(device)] = attachment.delivered_seq
             if len(self._delivered) > REMEMBERED_MAX:
                 del self._delivered[next(iter(self._delivered))]
         stream.queue(Closed(attachment.order.attachment_id, reason, message, leader_id))
 
-    def _end_stream(
-        self, stream: DeliveryStream, reason: Reason, message: str, *, failed: bool = False
-    ) -> None:
-        for attachment in list(stream.attachments.values()):
-            self._end(attachment, reason, message, failed=failed)
+    def _end_stream(self, stream: DeliveryStream, ending: Ending) -> None:
+        self._end_all(list(stream.attachments.values()), ending)
         stream.has_ended = True
         stream.on_ready()
 
     def _close_stream(self, stream: DeliveryStream) -> None:
-        self._end_stream(
-            stream, Reason.SESSION_CLOSED, "the receiver's stream ended without a detach", failed=True
-        )
+        self._end_stream(stream, _BROKEN_OFF)
         self._streams.pop(stream, None)
         self._stalled.pop(stream, None)
 
@@ -511,7 +525,8 @@ class DeliveryHub:
         """Completes a detach once no acknowledgement is pending, so that the receiver gets all
         confirmations."""
         if attachment.is_detaching and not attachment.unconfirmed:
-            self._end(attachment, None, "the device was detached", failed=attachment.order.fail_on_detach)
+            ending = Ending(None, "the device was detached", failed=attachment.order.fail_on_detach)
+            self._end(attachment, ending)
 
     # --- acknowledgements -------------------------------------------------------------------------
 
@@ -576,7 +591,8 @@ class DeliveryHub:
             self.interrupt(attachment.stream)
             return
         error = request_error(failed)
-        self._end(attachment, error.reason, str(error), failed=failed.reason is Reason.SESSION_SUPERSEDED)
+        is_superseded = failed.reason is Reason.SESSION_SUPERSEDED
+        self._end(attachment, Ending(error.reason, str(error), failed=is_superseded))
 
     def _not_applied(self, item: Acknowledged, error: RequestError) -> None:
         """Retries the acknowledgements of a failed proposal, which are idempotent. Negative ones are not,

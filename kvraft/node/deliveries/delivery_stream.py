@@ -52,7 +52,7 @@ class DeliveryStream:
         self.due: OrderedDict[Attachment, None] = OrderedDict()
         """The attachments that may have something to send, in round-robin order."""
         self.has_ended = False
-        """Whether the stream rejects new attachments."""
+        """Whether the stream rejects new attachments. It is over once the others have been removed."""
         self.on_ready = on_ready
         self.was_interrupted = False
         """Set when its attachments are closed with NOT_LEADER, for those that it has in other cells."""
@@ -115,11 +115,11 @@ class DeliveryStream:
         """Returns the oldest message that the receiver has not answered. Those still in the buffer are
         excluded, because they cannot have caused its failure."""
         attachment_id = attachment.order.attachment_id
-        unsent = {
-            event.seq
-            for event in self._queue
-            if isinstance(event, Delivered) and event.attachment_id == attachment_id
-        }
+        unsent = set()
+        for event in self._queue:  # only an empty buffer is filled, so stored messages come first
+            if not (isinstance(event, Delivered) and event.seq and event.attachment_id == attachment_id):
+                break
+            unsent.add(event.seq)
         attachment.settle()
         unanswered = [seq for seq, message in attachment.in_flight.items() if not message.is_answered]
         return min(

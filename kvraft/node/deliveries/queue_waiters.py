@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 
 from kvraft.api import errors
 from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
+from kvraft.node.pacing import Pacer
 
 WAITERS_MAX = 30_000
 
@@ -13,9 +14,10 @@ WAITERS_MAX = 30_000
 class QueueWaiters:
     """The waiters of one node, by (user, device)."""
 
-    __slots__ = ("_waiters", "limit")
+    __slots__ = ("_pacer", "_waiters", "limit")
 
-    def __init__(self) -> None:
+    def __init__(self, pacer: Pacer) -> None:
+        self._pacer = pacer
         self._waiters: dict[tuple[str, str], dict[Callable[[], None], str]] = {}
         """By device: each callback, and the connection that is charged for it."""
         self.limit = ConnectionLimit(WAITERS_MAX)
@@ -47,4 +49,4 @@ class QueueWaiters:
 
     def wake_all(self) -> None:
         """Wakes all waiters, because the state was replaced, shards have left or the node stops serving."""
-        self.wake(list(self._waiters))
+        self._pacer.for_each(self._waiters, lambda device: self.wake((device,)), 1)

@@ -1,7 +1,7 @@
-"""Shares the event loop between reads of user data and the rest of the node.
+"""Shares the event loop between tasks that build responses and the rest of the node.
 
-One linearizable read index releases all waiting reads at once. They run only until `TURN_S` of an iteration
-of the loop is used. The others wait for later iterations, in which their callers take turns.
+One read index or one write can release thousands of reads or streams. They run only until `TURN_S` of an
+iteration of the loop is used. The others wait for later iterations, in which their callers take turns.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _WOKEN_MAX = 128
 
 
 class ReadTurns:
-    """The reads of one node."""
+    """The reads of user data, or the streams of one service, so that neither waits behind the other."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self._now_s = now_s
@@ -30,14 +30,14 @@ class ReadTurns:
 
     async def take(self) -> None:
         """Returns when the running task may read. It must not await anything before it does."""
-        if not self._waiting and self._has_time():
+        if not self._waiting and self.has_time():
             return
         caller, woken = CALLER.get().name or CONNECTION.get(), asyncio.Event()
         queue = self._waiting.setdefault(caller, deque())
         queue.append(woken)
         try:
             await woken.wait()
-            while not self._has_time():
+            while not self.has_time():
                 woken.clear()
                 await woken.wait()
         finally:
@@ -46,9 +46,9 @@ class ReadTurns:
             del self._waiting[caller]
             if queue:
                 self._waiting[caller] = queue
-            self._has_time()  # schedules the next turn, even if all woken reads were cancelled
+            self.has_time()  # schedules the next turn, even if all woken reads were cancelled
 
-    def _has_time(self) -> bool:
+    def has_time(self) -> bool:
         """Returns whether this iteration has time for another read. The first call starts its budget."""
         now_s = self._now_s()
         if self._began_s is None:

@@ -28,7 +28,7 @@ cdef class Replica:
     cdef readonly Reads reads
     cdef readonly WriteAdmission growth
     cdef readonly object entry_traces, fence, health, leader_transfers, maintenance, members
-    cdef readonly object membership, node_id, queue_waiters, refusals, store, watches
+    cdef readonly object membership, node_id, pacer, queue_waiters, refusals, store, watches
     cdef readonly int64_t general_turns, now_ms, short_turns
     cdef readonly bint is_amid_ready
     cdef public object settings, state

@@ -30,6 +30,7 @@ from kvraft.node.health.leader_transfers import LeaderTransfers
 from kvraft.node.health.progress import Health
 from kvraft.node.membership.changes import Members
 from kvraft.node.membership.pending_changes import MembershipRequests, OnChanged
+from kvraft.node.pacing import Pacer
 from kvraft.node.ports import Disk, Peers
 from kvraft.node.protocols import levels
 from kvraft.node.protocols.forwarding import ForwardAnswer, ForwardRequest
@@ -97,9 +98,10 @@ class Replica:
         )
         self.proposals = Proposals(settings, first_group_id=rng.getrandbits(64))
         state.history.begin(self.machine.revision, settings.history_limits)
-        self.watches = WatchHub(state, self.machine.revision)
+        self.pacer = Pacer()
+        self.watches = WatchHub(state, self.machine.revision, self.pacer)
         self.deliveries = DeliveryHub(self)
-        self.queue_waiters = QueueWaiters()
+        self.queue_waiters = QueueWaiters(self.pacer)
         self.reads = Reads(settings, first_read_id=rng.getrandbits(62))
         self.refusals = PeerRefusals()
         self.fence = Fence(self, peers, now_ms)

@@ -3,6 +3,7 @@
 Modules:
 
     watching      watch streams, their pending events and progress; start here
-    watched_keys  finds the watches that match a key
+    batches       the changes that watches share
+    watched_keys  finds the watches that match them
     presence      presence subscriptions and their limits
 """

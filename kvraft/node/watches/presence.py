@@ -7,12 +7,13 @@ the state when it is ready to send, so a slow reader needs no additional memory 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from kvraft.api import errors
 from kvraft.machine.users.core.space import Touched
 from kvraft.node.connection_limits import CONNECTION, ConnectionLimit
+from kvraft.node.pacing import Pacer, Steps
 
 NODE_USERS_MAX = 500_000
 """Maximum watched users per node, summed over all subscriptions."""
@@ -43,9 +44,12 @@ class Subscription:
 class PresenceSubscriptions:
     """All subscriptions of a node, by watched user."""
 
-    __slots__ = ("_by_user", "_by_viewer", "limit")
+    __slots__ = ("_by_user", "_by_viewer", "_due", "_pacer", "limit")
 
-    def __init__(self) -> None:
+    def __init__(self, pacer: Pacer) -> None:
+        self._pacer = pacer
+        self._due: set[str] = set()
+        """The changed users whose subscriptions a job has yet to mark."""
         self._by_user: dict[str, dict[Subscription, None]] = {}
         self._by_viewer = Counter[str]()
         self.limit = ConnectionLimit(NODE_USERS_MAX)
@@ -67,26 +71,34 @@ class PresenceSubscriptions:
         try:
             yield subscription
         finally:
-            for user_id in user_ids:
-                del self._by_user[user_id][subscription]
-                if not self._by_user[user_id]:
-                    del self._by_user[user_id]
+            self._pacer.run(self._unsubscribe(subscription, user_ids))
             self._by_viewer[viewer_id] -= count
             if not self._by_viewer[viewer_id]:
                 del self._by_viewer[viewer_id]
             self.limit.give_back(connection, count)
 
+    def _unsubscribe(self, subscription: Subscription, user_ids: list[str]) -> Steps:
+        for user_id in user_ids:
+            del self._by_user[user_id][subscription]
+            if not self._by_user[user_id]:
+                del self._by_user[user_id]
+            yield 1
+
     def publish(self, touched: Touched) -> None:
         """Marks the users whose sessions or visibility an applied entry changed."""
         if self._by_user and (touched.sessions or touched.visibility):
-            self._mark(user_id for user_id, _ in touched.sessions)
-            self._mark(touched.visibility)
+            changed = dict.fromkeys(user_id for user_id, _ in touched.sessions) | touched.visibility
+            if user_ids := [each for each in changed if each in self._by_user and each not in self._due]:
+                self._due.update(user_ids)
+                self._pacer.run(self._mark(user_ids))
 
     def mark_all(self) -> None:
         """Wakes every subscription, because the state was replaced or the node stops serving."""
-        self._mark(self._by_user)
+        self._pacer.run(self._mark(list(self._by_user)))
 
-    def _mark(self, user_ids: Iterable[str]) -> None:
+    def _mark(self, user_ids: list[str]) -> Steps:
         for user_id in user_ids:
-            for subscription in self._by_user.get(user_id, ()):
+            self._due.discard(user_id)
+            for subscription in list(self._by_user.get(user_id, ())):
                 subscription.mark(user_id)
+                yield 1

@@ -1,4 +1,4 @@
-"""Finds the watches that match a key.
+"""Finds the watches that match some keys.
 
 Watches of single keys are in a dictionary, so an unwatched write costs one lookup however many there are.
 Ranges are in a treap (Seidel and Aragon, 1996), ordered by their bounds. Each node stores the greatest end in
@@ -9,7 +9,8 @@ does not depend on them, which keeps the simulator deterministic.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Collection, Iterator, Sequence
 from typing import Generic, TypeVar
 
 WatchT = TypeVar("WatchT")
@@ -21,18 +22,18 @@ key space."""
 
 class WatchedKeys(Generic[WatchT]):
     """An index of watches. A watch may be added with several disjoint ranges, and is removed with the same
-    ones. `count` includes each range."""
+    ones."""
 
-    __slots__ = ("_ranges", "_root", "_singles", "count")
+    __slots__ = ("_ranges", "_root", "_singles", "_version")
 
     def __init__(self) -> None:
         self._singles: dict[bytes, dict[WatchT, None]] = {}
         self._ranges: dict[RowRange, _Node[WatchT]] = {}
         self._root: _Node[WatchT] | None = None
-        self.count = 0
+        self._version = 0
+        """Grows whenever the tree changes."""
 
     def add(self, bounds: RowRange, watch: WatchT) -> None:
-        self.count += 1
         key = single_key(bounds)
         if key is not None:
             self._singles.setdefault(key, {})[watch] = None
@@ -40,11 +41,10 @@ class WatchedKeys(Generic[WatchT]):
         node = self._ranges.get(bounds)
         if node is None:
             node = self._ranges[bounds] = _Node(bounds)
-            self._root = _inserted(self._root, node)
+            self._root, self._version = _inserted(self._root, node), self._version + 1
         node.watches[watch] = None
 
     def remove(self, bounds: RowRange, watch: WatchT) -> None:
-        self.count -= 1
         key = single_key(bounds)
         if key is not None:
             watches = self._singles[key]
@@ -56,26 +56,33 @@ class WatchedKeys(Generic[WatchT]):
         del node.watches[watch]
         if not node.watches:
             del self._ranges[bounds]
-            self._root = _removed(self._root, node)
+            self._root, self._version = _removed(self._root, node), self._version + 1
 
-    def of(self, key: bytes) -> Iterable[WatchT]:
-        """Returns each watch that matches a key: first those of the single key, and then those of ranges by
-        their bounds. Equal ones are in order of insertion."""
-        singles = self._singles.get(key, ())
-        if self._root is None:
-            return singles
-        found = list(singles)
-        _collect(self._root, key, found)
-        return found
-
-    def all(self) -> list[WatchT]:
-        """Returns every watch, each once."""
-        found: dict[WatchT, None] = {}
-        for watches in self._singles.values():
-            found.update(watches)
-        for node in self._ranges.values():
-            found.update(node.watches)
-        return list(found)
+    def matching(self, keys: Sequence[bytes]) -> Iterator[Collection[WatchT]]:
+        """Yields the watches of each single key and then of each range that has one of these sorted keys. The
+        index may change between two items. Each takes little work, so some are empty."""
+        if self._singles:
+            yield from filter(None, map(self._singles.get, dict.fromkeys(keys)))
+        # An in-order walk. `keys[at]` is the first key that is not before the last range visited.
+        node, version, last, at = self._root, self._version, (b"", b""), 0
+        above: list[_Node[WatchT]] = []
+        while at < len(keys):
+            while node is not None and keys[at] < node.end_max:
+                if node.bounds <= last:
+                    node = node.right
+                else:
+                    above.append(node)
+                    node = node.left
+            if not above:
+                return
+            node = above.pop()
+            start, end = last = node.bounds
+            at = bisect_left(keys, start, at)
+            yield node.watches if at < len(keys) and keys[at] < end else ()
+            if version == self._version:
+                node = node.right
+            else:
+                node, version, above = self._root, self._version, []
 
 
 def single_key(bounds: RowRange) -> bytes | None:
@@ -103,20 +110,6 @@ class _Node(Generic[WatchT]):
         for child in (self.left, self.right):
             if child is not None and self.end_max < child.end_max:
                 self.end_max = child.end_max
-
-
-def _collect(node: _Node[WatchT], key: bytes, found: list[WatchT]) -> None:
-    """Appends the watches whose range contains the key, in order. Skips the subtrees that end at or before
-    the key, and those that start after it."""
-    left, right = node.left, node.right
-    if left is not None and key < left.end_max:
-        _collect(left, key, found)
-    start, end = node.bounds
-    if start <= key:
-        if key < end:
-            found += node.watches
-        if right is not None and key < right.end_max:
-            _collect(right, key, found)
 
 
 def _inserted(root: _Node[WatchT] | None, node: _Node[WatchT]) -> _Node[WatchT]:

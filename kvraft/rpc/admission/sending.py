@@ -17,23 +17,23 @@ READER_TIMEOUT_S = 30.0
 """How long a response waits for a client that does not read. A stream may pin a read snapshot meanwhile."""
 
 
-async def send(context: Context, message: Message, reader_timeout_s: float) -> None:
-    """Redacts, charges and sends a response. Raises RequestError: SLOW_READER after `reader_timeout_s`,
-    OVERLOADED if the connection has too many unread bytes, or RIGHTS_CHANGED if the credentials have lapsed.
-    Raises CancelledError if the call has ended."""
+async def send(context: Context, message: Message | bytes, reader_timeout_s: float) -> None:
+    """Redacts, charges and sends a response. An encoded one must need no redaction. Raises RequestError:
+    SLOW_READER after `reader_timeout_s`, OVERLOADED if the connection has too many unread bytes, or
+    RIGHTS_CHANGED if the credentials have lapsed. Raises CancelledError if the call has ended."""
     call = CALL.get()
     # The reasons why attachments were closed disclose no data, so they are still sent.
     if call.is_lapsed() and not _only_closes(message):
         raise call.lapse_error()
-    if call.is_end_user:
+    if call.is_end_user and not isinstance(message, bytes):
         redact(message, context)
-    encoded = message.SerializeToString()
+    encoded = message if isinstance(message, bytes) else message.SerializeToString()
     if not call.hold(len(encoded)):
         raise errors.overloaded(call.refusal())
     await send_held(context, encoded, reader_timeout_s)
 
 
-def _only_closes(message: Message) -> bool:
+def _only_closes(message: Message | bytes) -> bool:
     """Returns whether a frame carries nothing but the reasons why attachments were closed."""
     return isinstance(message, message_pb2.ReceiveMessagesResponse) and all(
         event.HasField("closed") for event in message.events

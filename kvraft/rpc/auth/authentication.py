@@ -42,13 +42,14 @@ from kvraft.rpc.auth.jwt_cache import JwtCache
 from kvraft.rpc.auth.permissions import Rights
 from kvraft.rpc.auth.token_clock import TokenClock
 from kvraft.rpc.auth.write_quota import WriteQuota
-from kvraft.rpc.core import pacing
 from kvraft.v1 import auth_pb2, operation_pb2
 from kvraft.wire.rate_limit import Pace
 
 FAILURES_MAX = 20
 """Failed authentications per second with one token. Further attempts are throttled without verification."""
 FIRST_LEVEL_S, _POLL_S = 2.0, 0.005
+_RECHECK_WORK = 40
+"""The cost of checking a call again and ending it (`kvraft.node.pacing`)."""
 _CHANGED = Refused(Reason.CALLER_CHANGED, "the caller's permissions changed during the call")
 _ADMINISTER_AUTH = auth_pb2.Grant(access=operation_pb2.ACCESS_ADMIN, resource=operation_pb2.RESOURCE_AUTH)
 _JWKS_UNAVAILABLE = Refused(Reason.JWKS_UNAVAILABLE)
@@ -323,7 +324,7 @@ class Authority:
             if call in calls and call.is_lapsed():
                 call.end_lapsed()
 
-        pacing.for_each(self._affected(calls), end_if_lapsed)
+        self._node.pacer.for_each(self._affected(calls), end_if_lapsed, _RECHECK_WORK)
 
     def _affected(self, calls: Iterable[Call]) -> list[Call]:
         """Selects the calls that need a check, without reading the state for each."""

@@ -5,7 +5,7 @@ rules                validation shared by all services
 header, freshness    response headers and read consistency
 pages, page_tokens   pagination
 continuation         batches that need more than one log entry
-pacing               work on many connections, without delaying heartbeats
+pacing               the event on which a long-lived call waits
 read_ahead           reading a stream while a request waits
 watch_responses      the responses of all kinds of watches
 failures, meters     conversion of exceptions to errors; call metrics

@@ -1,28 +1,45 @@
-"""Spreads work on many connections over turns of the event loop.
-
-Ending 10,000 connections in one turn can take longer than the election timeout, which deposes a leader.
-"""
+"""The event on which a long-lived call waits. Thousands may be set together, so the node paces them."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
-from typing import TypeVar
 
-ITEMS_PER_TURN = 64
-"""For each call. It is small because many gateway workers can fail together."""
-
-_Item = TypeVar("_Item")
+from kvraft.node.pacing import Pacer
 
 
-def for_each(items: Sequence[_Item], action: Callable[[_Item], None], first: int = 0) -> None:
-    """Calls `action` with the first items now, and with the others later, even if the caller is cancelled or
-    an action raises."""
-    position = first
-    try:
-        for item in items[first : first + ITEMS_PER_TURN]:
-            position += 1
-            action(item)
-    finally:
-        if position < len(items):
-            asyncio.get_running_loop().call_soon(for_each, items, action, position)
+class Wakeup:
+    """Like `asyncio.Event`, for one task, which must expect to be woken without a cause."""
+
+    __slots__ = ("_is_set", "_pacer", "_waiter")
+
+    def __init__(self, pacer: Pacer) -> None:
+        self._pacer = pacer
+        self._is_set = False
+        self._waiter: asyncio.Future[None] | None = None
+
+    def set(self) -> None:
+        if not self._is_set:
+            self._is_set = True
+            if self._waiter is not None:
+                self._pacer.wake(self._resolve)
+
+    def clear(self) -> None:
+        self._is_set = False
+
+    async def wait(self, until_s: float | None = None) -> None:
+        """Returns once it is set, or at the loop time `until_s`."""
+        if self._is_set:
+            return
+        loop = asyncio.get_running_loop()
+        timer = None if until_s is None else loop.call_at(until_s, self.set)
+        self._waiter = loop.create_future()
+        try:
+            await self._waiter
+        finally:
+            self._waiter = None
+            if timer is not None:
+                timer.cancel()
+
+    def _resolve(self) -> None:
+        if self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)

@@ -1,16 +1,20 @@
 """Turns the deliveries of the node's `WatchHub` into responses, for all kinds of watches.
 
-While watches lag, any stream with nothing to send scans the next slice of the history for all of them. This
-needs no background task, and the event loop runs between slices.
+The streams take turns, with one response each. A change is encoded once, however many watches get it.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
-from typing import TypeVar
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import ExitStack
+from itertools import takewhile
+from typing import NamedTuple
 
-from kvraft.node.watches.watching import Delivery, WatchHub, WatchStream
+from kvraft.node.reads.read_turns import ReadTurns
+from kvraft.node.watches.watching import Canceled, Created, Events, Progress, WatchStream
+from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.storage.interfaces import Change
 
 RESPONSE_BYTES_MAX = 1 << 20
@@ -18,57 +22,112 @@ RESPONSE_EVENTS_MAX = 1_000
 """A response ends when it reaches either limit, so its last event may exceed the size. A larger revision is
 sent in fragments."""
 PROGRESS_INTERVAL_S = 10.0
+CACHED_BYTES_MAX = 1 << 10
+"""A larger event is encoded for each watch, which costs little more than copying it."""
+LARGE_RESPONSES_MAX = 16
+"""Large responses in transit. One for each stream could exceed the node's limit on unread responses."""
+READ_BYTES_PER_S = 512 << 10
+"""A response that is read more slowly stops counting, so that its reader does not hold up the others."""
 
-EventT = TypeVar("EventT")
-
-
-async def deliveries(
-    hub: WatchHub,
-    stream: WatchStream,
-    ready: asyncio.Event,
-    *,
-    progress_interval_s: float,
-    is_over: Callable[[], bool],
-) -> AsyncGenerator[Delivery, None]:
-    """Yields a stream's deliveries, and schedules its progress notifications. The hub sets `ready` when there
-    are more. `is_over` is called only when nothing is left to send, and its exceptions propagate."""
-    clock = asyncio.get_running_loop().time
-    progress_due_s = clock() + progress_interval_s
-    while True:
-        ready.clear()
-        while (delivery := stream.take()) is not None:
-            yield delivery
-        if clock() >= progress_due_s:
-            progress_due_s = clock() + progress_interval_s
-            stream.notify_quiet()
-        elif is_over():
-            return
-        elif hub.lags:
-            hub.catch_up()
-            await asyncio.sleep(0)
-        else:
-            try:
-                async with asyncio.timeout_at(progress_due_s):
-                    await ready.wait()
-            except TimeoutError:
-                continue
+Encode = Callable[[int, Change, bool], bytes]
+"""Encodes a change of a revision as a response with only that event, with or without the previous row."""
 
 
-def pages(
-    revisions: Sequence[tuple[int, Sequence[Change]]],
-    make_event: Callable[[int, Change], tuple[EventT, int]],
-) -> Iterator[tuple[int, bool, list[EventT]]]:
-    """Splits events into responses. Yields the last revision of each, whether that revision continues in the
-    next, and the events. `make_event` returns an event and its size in bytes."""
-    page: list[EventT] = []
-    page_bytes = last = 0
-    for revision, changes in revisions:
-        for change in changes:
-            if page_bytes >= RESPONSE_BYTES_MAX or len(page) >= RESPONSE_EVENTS_MAX:
-                yield last, last == revision, page
-                page, page_bytes = [], 0
-            event, event_bytes = make_event(revision, change)
-            page.append(event)
-            page_bytes += event_bytes
-            last = revision
-    yield last, False, page
+class Page(NamedTuple):
+    """The events of one response."""
+
+    watch_id: int
+    revision: int
+    """That of the last event."""
+    is_fragment: bool
+    """Whether that revision continues in the next page."""
+    events: list[bytes]
+
+    def take(self, head: bytes) -> bytes:
+        """Returns the response that begins with these fields, and frees the events."""
+        encoded = b"".join((head, *self.events))
+        self.events.clear()
+        return encoded
+
+
+Response = Created | Page | Progress | Canceled
+
+
+class WatchResponses:
+    """The output of all streams of one service."""
+
+    def __init__(self, encode: Encode, turns: ReadTurns, progress_interval_s: float) -> None:
+        self._encode = encode
+        self._progress_interval_s = progress_interval_s
+        self.turns = turns
+        self._slots = asyncio.Semaphore(LARGE_RESPONSES_MAX)
+
+    async def of(
+        self, stream: WatchStream, ready: Wakeup, is_over: Callable[[], bool]
+    ) -> AsyncGenerator[Response, None]:
+        """Yields a stream's responses, each to be sent at once, and schedules its progress notifications. The
+        hub sets `ready` when there are more. `is_over` is called only when nothing is left to send, and its
+        exceptions propagate."""
+        loop = asyncio.get_running_loop()
+        progress_due_s = loop.time() + self._progress_interval_s
+        while True:
+            ready.clear()
+            if loop.time() >= progress_due_s:
+                progress_due_s = loop.time() + self._progress_interval_s
+                await self.turns.take()
+                stream.notify_quiet()
+            delivery = stream.take()
+            if isinstance(delivery, Events):
+                is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_RESPONSE_BYTES
+                pages, has_more = self._pages(delivery), True
+                while has_more:
+                    with await self._slot(is_large) as slot:
+                        await self.turns.take()
+                        page, has_more = next(pages)
+                        if is_large:
+                            timer = loop.call_later(sum(map(len, page.events)) / READ_BYTES_PER_S, slot.close)
+                            slot.callback(timer.cancel)
+                        if page.events:
+                            yield page
+            elif delivery is not None:
+                await self.turns.take()
+                yield delivery
+            elif is_over():
+                return
+            else:
+                await ready.wait(progress_due_s)
+
+    async def _slot(self, is_large: bool) -> ExitStack:
+        """Waits until a response may be built. Closing the result lets the next one be."""
+        slot = ExitStack()
+        if is_large:
+            await self._slots.acquire()
+            slot.callback(self._slots.release)
+        return slot
+
+    def _pages(self, delivery: Events) -> Iterator[tuple[Page, bool]]:
+        """Yields each page, and whether another follows. The last may be empty."""
+        encode, previous = self._encode, delivery.watch.order.previous
+        events: list[bytes] = []
+        size_bytes = last = 0
+        for batch, positions in delivery.selected():
+            cache, revisions = batch.encoded.setdefault((encode, previous), {}), batch.revisions
+            at = 0
+            while at < len(positions):
+                position = positions[at]
+                if size_bytes >= RESPONSE_BYTES_MAX or len(events) >= RESPONSE_EVENTS_MAX:
+                    yield Page(delivery.watch_id, last, last == revisions[position], events), True
+                    events, size_bytes = [], 0
+                if position in cache:
+                    fitting = 1 + (RESPONSE_BYTES_MAX - size_bytes) // CACHED_BYTES_MAX
+                    following = positions[at : at + min(fitting, RESPONSE_EVENTS_MAX - len(events))]
+                    added = list(map(cache.__getitem__, takewhile(cache.__contains__, following)))
+                else:
+                    added = [encode(revisions[position], batch.changes[position], previous)]
+                    if len(added[0]) <= CACHED_BYTES_MAX:
+                        cache[position] = added[0]
+                events += added
+                at, size_bytes = at + len(added), size_bytes + sum(map(len, added))
+                last = revisions[positions[at - 1]]
+                del added  # a large event would stay in memory while the page is sent
+        yield Page(delivery.watch_id, last, False, events), False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import NamedTuple
 
@@ -10,6 +9,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.admission.gate import Gate
 from kvraft.rpc.auth.authentication import Authority
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.pacing import Wakeup
 
 
 class DeviceHost(NamedTuple):
@@ -21,5 +21,5 @@ class DeviceHost(NamedTuple):
     authority: Authority
     servicers: Mapping[str, object]
     """By service name, as in `kvraft.rpc.registry`."""
-    readers: dict[tuple[str, str], dict[asyncio.Event, int]]
+    readers: dict[tuple[str, str], dict[Wakeup, int]]
     """The SSE readers on all streams, by user and device ID: each one's wake-up event and gateway lease."""

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import asyncio
-
 from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import DEVICE_READERS_MAX
 from kvraft.api.reasons import Reason
 from kvraft.machine.users.core import calendar_time
 from kvraft.node.replica.leader_clock import SKEW_MS_MAX
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.devices import sessions
 from kvraft.rpc.devices.device import Carrier, Device
 from kvraft.rpc.devices.output import Event
@@ -23,7 +22,7 @@ class Reader(Device):
 
     def __init__(self, carrier: Carrier, handle: int, token: str) -> None:
         super().__init__(carrier, handle, token)
-        self._has_changed = asyncio.Event()
+        self._has_changed = Wakeup(carrier.host.node.pacer)
 
     async def _start(self, _request: MultiplexRequest.Open) -> None:
         """Registers the reader and ensures a session. It attaches no queue, because SSE reads separately."""

@@ -8,7 +8,7 @@ cdef class _Stream:
     cdef readonly object connection, host, lease_id
     cdef readonly Output output
     cdef readonly object _calls, _gateway, _is_deposed, _needs_heartbeat, _opening, _silent_ticks, _unused_ticks
-    cdef readonly object _number
+    cdef readonly object _number, _turns
     cdef readonly dict _devices, _due
 
     @cython.locals(device=Device)

@@ -10,15 +10,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
+from itertools import islice
 
 from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import MULTIPLEX_COMMANDS_MAX, MULTIPLEX_OPENING_MAX
 from kvraft.api.reasons import Reason
 from kvraft.node.connection_limits import CONNECTION
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.rpc.admission import sending
 from kvraft.rpc.admission.calls import CALL, DRAIN_S
-from kvraft.rpc.core import pacing
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.rules import STEP_BYTES_MAX, invalid
 from kvraft.rpc.devices import presence, reachability, sessions
@@ -36,6 +37,8 @@ SILENCE_S = 10.0
 """A stream is closed if its gateway has sent nothing, or has had no open device, for this long."""
 HEARTBEAT_S = 1.0
 _TICK_S = 0.25
+_END_WORK = 20
+"""The cost of ending a connection (`kvraft.node.pacing`)."""
 
 
 class DeviceServicer:
@@ -52,6 +55,7 @@ class GatewayServicer:
     def __init__(self, host: DeviceHost) -> None:
         self._host = host
         self._calls = DeviceCalls(host)
+        self._turns = ReadTurns(host.node.cells.now_s)
         self._gateways: dict[int, Gateway] = {}
         """By lease ID."""
 
@@ -72,7 +76,7 @@ class GatewayServicer:
         gateway = self._gateways.setdefault(lease_id, Gateway(node, lease_id))
         gateway.streams += 1
         try:
-            await _Stream(self._host, self._calls, gateway).serve(first, requests, context)
+            await _Stream(self._host, self._calls, gateway, self._turns).serve(first, requests, context)
         finally:
             gateway.streams -= 1
             if not gateway.streams:
@@ -82,13 +86,14 @@ class GatewayServicer:
 class _Stream:
     """One Multiplex call. Implements `device.Carrier`."""
 
-    def __init__(self, host: DeviceHost, calls: DeviceCalls, gateway: Gateway) -> None:
+    def __init__(self, host: DeviceHost, calls: DeviceCalls, gateway: Gateway, turns: ReadTurns) -> None:
         self.host = host
         self.output = Output()
         self.connection = CONNECTION.get()
         self.lease_id = gateway.lease_id
         self._calls = calls
         self._gateway = gateway
+        self._turns = turns
         self._number = next(gateway.stream_numbers)
         self._devices: dict[int, Device] = {}
         self._due: dict[Device, None] = {}
@@ -121,8 +126,7 @@ class _Stream:
         finally:
             for task in tasks:
                 task.cancel()
-            # Paced, because dropping thousands of devices in one turn could delay heartbeats.
-            pacing.for_each(list(self._devices.values()), Device.abandon)
+            self.host.node.pacer.for_each(self._devices.values(), Device.abandon, _END_WORK)
             self.output.discard()
             await asyncio.gather(*tasks, return_exceptions=True)
 
@@ -136,12 +140,15 @@ class _Stream:
 
     async def _send(self, context: Context) -> None:
         """Sends one response, and makes the next one due if there is more."""
+        await self._turns.take()
         output, due, validity = self.output, self._due, self.host.authority.validity()
-        for device in list(due)[:MULTIPLEX_COMMANDS_MAX]:
+        for device in list(islice(due, MULTIPLEX_COMMANDS_MAX)):
             if output.is_full:
                 break
             device.drain(validity)
             due.pop(device, None)
+            if not self._turns.has_time():
+                break
         # Draining has set the event, for output that is sent below.
         output.is_due.clear()
         if output.size_bytes or self._needs_heartbeat:
@@ -150,7 +157,6 @@ class _Stream:
             output.note_sent()
         if due or output.size_bytes:
             output.is_due.set()
-            await asyncio.sleep(0)
 
     # --- commands -------------------------------------------------------------------------------
 
@@ -249,7 +255,7 @@ class _Stream:
     # --- time -----------------------------------------------------------------------------------
 
     async def _check_devices(self) -> None:
-        """Checks the reachability of all devices periodically. With `pacing.for_each`, a round could begin
+        """Checks the reachability of all devices periodically. With `Pacer.for_each`, a round could begin
         before the last has ended, and take a device for stalled after less than `CHECK_S`."""
         while True:
             await asyncio.sleep(reachability.CHECK_S)
@@ -281,7 +287,7 @@ class _Stream:
                 self._needs_heartbeat = True
                 self.output.is_due.set()
         self._is_deposed = True
-        pacing.for_each(list(self._devices.values()), _end_as_deposed)
+        node.pacer.for_each(self._devices.values(), _end_as_deposed, _END_WORK)
         self.output.is_due.set()
         # Gives the writes in flight time to finish. `serve` ends the stream earlier if all devices have
         # closed.

@@ -7,30 +7,23 @@ Requests go to the node's `WatchHub`. Its deliveries become responses as the str
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import aclosing
-from functools import partial
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.machine import keys
 from kvraft.machine.records import KvRecord
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
-from kvraft.node.watches.watching import (
-    Canceled,
-    Created,
-    Delivery,
-    Events,
-    Progress,
-    WatchOrder,
-    WatchStream,
-)
+from kvraft.node.watches.watching import Canceled, Created, WatchOrder, WatchStream
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.rules import invalid
-from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, deliveries, pages
+from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
 from kvraft.rpc.kv.key_pages import key_value
 from kvraft.rpc.kv.kv_requests import check_range
 from kvraft.storage.interfaces import Change
@@ -52,15 +45,14 @@ class WatchService:
         self._node = node
         self._headers = headers
         self._reader_timeout_s = reader_timeout_s
-        self._progress_interval_s = progress_interval_s
+        self._responses = WatchResponses(_event, ReadTurns(node.cells.now_s), progress_interval_s)
 
     async def serve(self, requests: AsyncIterator[kv_pb2.WatchRequest], context: Context) -> None:
         """Serves a stream until the client leaves or the node stops, or until the client has closed its side
         and no watch is left. Raises RequestError."""
-        hub = self._node.watches
-        ready, has_room = asyncio.Event(), asyncio.Event()
-        stream = hub.open_stream(ready.set)
-        reader = asyncio.create_task(_read(requests, stream, has_room))
+        ready, has_room = Wakeup(self._node.pacer), asyncio.Event()
+        stream = self._node.watches.open_stream(ready.set)
+        reader = asyncio.create_task(_read(requests, stream, has_room, self._responses.turns))
         reader.add_done_callback(lambda _: ready.set())
 
         def is_over() -> bool:
@@ -69,19 +61,17 @@ class WatchService:
                 return True
             return stream.has_ended
 
-        taken = deliveries(hub, stream, ready, progress_interval_s=self._progress_interval_s, is_over=is_over)
         try:
-            async with aclosing(taken):
-                async for delivery in taken:
+            async with aclosing(self._responses.of(stream, ready, is_over)) as responses:
+                async for response in responses:
                     has_room.set()
-                    for response in self._responses(delivery):
-                        await self._send(context, response, stream)
+                    await self._send(context, self._encoded(response), stream)
         finally:
             stream.close()
             reader.cancel()
             await asyncio.wait((reader,))
 
-    async def _send(self, context: Context, response: kv_pb2.WatchResponse, stream: WatchStream) -> None:
+    async def _send(self, context: Context, response: bytes, stream: WatchStream) -> None:
         """Sends a response. After one timeout the watches are canceled, and the client has as long again to
         read that notice, which has the revision to resume from."""
         slow = asyncio.get_running_loop().call_later(
@@ -96,33 +86,27 @@ class WatchService:
         finally:
             slow.cancel()
 
-    def _responses(self, delivery: Delivery) -> Iterator[kv_pb2.WatchResponse]:
-        header = self._headers.at
-        match delivery:
-            case Created(watch_id, revision):
-                yield kv_pb2.WatchResponse(header=header(revision), watch_id=watch_id, created=True)
-            case Progress(watch_id, revision):
-                yield kv_pb2.WatchResponse(header=header(revision), watch_id=watch_id)
+    def _encoded(self, response: Response) -> bytes:
+        message = kv_pb2.WatchResponse(header=self._headers.at(response.revision), watch_id=response.watch_id)
+        match response:
+            case Page():
+                message.fragment = response.is_fragment
+                return response.take(message.SerializeToString())
+            case Created():
+                message.created = True
             case Canceled():
-                yield kv_pb2.WatchResponse(
-                    header=header(delivery.revision),
-                    watch_id=delivery.watch_id,
-                    canceled=kv_pb2.WatchCanceled(
-                        reason=delivery.reason.name,
-                        message=delivery.message,
-                        resume_revision=delivery.resume_revision,
-                        oldest_revision=delivery.oldest_revision,
-                    ),
-                )
-            case Events(watch_id, previous, revisions):
-                for revision, is_fragment, events in pages(revisions, partial(_event, previous=previous)):
-                    yield kv_pb2.WatchResponse(
-                        header=header(revision), watch_id=watch_id, events=events, fragment=is_fragment
-                    )
+                message.canceled.reason = response.reason.name
+                message.canceled.message = response.message
+                message.canceled.resume_revision = response.resume_revision
+                message.canceled.oldest_revision = response.oldest_revision
+        return message.SerializeToString()
 
 
 async def _read(
-    requests: AsyncIterator[kv_pb2.WatchRequest], stream: WatchStream, has_room: asyncio.Event
+    requests: AsyncIterator[kv_pb2.WatchRequest],
+    stream: WatchStream,
+    has_room: asyncio.Event,
+    turns: ReadTurns,
 ) -> None:
     """Executes the client's requests. It stops reading while the client does not read the responses, so that
     HTTP/2 applies backpressure."""
@@ -130,6 +114,7 @@ async def _read(
         while stream.is_behind:
             has_room.clear()
             await has_room.wait()
+        await turns.take()
         kind = request.WhichOneof("request")
         if kind is None:
             raise invalid("request", "is empty; set `create`, `cancel` or `progress`")
@@ -167,8 +152,8 @@ def _create(stream: WatchStream, create: kv_pb2.WatchCreate) -> None:
     )
 
 
-def _event(revision: int, change: Change, *, previous: bool) -> tuple[kv_pb2.Event, int]:
-    """Converts a change of a row to an event, and returns it with its size."""
+def _event(revision: int, change: Change, previous: bool) -> bytes:
+    """Implements `watch_responses.Encode` for the change of a key."""
     row_key, row, before = change
     if not previous:
         before = None
@@ -180,4 +165,4 @@ def _event(revision: int, change: Change, *, previous: bool) -> tuple[kv_pb2.Eve
         else key_value(key, KvRecord.decode(row)),
         previous=None if before is None else key_value(key, KvRecord.decode(before)),
     )
-    return event, len(row_key) + len(row or b"") + len(before or b"")
+    return kv_pb2.WatchResponse(events=[event]).SerializeToString()

@@ -23,7 +23,7 @@ import struct
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from itertools import accumulate, chain, islice
+from itertools import accumulate, chain
 
 from kvraft.storage.interfaces import Change, HistoryCompactedError, HistoryExtent, HistoryLimits
 from kvraft.storage.state.block_files import disk_bytes
@@ -34,7 +34,9 @@ BLOCK_CHANGES = 256
 """A block ends at either limit. They bound the work of reading one revision."""
 SLICE_CHANGES = 500
 SLICE_BYTES = 256 << 10
-"""The limits of one `History.read`, about 1 ms of work. A revision is never split."""
+"""The limits of one `History.read`, about 1 ms of work. A revision is not split."""
+PART_BYTES = 4 << 20
+"""The limit of a read that may split one."""
 CHANGE_BYTES = 160
 """The estimated memory of a change, apart from its values."""
 
@@ -74,12 +76,10 @@ class _Unflushed:
 
     def changes(self, begin: int = 0) -> Iterator[tuple[int, Change]]:
         """Yields each revision and change, from position `begin` on."""
-        parts = islice(self.parts, 3 * begin, None)
-        for revision, key, row, previous in zip(
-            islice(self.revisions, begin, None), parts, parts, parts, strict=True
-        ):
+        for at in range(begin, len(self.revisions)):  # `islice` would step through all earlier ones
+            key, row, previous = self.parts[3 * at : 3 * at + 3]
             assert key is not None
-            yield revision, (key, row, previous)
+            yield self.revisions[at], (key, row, previous)
 
 
 class History:
@@ -142,7 +142,7 @@ class History:
                     memory_bytes += len(change[2])
         unflushed.memory_bytes += memory_bytes + CHANGE_BYTES * (len(parts) - length_before) // 3
 
-    def read(self, first: int, reader: EngineReader) -> list[Revision]:
+    def read(self, first: int, reader: EngineReader, skip: int | None = None) -> list[Revision]:
         """Implements `StateStore.read_history`. `reader` supplies the flushed changes."""
         if first < self.oldest_revision:
             raise HistoryCompactedError(self.oldest_revision)
@@ -151,7 +151,7 @@ class History:
         # If an earlier revision is still in memory, the disk has nothing to add.
         if begin > 0:
             return _slice(unflushed.changes(begin))
-        return _slice(chain(_decoded(reader, first), unflushed.changes()))
+        return _slice(chain(_decoded(reader, first, skip), unflushed.changes()))
 
     def freeze(self, *, keeps: bool = True) -> HistoryFlush | None:
         """Returns what to flush; None if the history never started. Without `keeps`, for lack of space,
@@ -271,10 +271,16 @@ def _encoded(unflushed: _Unflushed, time_ms: int) -> Iterator[Block]:
         begin += count
 
 
-def _decoded(reader: EngineReader, first: int) -> Iterator[tuple[int, Change]]:
-    """Yields the changes of an engine from revision `first` on."""
-    for contents in reader.history(first_key(first)):
-        yield from _changes_of(contents, first)
+def _decoded(reader: EngineReader, first: int, skip: int | None) -> Iterator[tuple[int, Change | None]]:
+    """Yields the changes of an engine from revision `first` on. With `skip`, it may end with None before a
+    block that continues a revision, because only there can the next read begin."""
+    size_bytes = revision = 0
+    for contents in reader.history(_KEY.pack(first, skip or 0)):
+        changes = list(_changes_of(contents, first))
+        if skip is not None and size_bytes >= PART_BYTES and changes[0][0] == revision:
+            yield revision, None
+        yield from changes
+        size_bytes, revision = size_bytes + len(contents), changes[-1][0] if changes else 0
 
 
 def _changes_of(block: bytes, first: int) -> Iterator[tuple[int, Change]]:
@@ -303,12 +309,14 @@ def _numbers(count: int) -> struct.Struct:
     return struct.Struct(f">{count}Q{3 * count}i")
 
 
-def _slice(changes: Iterable[tuple[int, Change]]) -> list[Revision]:
-    """Groups the first changes by revision, up to the slice limits. It ends only between revisions, because
-    the reader resumes at the next one."""
+def _slice(changes: Iterable[tuple[int, Change | None]]) -> list[Revision]:
+    """Groups the first changes by revision, up to the slice limits. It ends between revisions, or at
+    None."""
     by_revision: dict[int, list[Change]] = {}
     size_bytes = 0
     for count, (revision, change) in enumerate(changes):
+        if change is None:
+            return [*by_revision.items(), (revision, [])]
         if revision not in by_revision:
             if count >= SLICE_CHANGES or size_bytes >= SLICE_BYTES:
                 break

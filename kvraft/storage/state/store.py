@@ -177,8 +177,8 @@ class LayeredState(RowAccess):
         if self.shard_digests is not None:
             self.shard_digests.replace(key, None, previous)
 
-    def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
-        return self.history.read(first, self._reader)
+    def read_history(self, first: int, skip: int | None = None) -> list[tuple[int, Sequence[Change]]]:
+        return self.history.read(first, self._reader, skip)
 
     # --- progress -------------------------------------------------------------------------------
 

@@ -21,6 +21,7 @@ from kvraft.machine.users.queues import bodies, missed, queues
 from kvraft.node.deliveries.attachment import Attachment, AttachOrder
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.events import Closed, Delivered
+from kvraft.node.pacing import Pacer
 from kvraft.rpc.admission.embedded_call import EmbeddedCall
 from kvraft.rpc.core.freshness import SHARD
 from kvraft.rpc.devices.credentials import DeviceContext
@@ -165,6 +166,7 @@ class ReceiptsRun(_Run):
         self._receipts = defaultdict[str, set[str]](set)
         """The message IDs in the receipts that each user's phone has had."""
         for node in (node for cell in world.cells for node in cell.nodes):
+            node.pacer = Pacer()
             node.deliveries = DeliveryHub(node)
         world.observers.append(self)
 

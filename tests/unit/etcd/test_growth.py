@@ -47,8 +47,8 @@ def work(monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
             counted["keys"] += start <= row[0] < end
             yield row
 
-    def counting_read(rows: Rows, first: int) -> Any:
-        revisions = read_history(rows, first)
+    def counting_read(rows: Rows, *position: int) -> Any:
+        revisions = read_history(rows, *position)
         counted["changes"] += sum(len(changes) for _, changes in revisions)
         return revisions
 

@@ -30,6 +30,7 @@ from kvraft.node.disk.erasures import ErasureProgress
 from kvraft.node.disk.jobs import Jobs
 from kvraft.node.membership.changes import Members
 from kvraft.node.membership.pending_changes import OnChanged
+from kvraft.node.pacing import Pacer
 from kvraft.node.ports import Peers
 from kvraft.node.protocols.forwarding import ChangeRequest
 from kvraft.node.reads.views import Views
@@ -93,10 +94,10 @@ class Rows:
     def delete(self, key: bytes, previous: bytes) -> None:
         del self.rows[key]
 
-    def read_history(self, first: int) -> list[tuple[int, Sequence[Change]]]:
+    def read_history(self, first: int, skip: int | None = None) -> list[tuple[int, Sequence[Change]]]:
         if self.failure is not None:
             raise self.failure
-        return self.history.read(first, MemoryEngine().reader())
+        return self.history.read(first, MemoryEngine().reader(), skip)
 
     def consume(self, **_options):
         return self.scan(b"", None)
@@ -159,9 +160,11 @@ class FakeNode:
         state.history.begin(0, NodeSettings().history_limits)
         self.machine = Machine(state)
         self.machine_level = features.LATEST
-        self.watches = WatchHub(state, 0)
+        self.pacer = Pacer()
+        self.pacer.start(self._resume_soon)
+        self.watches = WatchHub(state, 0, self.pacer)
         self.deliveries = DeliveryHub(self)
-        self.queue_waiters = QueueWaiters()
+        self.queue_waiters = QueueWaiters(self.pacer)
         self.command_seconds = Histogram(REQUEST_SECONDS)
         self.jobs = Jobs()
         self.views = Views(lambda: self.state.view())  # noqa: PLW0108 - the state is exchanged
@@ -321,6 +324,12 @@ class FakeNode:
                 groups.append(group)
             elif not machine.is_amid_command:  # `touched` starts anew after a pause
                 self.cells.reaction_events.publish(machine.touched)
+        self.publish()
+        return groups
+
+    def publish(self) -> None:
+        """Publishes the changes of the last entry."""
+        machine = self.machine
         self.state.history.record(machine.changes, machine.clock_ms)
         self.watches.publish(machine.changes, machine.revision)
         self.watches.revocations += machine.touched.revocations
@@ -328,7 +337,19 @@ class FakeNode:
         self.deliveries.publish(machine.touched)
         self.cells.reaction_events.publish(machine.touched)
         self.queue_waiters.wake(machine.touched.queues)
-        return groups
+
+    def _resume_soon(self) -> None:
+        try:
+            asyncio.get_running_loop().call_soon(self._resume)
+        except RuntimeError:  # a test prepares its state outside the loop
+            self._resume()
+
+    def _resume(self) -> None:
+        try:
+            self.pacer.resume()
+        except StorageError as error:
+            self.fail(error)
+            self.watches.shut_down()
 
     def lead(self) -> None:
         """From now on it leads."""

@@ -14,6 +14,7 @@ from kvraft.node.serving import Serving
 from kvraft.rpc.core.freshness import check_served
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.core.meters import idle
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.users.messages.receive_requests import PULL_WAIT_S_MAX, pull_size, seconds
 from kvraft.v1 import message_pb2
 
@@ -25,31 +26,31 @@ async def pull(
 ) -> message_pb2.PullMessagesResponse:
     """Returns the queued messages, and waits up to `request.wait` if there are none. Raises RequestError."""
     size = pull_size(request)
-    ends_at_s = asyncio.get_running_loop().time() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
+    clock = asyncio.get_running_loop().time
+    ends_at_s = clock() + seconds("wait", request.wait, PULL_WAIT_S_MAX)
     await node.fresh()
     # Reads take turns, so that a burst of them cannot stall the event loop.
     await node.cells.read_turns.take()
     response = _read_queue(node, request, size)
     if not response.deliveries and request.HasField("wait"):
         device = request.user_id, request.device_id
-        changed = asyncio.Event()
+        changed = Wakeup(node.pacer)
         waiters = node.queue_waiters
         on_change = changed.set
         waiters.add(device, on_change)
         try:
             while not response.deliveries:
                 changed.clear()
-                async with asyncio.timeout_at(ends_at_s):
-                    with idle():
-                        await changed.wait()
+                with idle():
+                    await changed.wait(ends_at_s)
+                if clock() >= ends_at_s:
+                    break
                 await node.cells.read_turns.take()
                 if node.is_stopping:
                     raise errors.shutting_down()
                 if (refusal := node.cells.node_refusal) is not None:
                     raise refusal
                 response = _read_queue(node, request, size)
-        except TimeoutError:
-            pass  # it stays empty
         finally:
             waiters.remove(device, on_change)
     response.header.CopyFrom(headers.at(node.revision))

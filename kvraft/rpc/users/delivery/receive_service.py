@@ -18,6 +18,7 @@ from kvraft.node.deliveries.events import (
     Closed,
     CommandRefused,
 )
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission import policy
 from kvraft.rpc.admission.calls import CALL
@@ -26,6 +27,7 @@ from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.read_ahead import ReadAhead
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.users.delivery.receive_frames import next_response
@@ -45,13 +47,14 @@ class ReceiveService:
         self._proxy = proxy
         self._node = node
         self._headers = headers
+        self._turns = ReadTurns(node.cells.now_s)
 
     async def serve(
         self, requests: AsyncIterator[message_pb2.ReceiveMessagesRequest], context: Context
     ) -> None:
         """Serves a stream until the client leaves or the node stops, or until the client has closed its side
         and nothing is attached. Raises RequestError."""
-        ready, has_room = asyncio.Event(), asyncio.Event()
+        ready, has_room = Wakeup(self._node.pacer), asyncio.Event()
         stream = self._node.deliveries.open_stream(ready.set)
         writing = asyncio.Lock()
 
@@ -65,17 +68,18 @@ class ReceiveService:
         reader.add_done_callback(lambda _: ready.set())
         try:
             while True:
+                await self._turns.take()
                 ready.clear()
                 while (response := next_response(stream, self._headers)) is not None:
                     has_room.set()
                     if relay.attachments:
                         relay.follow_hub()
                     await send_one(response)
-                    if stream.due:
-                        await asyncio.sleep(0)  # a write yields only when the transport is full
+                    if stream.due or not stream.is_empty:
+                        await self._turns.take()  # a write yields only when the transport is full
                 if relay.failure is not None:
                     raise relay.failure
-                if stream.has_ended:
+                if stream.has_ended and not stream.attachments:
                     await relay.leave()
                     return
                 if reader.done() and (reader.exception() is not None or not (stream.attachments or relay)):

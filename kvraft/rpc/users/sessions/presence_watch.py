@@ -12,17 +12,19 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext
 from math import inf
 
 from kvraft.api import errors
 from kvraft.machine.users.accounts.presence import Presence, presence
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.cells.proxy import Proxy
 from kvraft.rpc.cells.tunneled import is_tunneled
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.users.sessions.remote_presence import RemotePresence
 from kvraft.rpc.users.sessions.session_requests import watched_users
 from kvraft.v1 import session_pb2
@@ -54,7 +56,8 @@ class PresenceWatch:
         self._headers = headers
         self._proxy = proxy
         self._reader_timeout_s = reader_timeout_s
-        self._quiet: set[asyncio.Event] = set()
+        self._turns = ReadTurns(node.cells.now_s)
+        self._quiet: set[Wakeup] = set()
         self._timer: asyncio.TimerHandle | None = None
 
     async def serve(
@@ -64,10 +67,11 @@ class PresenceWatch:
         RequestError, also when the node stops."""
         is_quiet = is_quiet or is_tunneled()
         node, user_ids = self._node, watched_users(request)
-        clock, ready = asyncio.get_running_loop().time, asyncio.Event()
+        clock, ready = asyncio.get_running_loop().time, Wakeup(node.pacer)
         sent: dict[str, _Entry] = {}
         due_s = 0.0
         await node.fresh()
+        await self._turns.take()
         with (
             node.watches.presence.subscribe(request.viewer_id, user_ids, ready.set) as subscription,
             closing(RemotePresence(node, self._proxy, request.viewer_id, subscription.mark)) as remote,
@@ -82,20 +86,19 @@ class PresenceWatch:
                     remote.follow(changed)
                     if not sent and remote.is_waiting:
                         await ready.wait()  # the first response has every user
+                        await self._turns.take()
                         continue
                 response = self._changes(request.viewer_id, changed, sent, remote)
                 if response.presences or clock() >= due_s:
                     await send(context, response, self._reader_timeout_s)
                     due_s = inf if is_quiet else clock() + IDLE_INTERVAL_S
-                with suppress(TimeoutError):
-                    async with asyncio.timeout_at(None if is_quiet else due_s):
-                        await ready.wait()
+                await ready.wait(None if is_quiet else due_s)
                 if node.leader_id is None:
                     await node.fresh()  # an isolated node fails here instead of serving old state forever
-                await node.cells.read_turns.take()  # a shard move wakes all subscriptions
+                await self._turns.take()
 
     @contextmanager
-    def _waking_without_leader(self, ready: asyncio.Event) -> Iterator[None]:
+    def _waking_without_leader(self, ready: Wakeup) -> Iterator[None]:
         """Registers a quiet watch with the shared timer. It has no idle responses, so nothing else would make
         it notice that the node is isolated."""
         self._quiet.add(ready)
@@ -108,8 +111,8 @@ class PresenceWatch:
 
     def _check_leader(self) -> None:
         """Wakes the quiet watches if the node has no leader, and repeats while any exist."""
-        for ready in self._quiet if self._node.leader_id is None else ():
-            ready.set()
+        if self._node.leader_id is None:
+            self._node.pacer.for_each(self._quiet, Wakeup.set, 1)
         loop, self._timer = asyncio.get_running_loop(), None
         if self._quiet:
             self._timer = loop.call_later(IDLE_INTERVAL_S, self._check_leader, context=contextvars.Context())

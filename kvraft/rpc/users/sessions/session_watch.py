@@ -6,8 +6,6 @@ responses as the stream accepts them (`kvraft.rpc.core.watch_responses`).
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator
 from contextlib import aclosing
 
 from kvraft.api import errors
@@ -16,12 +14,14 @@ from kvraft.api.reasons import Reason
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.core import placement
 from kvraft.machine.users.core.space import SessionEnd
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
-from kvraft.node.watches.watching import Canceled, Created, Delivery, Events, Progress, WatchOrder
+from kvraft.node.watches.watching import Canceled, Created, WatchOrder
 from kvraft.rpc.admission.sending import send
 from kvraft.rpc.core.context import Context
 from kvraft.rpc.core.header import ResponseHeaders
-from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, deliveries, pages
+from kvraft.rpc.core.pacing import Wakeup
+from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
 from kvraft.rpc.users.sessions.session_requests import watched_rows
 from kvraft.storage.interfaces import Change
 from kvraft.v1 import session_pb2
@@ -51,18 +51,15 @@ class SessionWatch:
         self._node = node
         self._headers = headers
         self._reader_timeout_s = reader_timeout_s
-        self._progress_interval_s = progress_interval_s
+        self._responses = WatchResponses(_event, ReadTurns(node.cells.now_s), progress_interval_s)
 
     async def serve(self, request: session_pb2.WatchSessionsRequest, context: Context) -> None:
         """Serves a watch until the client leaves. Raises RequestError, also when the node stops."""
+        await self._responses.turns.take()
         bounds, *more_bounds = watched_rows(request)
-        hub = self._node.watches
         first_revision = request.from_revision or self._node.revision + 1
-        ready = asyncio.Event()
-        stream = hub.open_stream(ready.set)
-        taken = deliveries(
-            hub, stream, ready, progress_interval_s=self._progress_interval_s, is_over=lambda: False
-        )
+        ready = Wakeup(self._node.pacer)
+        stream = self._node.watches.open_stream(ready.set)
         try:
             stream.create(
                 WatchOrder(
@@ -73,11 +70,10 @@ class SessionWatch:
                     progress=True,
                 )
             )
-            async with aclosing(taken):
-                async for delivery in taken:
+            async with aclosing(self._responses.of(stream, ready, is_over=lambda: False)) as responses:
+                async for response in responses:
                     self._check_complete(first_revision)
-                    for response in self._responses(delivery, request.from_revision):
-                        await self._send(context, response)
+                    await self._send(context, self._encoded(response, request.from_revision))
         finally:
             stream.close()
 
@@ -90,7 +86,7 @@ class SessionWatch:
                 Reason.COMPACTED, message, metadata={"oldest_revision": str(incarnation + 1)}
             )
 
-    async def _send(self, context: Context, response: session_pb2.WatchSessionsResponse) -> None:
+    async def _send(self, context: Context, response: bytes) -> None:
         """Sends a response. Watches report a stalled client as SLOW_CONSUMER rather than SLOW_READER."""
         try:
             await send(context, response, self._reader_timeout_s)
@@ -100,24 +96,20 @@ class SessionWatch:
             waited = f"the client did not read the stream for {self._reader_timeout_s:.0f} s"
             raise RequestError.of(Reason.SLOW_CONSUMER, waited) from None
 
-    def _responses(
-        self, delivery: Delivery, from_revision: int
-    ) -> Iterator[session_pb2.WatchSessionsResponse]:
-        match delivery:
-            case Created(revision=revision):
+    def _encoded(self, response: Response, from_revision: int) -> bytes:
+        """Raises RequestError if the watch has ended."""
+        message = session_pb2.WatchSessionsResponse(header=self._headers.at(response.revision))
+        match response:
+            case Page():
+                message.fragment = response.is_fragment
+                return response.take(message.SerializeToString())
+            case Created() if from_revision:
                 # A client resumes after the last header's revision, so this one must precede the requested
                 # events.
-                before = from_revision - 1 if from_revision else revision
-                yield session_pb2.WatchSessionsResponse(header=self._headers.at(before))
-            case Progress(revision=revision):
-                yield session_pb2.WatchSessionsResponse(header=self._headers.at(revision))
+                message.header.revision = from_revision - 1
             case Canceled():
-                raise _error_of(delivery)
-            case Events(revisions=revisions):
-                for revision, is_fragment, events in pages(revisions, _event):
-                    yield session_pb2.WatchSessionsResponse(
-                        header=self._headers.at(revision), events=events, fragment=is_fragment
-                    )
+                raise _error_of(response)
+        return message.SerializeToString()
 
 
 def _error_of(canceled: Canceled) -> RequestError:
@@ -135,9 +127,9 @@ def _error_of(canceled: Canceled) -> RequestError:
             return errors.overloaded(canceled.message)
 
 
-def _event(revision: int, change: Change) -> tuple[session_pb2.SessionEvent, int]:
-    """Converts a change of a session's row to an event, and returns it with its size. A session that ends
-    leaves a row with the reason (`kvraft.machine.users.accounts.sessions`)."""
+def _event(revision: int, change: Change, _previous: bool) -> bytes:
+    """Implements `watch_responses.Encode` for the change of a session. One that ends leaves a row with the
+    reason (`kvraft.machine.users.accounts.sessions`)."""
     _, row, previous = change
     assert row is not None, "the end of a session was recorded without a reason"
     event = session_pb2.SessionEvent(revision=revision)
@@ -154,4 +146,4 @@ def _event(revision: int, change: Change) -> tuple[session_pb2.SessionEvent, int
         else:
             event.kind = session_pb2.SessionEvent.KIND_REPLACED
             event.replaced_epoch = before.epoch
-    return event, len(row) + len(previous or b"")
+    return session_pb2.WatchSessionsResponse(events=[event]).SerializeToString()

@@ -15,6 +15,7 @@ from kvraft.node.deliveries.attachment import AttachOrder, Nack
 from kvraft.node.deliveries.delivery import DeliveryHub
 from kvraft.node.deliveries.delivery_stream import DeliveryStream
 from kvraft.node.deliveries.events import AckConfirmed, Attached, Closed, Delivered, QueueEmpty, StreamEvent
+from kvraft.node.pacing import Pacer
 from kvraft.node.writes.waiter import OnAnswer
 from kvraft.v1 import message_pb2, session_pb2, user_data_pb2
 from tests.unit.machine.users.user_store import TERM, UserStore
@@ -32,6 +33,7 @@ class World:
         self.term, self.leader_id = TERM, 1
         self.knows_all_committed = True
         self.now_ms = 1_000
+        self.pacer = Pacer()
         self.hub = DeliveryHub(self)
         self.hub.tick(self.now_ms)
         self.proposed: list[tuple[command_pb2.Command, OnAnswer]] = []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -19,6 +21,10 @@ def holds(bounds: RowRange, key: bytes) -> bool:
     return start <= key < end
 
 
+def matching(index: WatchedKeys[Any], *keys: bytes) -> list[Any]:
+    return [watch for watches in index.matching(sorted(keys)) for watch in watches]
+
+
 @given(st.lists(st.tuples(st.booleans(), RANGES | SINGLES), max_size=60), st.lists(KEYS, max_size=10))
 def test_watch_index_matches_a_linear_scan(steps: list[tuple[bool, RowRange]], keys: list[bytes]) -> None:
     index = WatchedKeys[int]()
@@ -30,11 +36,28 @@ def test_watch_index_matches_a_linear_scan(steps: list[tuple[bool, RowRange]], k
         else:
             leaving = sorted(watches)[len(bounds[0]) % len(watches)]
             index.remove(watches.pop(leaving), leaving)
-        assert index.count == len(watches)
-        for key in keys:
-            found = list(index.of(key))
-            assert sorted(found) == [each for each, bounds in watches.items() if holds(bounds, key)]
-    assert sorted(index.all()) == sorted(watches)
+        expected = [each for each, bounds in watches.items() if any(holds(bounds, key) for key in keys)]
+        assert sorted(matching(index, *keys)) == expected
+
+
+@given(st.lists(RANGES, max_size=30), st.lists(RANGES, max_size=30), st.lists(KEYS, max_size=10))
+def test_a_paused_search_finds_each_remaining_watch_once(
+    staying: list[RowRange], others: list[RowRange], keys: list[bytes]
+) -> None:
+    index, found = WatchedKeys[int](), []
+    for number, bounds in enumerate(staying):
+        index.add(bounds, number)
+    changes = [(index.add, bounds, -1 - number) for number, bounds in enumerate(others)]
+    changes += [(index.remove, bounds, number) for _, bounds, number in changes]
+    for change, *arguments in changes[: len(others) // 2]:
+        change(*arguments)
+    del changes[: len(others) // 2]
+    for watches in index.matching(sorted(keys)):
+        found += [each for each in watches if each >= 0]
+        for change, *arguments in changes[:3]:
+            change(*arguments)
+        del changes[:3]
+    assert sorted(found) == [at for at, each in enumerate(staying) if any(holds(each, key) for key in keys)]
 
 
 def test_watch_index_order_is_independent_of_insertion_order() -> None:
@@ -44,7 +67,7 @@ def test_watch_index_order_is_independent_of_insertion_order() -> None:
         forwards.add(bounds, bounds)
     for bounds in reversed(ranges):
         backwards.add(bounds, bounds)
-    assert list(forwards.of(b"50")) == list(backwards.of(b"50")) == ranges
+    assert matching(forwards, b"50") == matching(backwards, b"50") == ranges
 
 
 def test_ranges_in_ascending_order_do_not_make_the_tree_deep() -> None:
@@ -52,7 +75,7 @@ def test_ranges_in_ascending_order_do_not_make_the_tree_deep() -> None:
     index = WatchedKeys[int]()
     for number in range(20_000):
         index.add((b"%06d" % number, b"%06d" % (number + 2)), number)
-    assert list(index.of(b"010000x")) == [9_999, 10_000]
+    assert matching(index, b"010000x") == [9_999, 10_000]
 
 
 def test_interval_tree_finds_a_long_range_below_a_shorter_one(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -63,4 +86,4 @@ def test_interval_tree_finds_a_long_range_below_a_shorter_one(monkeypatch: pytes
     index = WatchedKeys[RowRange]()
     for bounds in priorities:
         index.add(bounds, bounds)
-    assert list(index.of(b"k4")) == [longest]
+    assert matching(index, b"k4") == [longest]

@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
-from kvraft.node.watches import watching
+from kvraft.node import pacing
+from kvraft.node.pacing import Pacer
+from kvraft.node.watches import batches, watching
 from kvraft.node.watches.watched_keys import RowRange
 from kvraft.node.watches.watching import (
     Canceled,
@@ -28,6 +30,7 @@ from kvraft.raft.types import Index, Term
 from kvraft.storage.interfaces import Change, HistoryLimits
 from kvraft.storage.state import LayeredState, history
 from tests.support.fakes.memory_engine import MemoryEngine
+from tests.support.watch_events import revisions_of
 
 EVERY_KEY: RowRange = (b"", b"\xff")
 LIMITS = HistoryLimits(revisions_max=1_000, bytes_max=1 << 20, age_ms_max=1 << 40)
@@ -40,7 +43,9 @@ class World:
         self.limits = limits
         self.state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
         self.state.history.begin(0, limits)
-        self.hub = WatchHub(self.state, 0)
+        self.pacer, self.is_due = Pacer(), False
+        self.pacer.start(lambda: setattr(self, "is_due", True))
+        self.hub = WatchHub(self.state, 0, self.pacer)
         self.log: list[tuple[int, list[Change]]] = []
         self.rows: dict[bytes, bytes] = {}
         self.ready = 0
@@ -70,6 +75,16 @@ class World:
         self.state.mark_applied(Index(self.state.applied.index + 1), Term(1))
         self.hub.publish(revisions, revision)
 
+    def iterate(self) -> bool:
+        """An iteration of the event loop. Returns whether it had work."""
+        was_due, self.is_due = self.is_due, False
+        self.pacer.resume()
+        return was_due
+
+    def settle(self) -> None:
+        while self.iterate():
+            pass
+
     def flush(self) -> None:
         if self.state.freeze():
             self.state.flush()
@@ -82,7 +97,7 @@ class World:
             mine = [
                 change
                 for change in changes
-                if any(start <= change[0] < end for start, end in order.ranges)
+                if any(start <= change[0] < end for start, end in (order.bounds, *order.more_bounds))
                 and (order.deletes if change[1] is None else order.puts)
             ]
             if mine and revision >= first:
@@ -102,7 +117,7 @@ def watch(world: World, **order: object) -> WatchStream:
 
 
 def events(stream: WatchStream) -> list[tuple[int, list[Change]]]:
-    return [revision for each in drain(stream) if isinstance(each, Events) for revision in each.revisions]
+    return [revision for each in drain(stream) if isinstance(each, Events) for revision in revisions_of(each)]
 
 
 class Reader:
@@ -122,9 +137,9 @@ class Reader:
             case Created(revision=revision):
                 assert not self.first
                 self.first = self.order.start_revision or revision + 1
-            case Events(revisions=revisions):
+            case Events():
                 assert self.first, "events before `Created`"
-                self.got += [(revision, list(changes)) for revision, changes in revisions]
+                self.got += revisions_of(delivery)
             case Progress(revision=revision):
                 self.has_all(revision)
             case Canceled():
@@ -165,7 +180,7 @@ ORDERS = RANGES.flatmap(
 STEPS = st.one_of(
     st.tuples(st.just("write"), ENTRIES),
     st.tuples(st.just("watch"), ORDERS),
-    st.tuples(st.just("catch up"), st.none()),
+    st.tuples(st.just("iterate"), st.none()),
     st.tuples(st.just("take"), st.integers(1, 6)),
     st.tuples(st.just("flush"), st.none()),
     st.tuples(st.just("progress"), st.none()),
@@ -178,17 +193,21 @@ STEPS = st.one_of(
 @given(
     st.lists(STEPS, max_size=60),
     st.sampled_from([3, 12, 1_000]),
-    st.sampled_from([100, 400, 1 << 20]),
+    st.sampled_from([500, 2_000, 1 << 20]),
     st.sampled_from([1, 3, 500]),
+    st.sampled_from([1, 5, 30, 3_000]),
 )
 def test_any_interleaving_gives_each_watch_exactly_its_events(
-    steps: list[tuple[str, object]], revisions_max: int, queue_bytes: int, slice_changes: int
+    steps: list[tuple[str, object]], revisions_max: int, queue_bytes: int, slice_changes: int, work_max: int
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(watching, "STREAM_BYTES_MAX", queue_bytes)
-        patch.setattr(watching, "MERGED_BYTES_MAX", queue_bytes // 3)
+        patch.setattr(watching, "BACKLOG_BYTES_MAX", queue_bytes)
+        patch.setattr(batches, "BATCH_BYTES_MAX", 500 * slice_changes)
+        patch.setattr(pacing, "WORK_MAX", work_max)
         patch.setattr(history, "SLICE_CHANGES", slice_changes)
         patch.setattr(history, "BLOCK_CHANGES", 2)
+        patch.setattr(history, "PART_BYTES", 1)
         world = World(HistoryLimits(revisions_max=revisions_max, bytes_max=1 << 20, age_ms_max=1 << 40))
         stream = world.open_stream()
         readers: dict[int, Reader] = {}
@@ -215,8 +234,8 @@ def test_any_interleaving_gives_each_watch_exactly_its_events(
                     )
                     readers[len(readers)] = Reader(world, numbered, stream)
                     stream.create(numbered)
-                case "catch up", _:
-                    world.hub.catch_up()
+                case "iterate", _:
+                    world.iterate()
                 case "take", int() as count:
                     take(count)
                 case "flush", _:
@@ -233,9 +252,8 @@ def test_any_interleaving_gives_each_watch_exactly_its_events(
                     world.state.history.begin(revision, world.limits)
                     world.hub.replace_state(world.state, revision)
 
-        while world.hub.lags or stream._queue:
+        while world.iterate() or stream._queue or stream.parked:
             take(1_000_000)
-            world.hub.catch_up()
         for reader in readers.values():
             if reader.canceled is None:
                 reader.has_all(world.hub.revision)
@@ -249,7 +267,7 @@ def test_caught_up_watch_gets_changes_immediately() -> None:
     stream = watch(world)
     world.write({b"a": b"1"}, {}, {b"b": b"2"})
     assert events(stream) == world.log
-    assert not world.hub.lags
+    assert not world.is_due
 
 
 def test_lagging_watches_share_one_history_scan(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -257,12 +275,11 @@ def test_lagging_watches_share_one_history_scan(monkeypatch: pytest.MonkeyPatch)
     world = World()
     for number in range(100):
         world.write({b"%03d" % number: b"row"})
+    slices, read = [], world.state.read_history
+    monkeypatch.setattr(LayeredState, "read_history", lambda _, *at: slices.append(at) or read(*at))
     streams = [watch(world, start_revision=first) for first in (1, 1, 50, 99)]
-    slices = 0
-    while world.hub.lags:
-        world.hub.catch_up()
-        slices += 1
-    assert slices == 11
+    world.settle()
+    assert len(slices) == 10
     assert [len(events(stream)) for stream in streams] == [100, 100, 51, 2]
 
 
@@ -273,33 +290,35 @@ def test_watches_canceled_or_added_during_catch_up_miss_no_events(
     world = World()
     for number in range(30):
         world.write({b"%03d" % number: b"row"})
+    monkeypatch.setattr(pacing, "WORK_MAX", 1)
+    world.iterate()
     first, other = watch(world, start_revision=1), watch(world, start_revision=1)
-    world.hub.catch_up()
+    while len(first._queue) < 2:
+        world.iterate()
     late = watch(world, start_revision=5)
     first.cancel(1)
     *_, got, canceled = drain(first)
     assert isinstance(got, Events)
     assert isinstance(canceled, Canceled)
-    assert (got.revisions[-1][0], canceled.resume_revision) == (10, 11)
-    while world.hub.lags:
-        world.hub.catch_up()
+    assert (revisions_of(got)[-1][0], canceled.resume_revision) == (10, 11)
+    world.settle()
     assert events(other) == world.log
     assert events(late) == world.log[4:]
 
 
 def test_a_full_queue_holds_its_limit_and_one_revision_more(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(watching, "STREAM_BYTES_MAX", 10_000)
-    monkeypatch.setattr(watching, "MERGED_BYTES_MAX", 0)
+    monkeypatch.setattr(batches, "BATCH_BYTES_MAX", 0)
     world = World()
     slow, quick = watch(world), watch(world)
     for _ in range(100):
         world.write({b"a": bytes(1_000)})
         assert [revision for revision, _ in events(quick)] == [world.hub.revision]
-        assert slow._queued_bytes < 10_000 + 2_200
+        assert slow._queued_bytes < 10_000 + 2_700
     got = []
     while len(got) < 100:
         got += events(slow)
-        world.hub.catch_up()
+        world.iterate()
     assert got == world.log
 
 
@@ -313,9 +332,9 @@ def test_parked_watch_behind_the_history_is_canceled_as_compacted(monkeypatch: p
     world.flush()
     _, first = stream.take(), stream.take()
     assert isinstance(first, Events)
-    assert [revision for revision, _ in first.revisions] == [1]
-    while world.hub.lags:
-        world.hub.catch_up()
+    assert [revision for revision, _ in revisions_of(first)] == [1]
+    assert stream.take() is None
+    world.settle()
     (canceled,) = drain(stream)
     assert isinstance(canceled, Canceled)
     assert (canceled.reason, canceled.resume_revision, canceled.oldest_revision) == (
@@ -325,6 +344,56 @@ def test_parked_watch_behind_the_history_is_canceled_as_compacted(monkeypatch: p
     )
 
 
+def test_a_pass_that_skips_compacted_revisions_cancels_the_watches_ahead_of_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(history, "BLOCK_CHANGES", 1)
+    world = World(HistoryLimits(revisions_max=5, bytes_max=1 << 20, age_ms_max=1 << 40))
+    for _ in range(20):
+        world.write({b"a": b"row"})
+    streams = [watch(world, start_revision=first) for first in (1, 10, 18)]
+    world.flush()
+    world.settle()
+    for stream, first in zip(streams, (1, 10), strict=False):
+        _, canceled = drain(stream)
+        assert (canceled.reason, canceled.resume_revision) == (Reason.COMPACTED, first)
+    assert events(streams[2]) == world.log[17:]
+
+
+def test_a_large_revision_is_read_in_parts_and_held_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(history, "PART_BYTES", history.BLOCK_BYTES)
+    world = World(HistoryLimits(revisions_max=5, bytes_max=1 << 30, age_ms_max=1 << 40))
+    world.write({b"a": b"row"}, {b"%02d" % number: bytes(100_000) for number in range(30)}, {b"a": None})
+    world.flush()
+    counts, read = [], world.state.read_history
+
+    def counted(_: object, *at: int) -> object:
+        revisions = read(*at)
+        counts.append(sum(len(changes) for _, changes in revisions))
+        return revisions
+
+    monkeypatch.setattr(LayeredState, "read_history", counted)
+    streams = []
+    for first in (2, 1):
+        streams.append(watch(world, start_revision=first))
+        world.settle()
+    assert max(counts) <= 4
+    assert streams[0]._queue[-1].batches[-1] is streams[1]._queue[-1].batches[-1]
+    got = events(streams[1])
+    world.settle()
+    assert got + events(streams[1]) == world.log
+
+
+def test_stalled_streams_share_one_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(watching, "NODE_BYTES_MAX", 100_000)
+    world = World()
+    streams = [watch(world) for _ in range(50)]
+    for _ in range(30):
+        world.write({b"a": b"row"})
+        world.settle()
+    assert sum(stream._queued_bytes for stream in streams) < 150_000
+
+
 def test_snapshot_install_cancels_watches_that_would_miss_events() -> None:
     world = World()
     past, future = watch(world), watch(world, start_revision=30)
@@ -332,6 +401,7 @@ def test_snapshot_install_cancels_watches_that_would_miss_events() -> None:
     world.state = LayeredState(MemoryEngine(), configuration=Configuration.of((1,)))
     world.state.history.begin(9, LIMITS)
     world.hub.replace_state(world.state, 9)
+    world.settle()
     *_, canceled = drain(past)
     assert isinstance(canceled, Canceled)
     assert (canceled.reason, canceled.resume_revision, canceled.oldest_revision) == (
@@ -352,8 +422,7 @@ def test_a_closed_stream_leaves_nothing_behind() -> None:
         stream.create(WatchOrder(watch_id=number, bounds=EVERY_KEY, start_revision=number))
     assert world.hub.limit.taken == 3
     stream.close()
-    assert world.hub.limit.taken == 0
-    assert not world.hub.lags
+    assert (world.hub.limit.taken, world.hub.busy_streams) == (0, 0)
     ready = world.ready
     world.write({b"a": b"2"})
     assert world.ready == ready
@@ -377,6 +446,7 @@ def test_ten_thousand_watches_of_other_keys_are_not_looked_at(monkeypatch: pytes
             Counting.comparisons += 1
             return bytes.__eq__(self, other)
 
+    world.settle()
     world.write({Counting(b"nobody's"): b"row"})
     assert Counting.comparisons < 10
     world.write({b"77": b"row"})

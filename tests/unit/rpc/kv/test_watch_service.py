@@ -217,10 +217,9 @@ def test_disk_error_in_the_watch_history_stops_the_node(service: Service) -> Non
         await stream.put(b"key")
         service.node.state.failure = failure
         assert (await stream.create(1, start_revision=1)).created
-        with pytest.raises(grpc.aio.AioRpcError) as failed:
-            await stream.read()
-        assert failed.value.code() is grpc.StatusCode.INTERNAL
-        assert "secret" not in (failed.value.details() or "")
+        canceled = (await stream.read()).canceled
+        assert (canceled.reason, canceled.resume_revision) == ("SHUTTING_DOWN", 1)
+        assert "secret" not in canceled.message
         assert service.node.failures == [failure]
 
     watching_story(service, story)

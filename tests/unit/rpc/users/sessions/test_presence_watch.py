@@ -15,6 +15,7 @@ from kvraft.api import errors
 from kvraft.api.errors import RequestError
 from kvraft.machine import features
 from kvraft.node.connection_limits import ConnectionLimit
+from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.watches import presence as subscriptions
 from kvraft.rpc.admission.calls import CALL, Call, Calls
 from kvraft.rpc.core.header import ResponseHeaders
@@ -210,7 +211,7 @@ def test_a_node_does_other_work_while_all_subscriptions_are_woken(
     """As by a shard move. Each lookup takes 4 ms here, and a leader must send heartbeats meanwhile."""
     lookups, look_up = [], presence_watch.presence
     monkeypatch.setattr(presence_watch, "presence", lambda *given: lookups.append(given) or look_up(*given))
-    monkeypatch.setattr(service.node.cells.read_turns, "_now_s", lambda: len(lookups) * 0.004)
+    monkeypatch.setattr(ReadTurns, "_now_s", property(lambda _: lambda: len(lookups) * 0.004), raising=False)
 
     async def story(_: Viewer, _lease_id: int) -> None:
         viewers = [Viewer(service) for _ in range(30)]

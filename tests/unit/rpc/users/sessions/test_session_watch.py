@@ -259,8 +259,7 @@ def test_disk_error_in_the_watch_history_stops_the_node(service: Service) -> Non
         await it.device("alice")
         service.node.state.failure = failure
         await it.watch(user_ids=["alice"], from_revision=1)
-        code, _ = await it.fails()
-        assert code is grpc.StatusCode.INTERNAL
+        assert (await it.fails())[1].reason == "SHUTTING_DOWN"
         assert service.node.failures == [failure]
 
     told(service, story)
