@@ -200,8 +200,8 @@ class Reason(ReasonRow):
 
     RANGE_TOO_LARGE = _row(
         "RESOURCE_EXHAUSTED",
-        "the transaction compares, deletes or reads too much data",
-        "use smaller ranges",
+        "the transaction or batch compares, removes or reads too much data",
+        "use smaller ranges, or fewer operations",
         number=6,
     )
     TOO_MUCH_WORK = _row(
@@ -275,6 +275,14 @@ class Reason(ReasonRow):
     SESSION_REVOKED = _row("UNAUTHENTICATED", "the user was logged out", "sign in again")
     USER_SUSPENDED = _row(
         "PERMISSION_DENIED", "the user is suspended", "wait until the suspension ends", number=29
+    )
+    ERASURE_IN_PROGRESS = _row(
+        "UNAVAILABLE",
+        "the previous owner of the user ID is still being erased",
+        "retry",
+        action="repeat",
+        number=112,
+        retry_after_ms=1_000,
     )
 
     # --- prekeys --------------------------------------------------------------------------------

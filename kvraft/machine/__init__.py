@@ -16,6 +16,7 @@ Modules:
     space, undo             one command's key-value changes and their rollback
     txn, compares           transactions and their comparisons
     leases, lease_commands  leases and their attached keys
+    expiry                  the leader's command that ends whatever is due
     clients                 deduplication by request ID
     keyed_answers           deduplication by idempotency key
     erased_answers          removes an erased user's data from stored results

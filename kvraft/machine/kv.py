@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from itertools import repeat
+from collections.abc import Generator, Iterator
+from itertools import islice, repeat
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import keys
+from kvraft.machine import features, keys, sweeps
 from kvraft.machine.records import KvRecord, mod_revision
 from kvraft.machine.results import (
     PLAIN_PUT,
@@ -20,7 +20,8 @@ from kvraft.machine.results import (
     PutResult,
 )
 from kvraft.machine.space import KvSpace
-from kvraft.machine.work import COMMAND_WORK_MAX, of_row
+from kvraft.machine.undo import undo
+from kvraft.machine.work import COMMAND_WORK_MAX, PAGE_BYTES, UNPAUSED_WORK_MAX, of_row
 from kvraft.storage.interfaces import StateReader
 
 
@@ -44,23 +45,27 @@ def delete(space: KvSpace, command: command_pb2.DeleteCommand) -> DeleteResult:
     return DeleteResult(True, KvRecord.decode(previous) if command.return_previous else None)
 
 
-def delete_range(space: KvSpace, command: command_pb2.DeleteRangeCommand) -> DeleteRangeResult:
+def delete_range(
+    space: KvSpace, command: command_pb2.DeleteRangeCommand
+) -> Generator[int, None, DeleteRangeResult]:
     """Deletes the first `limit` keys of the range, or fewer if that would be more work than a command may
-    take."""
-    rows = space.state.scan(*keys.kv_range(command.start, command.end))
-    doomed: list[tuple[bytes, bytes]] = []
-    left = COMMAND_WORK_MAX - space.work
-    more = False
-    for row_key, row in rows:
-        left -= of_row(row)
-        more = len(doomed) == command.limit or left < 0
-        if more:
-            break
-        doomed.append((row_key, row))
-    # Deleted afterwards, because a scan must not span a write.
-    for row_key, row in doomed:
-        space.delete(keys.kv_user_key(row_key), row)
-    return DeleteRangeResult(len(doomed), more)
+    take. It works in steps (`users.core.registry.Steps`), each with its own scan."""
+    start, end = keys.kv_range(command.start, command.end)
+    deleted = 0
+    while True:
+        rows, taken = sweeps.take(
+            islice(space.state.scan(start, end), command.limit - deleted + 1), UNPAUSED_WORK_MAX
+        )
+        if taken >= UNPAUSED_WORK_MAX:
+            yield taken if deleted else COMMAND_WORK_MAX
+        for row_key, row in rows:
+            if deleted == command.limit or space.work + of_row(row) > COMMAND_WORK_MAX:
+                return DeleteRangeResult(deleted, True)
+            space.delete(keys.kv_user_key(row_key), row)
+            deleted += 1
+        if taken < UNPAUSED_WORK_MAX:
+            return DeleteRangeResult(deleted, False)
+        start = rows[-1][0] + b"\0"
 
 
 def compare_and_set(
@@ -79,9 +84,11 @@ def compare_and_set(
     return CompareAndSetResult(True, None)
 
 
-def batch_write(space: KvSpace, command: command_pb2.BatchWriteCommand) -> BatchWriteResult | Failed:
-    """Applies puts and deletes in order, all or, if a lease does not exist, none."""
-    # Leases are checked first, so the batch needs no rollback.
+def batch_write(
+    space: KvSpace, command: command_pb2.BatchWriteCommand, level: int
+) -> Generator[int, None, BatchWriteResult | Failed]:
+    """Applies puts and deletes in order, in steps. It changes nothing if a lease does not exist, or if it
+    would remove more than a command may."""
     for lease_id in command.lease_ids:
         if lease_id and not space.has_lease(lease_id):
             return Failed(Reason.LEASE_NOT_FOUND, lease_id)
@@ -91,12 +98,15 @@ def batch_write(space: KvSpace, command: command_pb2.BatchWriteCommand) -> Batch
     operations = zip(command.keys, command.values, command.lease_ids or repeat(0), strict=False)
     for number, (key, value, lease_id) in enumerate(operations):
         if number not in deletes:
-            existed.append(space.put(key, value, lease_id) is not None)
-            continue
-        previous = space.get(key)
-        existed.append(previous is not None)
-        if previous is not None:
+            previous = space.put(key, value, lease_id)
+        elif (previous := space.get(key)) is not None:
             space.delete(key, previous)
+        existed.append(previous is not None)
+        if previous is not None and len(previous) > PAGE_BYTES:
+            if space.work > COMMAND_WORK_MAX and level >= features.BUDGETS:
+                undo(space)
+                return Failed(Reason.RANGE_TOO_LARGE, COMMAND_WORK_MAX)
+            yield of_row(previous)
     return BatchWriteResult(tuple(existed))
 
 

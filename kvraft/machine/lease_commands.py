@@ -12,7 +12,7 @@ from itertools import islice
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import leases, work
+from kvraft.machine import features, leases, work
 from kvraft.machine.leases import Lease
 from kvraft.machine.results import Failed, GrantLeaseResult, RenewLeasesResult, Result, RevokeLeaseResult
 from kvraft.machine.space import KvSpace
@@ -68,7 +68,7 @@ def _renew_one(state: StateTransaction, lease_id: int, clock_ms: int) -> int:
 
 
 def revoke(space: UserSpace, command: command_pb2.RevokeLeaseCommand) -> Generator[int, None, Result]:
-    """Ends a lease now, in steps. The leader ends what exceeds `KEYS_AT_ONCE_MAX` later (`expire`)."""
+    """Ends a lease now, in steps. The leader ends what exceeds the budget later (`expire`)."""
     lease = leases.get_own(space.state, command.lease_id, space.space.caller)
     if lease is None:
         return Failed(Reason.LEASE_NOT_FOUND, command.lease_id)
@@ -97,6 +97,8 @@ def expire(space: UserSpace, lease_ids: Iterable[int]) -> Generator[int, None, b
     yield (announced := work.ahead_for_queues(KEYS_AT_ONCE_MAX - left))
     for each in due.values():
         yield from _end(space, *each, announced=announced)
+        if _is_spent(space, 0, 0):
+            break
     return bool(due)
 
 
@@ -150,12 +152,25 @@ def _next_batch(space: UserSpace, lease: Lease) -> Generator[int, None, tuple[li
     return doomed[:KEYS_AT_ONCE_MAX], len(doomed) > KEYS_AT_ONCE_MAX
 
 
+def _is_spent(space: UserSpace, work_before: int, bytes_before: int) -> bool:
+    """Returns whether the sessions or the values that have ended since these counts are enough for one
+    command. Each lease is counted by itself, so that a small one ends in one revision."""
+    return space.level >= features.BUDGETS and (
+        space.work - work_before >= work.COMMAND_WORK_MAX
+        or space.space.removed_bytes - bytes_before >= work.REMOVED_BYTES_MAX
+    )
+
+
 def _end(
     space: UserSpace, lease: Lease, doomed: list[_Doomed], has_more: bool, *, announced: int
 ) -> Generator[int, None, int]:
-    """Ends these keys and sessions, and then the lease unless more remain. Returns the number of keys."""
-    deleted = 0
+    """Ends as many of these keys and sessions as one command may, and then the lease unless more remain.
+    Returns the number of keys."""
+    deleted, before = 0, (space.work, space.space.removed_bytes)
     for each in doomed:
+        if _is_spent(space, *before):
+            has_more = True
+            break
         if isinstance(each, bytes):
             row = space.space.get(each)
             assert row is not None, f"a key is attached to lease {lease.lease_id} but does not exist"

@@ -15,15 +15,16 @@ cdef class AppliedGroup:
     cdef readonly list answers
 
 cdef class Machine:
-    cdef public object clock_ms, is_amid_command, load, local_work, node_id, revision, shards
+    cdef public object clock_ms, is_amid_command, load, local_work, node_id, revision, shards, work_max
     cdef public list changes
     cdef public Touched touched
     cdef object _caller, _clients, _level, _revision_row, _migrated, _rows, _state, _store, _tracker
     cdef list _counts
-    cdef bint _has_request_id, _needs_result
+    cdef bint _has_request_id, _is_erasing, _needs_result
     cdef public bint reads_slowly
     cdef public long long allowance
     cdef readonly long long _work
+    cdef long long _removed_bytes
 
     cdef UserSpace _users(self, KvSpace space)
     cdef _apply_command(self, bytes data, term, bint is_local)

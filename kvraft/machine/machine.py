@@ -13,7 +13,8 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from functools import partial
+from typing import TypeVar, cast
 
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
@@ -22,7 +23,7 @@ from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import (
-    erased_answers,
+    expiry,
     features,
     keyed_answers,
     keys,
@@ -31,6 +32,7 @@ from kvraft.machine import (
     plain,
     shards,
     txn,
+    undo,
 )
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.cells import commands as cell_commands
@@ -63,14 +65,13 @@ from kvraft.machine.results import (
 from kvraft.machine.send_result import SendResult
 from kvraft.machine.space import KvSpace
 from kvraft.machine.users import commands as user_data
-from kvraft.machine.users import due
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import calendar_time, policy, quotas
+from kvraft.machine.users.core import calendar_time, erasing, policy, quotas
 from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, read_markers, sends
 from kvraft.machine.users.queues import outcomes
-from kvraft.machine.work import ENDLESS
+from kvraft.machine.work import COMMAND_WORK_MAX, ENDLESS, KEPT_BYTES_MAX, REMOVED_BYTES_MAX
 from kvraft.storage import row_access
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 
@@ -84,6 +85,7 @@ _REVISION_ROW = struct.Struct(">BQQ")
 _REVISION_ROW_VERSION = 1
 
 ResultT = TypeVar("ResultT")
+ReaderT = TypeVar("ReaderT", bound=StateReader)
 _Pauses = Generator[None, None, Answer]
 """The remainder of a command that may pause: it yields None at each pause, and returns the response."""
 
@@ -110,9 +112,11 @@ class Machine:
         "_clients",
         "_counts",
         "_has_request_id",
+        "_is_erasing",
         "_level",
         "_migrated",
         "_needs_result",
+        "_removed_bytes",
         "_revision_row",
         "_rows",
         "_state",
@@ -130,6 +134,7 @@ class Machine:
         "revision",
         "shards",
         "touched",
+        "work_max",
     )
 
     def __init__(self, state: StateTransaction) -> None:
@@ -153,6 +158,8 @@ class Machine:
         self._level = features.LATEST
         self.allowance = ENDLESS
         """The work that remains until `apply` pauses. The caller sets it; it may become negative."""
+        self.work_max = COMMAND_WORK_MAX
+        """The budget of a command. Only a state that no node serves may have another."""
         self.local_work: Callable[[], int] = int
         """Returns this node's uncounted work since the last call. It only uses up `allowance`."""
         self.reads_slowly = False
@@ -162,6 +169,8 @@ class Machine:
         self._needs_result = True
         self._work = 0
         """The total work of this instance."""
+        self._removed_bytes = 0
+        """The sum of `KvSpace.removed_bytes` in the current entry."""
         self.is_amid_command = False
         """Whether `apply` is paused inside a command, whose changes must not be read. At the first such
         pause, the command has changed nothing yet."""
@@ -179,7 +188,7 @@ class Machine:
         entry in its log, so stopping there would stop them all permanently. Data that a newer version may
         understand raises UnknownCommandError instead, which must stop the node."""
         self._reset_changes()
-        self._level = level
+        self._level, self._removed_bytes = level, 0
         batch = _decode_batch(data)
         if batch is None:
             return
@@ -241,17 +250,25 @@ class Machine:
         self._wrap_store()
         return True
 
-    def reader(self, state: StateReader) -> StateReader:
-        """Returns `state`, or an equal reader that skips the index entries of a move faster."""
-        return self._state if state is self._store else state
+    def reader(self, state: ReaderT) -> ReaderT:
+        """Returns the store or a current read snapshot as clients see it, without the users who are being
+        erased. The store's reader also skips the index entries of a move faster."""
+        if state is self._store:
+            return cast(ReaderT, self._state)
+        return cast(ReaderT, erasing.Hiding(state)) if self._is_erasing else state
 
     def _wrap_store(self) -> None:
-        """Rebuilds the layers over the store. Call it whenever the tracker or the shard table changes."""
-        self._state = shards.skipping_unserved(self._tracker or self._store, self.shards)
+        """Rebuilds the layers over the store. Call it whenever the tracker, the shard table or the users who
+        are being erased change."""
+        tracked = self._tracker or self._store
+        self._is_erasing = any(erasing.users(tracked))
+        self._state = shards.skipping_unserved(
+            erasing.Hiding(tracked) if self._is_erasing else tracked, self.shards
+        )
 
     def _users(self, space: KvSpace) -> UserSpace:
         users = UserSpace(space, self.clock_ms, self.touched, self._level, self._migrated)
-        users.shards = self.shards
+        users.shards, users.work_max = self.shards, self.work_max
         return users
 
     def _pause(self) -> Iterator[None]:
@@ -306,6 +323,8 @@ class Machine:
             return known
         done = self._dispatch(scanned, command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
+        if _has_failed(answer, Reason.ERASURE_IN_PROGRESS):
+            return answer
         if command.client_id:
             self._clients.remember(command, fingerprint, answer)
         else:
@@ -358,8 +377,11 @@ class Machine:
         reached."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
+        removed_max = self._removed_bytes + (
+            REMOVED_BYTES_MAX if self._level >= features.BUDGETS else ENDLESS
+        )
         for position, scanned in enumerate(all_scanned):
-            if left <= 0 or answer_bytes_left <= 0:
+            if left <= 0 or answer_bytes_left <= 0 or self._removed_bytes >= removed_max:
                 answers.append(Answer(self.revision, Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)))
                 continue
             if self.allowance <= 0:
@@ -441,12 +463,14 @@ class Machine:
             return known
         done = self._execute_owned(command, term)
         answer = done if isinstance(done, Answer) else (yield from done)
-        if not (isinstance(answer.result, Failed) and answer.result.reason is Reason.SHARD_MOVING):
+        if not _has_failed(answer, Reason.SHARD_MOVING, Reason.ERASURE_IN_PROGRESS):
             record.remember(answer)
         return answer
 
     def _execute_cell(self, space: KvSpace, command: command_pb2.Command) -> _Pauses:
         """Executes a cell command, and reloads the cached shard table if the command has changed it."""
+        if self._is_erasing and command.cell.HasField("shard"):  # a move copies and deletes hidden rows too
+            space.state = self._tracker or self._store
         users = self._users(space)
         result = yield from self._run_steps(users, cell_commands.apply(users, command.cell))
         if (table := self._state.get(shards.TABLE)) != self.shards:
@@ -475,17 +499,20 @@ class Machine:
             case "delete":
                 result = kv.delete(space, command.delete)
             case "delete_range":
-                result = kv.delete_range(space, command.delete_range)
+                return self._execute_in_steps(
+                    self._users(space), kv.delete_range(space, command.delete_range)
+                )
             case "compact_revision":
                 result = kv.compact(space, command.compact_revision)
             case "compare_and_set":
                 result = kv.compare_and_set(space, command.compare_and_set)
             case "batch_write":
-                result = kv.batch_write(space, command.batch_write)
+                return self._execute_atomic(
+                    space, partial(kv.batch_write, space, command.batch_write, self._level)
+                )
             case "txn":
-                if txn.is_long(command.txn):
-                    return self._execute_in_steps(self._users(space), txn.steps(space, command.txn))
-                result = txn.apply(space, command.txn)
+                steps = partial(txn.steps, space, command.txn)
+                return self._execute_atomic(space, steps, is_long=txn.is_long(command.txn))
             case "register_client":
                 self._clients.register(space.revision, self.clock_ms, self._caller.name)
                 result, changed = RegisterClientResult(space.revision), True
@@ -513,6 +540,14 @@ class Machine:
                 raise UnknownCommandError(f"unknown command kind {kind}")
         return self._finish(space, result, changed=changed)
 
+    def _execute_atomic(
+        self, space: KvSpace, steps: Callable[[], Generator[int, None, Result]], *, is_long: bool = False
+    ) -> Answer | _Pauses:
+        """Executes a command whose work depends on the size of the rows that it finds."""
+        if not is_long and (result := undo.briefly(space, steps())) is not None:
+            return self._finish(space, result, changed=False)
+        return self._execute_in_steps(self._users(space), undo.announced(steps()))
+
     def _execute_in_steps(self, users: UserSpace, steps: Generator[int, None, Result]) -> _Pauses:
         result = yield from self._run_steps(users, steps)
         return (yield from self._finish_steps(users.space, result, changed=users.changed))
@@ -524,8 +559,12 @@ class Machine:
         return (yield from self._finish_steps(space, result, changed=not isinstance(result, Failed)))
 
     def _execute_expire(self, space: KvSpace, command: command_pb2.ExpireCommand, term: int) -> _Pauses:
+        """Does nothing for a deposed leader, which may not know the latest renewals."""
         users = self._users(space)
-        changed = yield from self._run_steps(users, self._expire(users, command, term))
+        steps = expiry.apply(
+            users, command, self._clients, removed_bytes=self._removed_bytes, reads_slowly=self.reads_slowly
+        )
+        changed = command.term == term and (yield from self._run_steps(users, steps))
         return (yield from self._finish_steps(space, DoneResult(), changed=changed))
 
     def _run_steps(
@@ -570,6 +609,8 @@ class Machine:
         """Like `_finish`. A command that has paused does so once more, so that the node publishes its changes
         before the next command begins."""
         answer = self._finish(space, result, changed=changed)
+        if self.touched.erasing:
+            self._wrap_store()
         if self.is_amid_command:
             self.is_amid_command = False
             yield from self._pause()
@@ -588,34 +629,19 @@ class Machine:
     def _finish(self, space: KvSpace, result: Result, changed: bool) -> Answer:
         """Charges a command's work, and advances the revision if the command changed something."""
         self._spend(space.work)
+        self._removed_bytes += space.removed_bytes
+        if self._removed_bytes > KEPT_BYTES_MAX:
+            space.drop_removed()
         if changed or space.changes:
             self.revision = space.revision
             if space.changes:
                 self.changes.append((space.revision, space.changes))
         return Answer(self.revision, result)
 
-    def _expire(
-        self, users: UserSpace, command: command_pb2.ExpireCommand, term: int
-    ) -> Generator[int, None, bool]:
-        """Ends the expired leases, clients, messages and deduplication records. Returns whether that takes a
-        revision."""
-        # A deposed leader may not know the latest renewals.
-        if command.term != term:
-            return False
-        if command.user_data:
-            # The estimate itself reads a page for each queue.
-            yield ENDLESS if self.reads_slowly else due.work_ahead(users)
-        ended = yield from lease_commands.expire(users, command.lease_ids)
-        lease_commands.expire_gateways(users, command.gateway_lease_ids)
-        forgotten, work = self._clients.forget_idle(command.client_ids, self.clock_ms)
-        if command.user_data:
-            yield from due.process(users)
-            work += keyed_answers.forget(self._state, self.clock_ms)
-            work += shard_answers.forget(self._state, self.clock_ms)
-        if command.answers_before:
-            work += erased_answers.erase(self._state, self._clients, command.answers_before)
-        users.space.work += work
-        return ended or forgotten or users.changed
+
+def _has_failed(answer: Answer, *reasons: Reason) -> bool:
+    """Tests for refusals that are not stored, because a retry with the same ID can succeed."""
+    return isinstance(answer.result, Failed) and answer.result.reason in reasons
 
 
 def _channel_command(command: cell_pb2.CellCommand) -> Delivery | Confirmation | None:

@@ -32,7 +32,7 @@ from kvraft.machine.space import KvSpace
 from kvraft.machine.users.accounts import directory
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import placement
+from kvraft.machine.users.core import erasing, placement
 from kvraft.machine.users.core.keys import RowKind, kind_of_row, owner_of_row
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.media import media
@@ -47,7 +47,7 @@ def begin_anew(state: StateTransaction, revision: int, now_ms: int) -> None:
     revocations.after_restore(users)
     media.after_restore(users)
     _forget_lost_time(users)
-    served = shards.served(state, shards.COMPLETE)
+    served = shards.served(users.state, shards.COMPLETE)
     for shard in placement.ALL_SHARDS:
         for prefix in placement.owners(served, shard):
             if kind_of_row(prefix) is RowKind.USER:
@@ -104,7 +104,7 @@ def _space_at(state: StateTransaction, revision: int, now_ms: int) -> UserSpace:
     """Advances the state to `revision`, and makes new queues start above it. Returns a space for further
     changes."""
     Machine(state).skip_to(revision)
-    users = UserSpace(KvSpace(state, revision), now_ms, Touched(), features.LATEST)
+    users = UserSpace(KvSpace(erasing.Hiding(state), revision), now_ms, Touched(), features.LATEST)
     users.shards = state.get(shards.TABLE)
     sequences.raise_floor(users, revision)
     return users

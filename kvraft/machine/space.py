@@ -9,14 +9,14 @@ from __future__ import annotations
 from kvraft.machine import keys, leases
 from kvraft.machine.caller import NOBODY, Caller
 from kvraft.machine.records import attached_lease, encode_next
-from kvraft.machine.work import COMMAND_WORK_MAX, PAGE_BYTES, TooMuchWorkError, of_row
-from kvraft.storage.interfaces import Change, StateTransaction
+from kvraft.machine.work import COMMAND_WORK_MAX, KEPT_BYTES_MAX, PAGE_BYTES, TooMuchWorkError, of_row
+from kvraft.storage.interfaces import NOT_KEPT, Change, StateTransaction
 
 
 class KvSpace:
     """The key-value space while one command is applied, which gets `revision` if it changes something."""
 
-    __slots__ = ("caller", "changes", "revision", "state", "work")
+    __slots__ = ("caller", "changes", "removed_bytes", "revision", "state", "work")
 
     def __init__(self, state: StateTransaction, revision: int, caller: Caller = NOBODY) -> None:
         self.state = state
@@ -27,6 +27,8 @@ class KvSpace:
         self.changes: list[Change] = []
         """The changes for watches, in order and by row key, from all spaces. Rows of the key-value space are
         what `records.KvRecord` decodes."""
+        self.removed_bytes = 0
+        """The size of the rows that the command has deleted or replaced."""
 
     def spend(self, work: int) -> None:
         """Counts work of the command. Raises TooMuchWorkError; the command then must be undone."""
@@ -53,7 +55,7 @@ class KvSpace:
         state.put(row_key, row, previous)
         if attach_to != attached_to:
             self._reattach(key, attached_to, attach_to)
-        self.changes.append((row_key, row, previous))
+        self.changes.append((row_key, row, None if previous is None else self._kept(previous)))
         return previous
 
     def delete(self, key: bytes, row: bytes) -> None:
@@ -64,7 +66,20 @@ class KvSpace:
         lease_id = attached_lease(row)
         if lease_id:
             leases.detach(self.state, lease_id, key)
-        self.changes.append((row_key, None, row))
+        self.changes.append((row_key, None, self._kept(row)))
+
+    def _kept(self, previous: bytes) -> bytes:
+        """Returns what the watches get of a removed row. A command that `undo` can revert stays below the
+        limit."""
+        self.removed_bytes += len(previous)
+        return previous if self.removed_bytes <= KEPT_BYTES_MAX else NOT_KEPT
+
+    def drop_removed(self) -> None:
+        """Frees the removed rows of a complete command."""
+        self.changes = [
+            (key, row, NOT_KEPT if previous and key.startswith(keys.KV) else previous)
+            for key, row, previous in self.changes
+        ]
 
     def record(self, row_key: bytes, row: bytes | None, previous: bytes | None) -> None:
         """Records for watches a change that the caller has made in another space. A command that may be

@@ -1,3 +1,1 @@
 from kvraft.machine.space cimport KvSpace
-
-cpdef apply(KvSpace space, command)

@@ -45,17 +45,6 @@ UNPAUSED_RANGES_MAX = 4
 """A transaction with more ranges may pause. Pausing needs a read snapshot, which the others are spared."""
 
 
-def apply(space: KvSpace, command: command_pb2.TxnCommand) -> TxnResult | Failed:
-    """Runs a transaction without pausing. If it fails, nothing has changed."""
-    remaining = steps(space, command)
-    while True:
-        try:
-            next(remaining)
-        except StopIteration as end:
-            result: TxnResult | Failed = end.value
-            return result
-
-
 def is_long(command: command_pb2.TxnCommand) -> bool:
     """Returns whether a transaction may have to pause. Even a range of deleted keys costs time."""
     return _count_ranges(command) > UNPAUSED_RANGES_MAX
@@ -71,8 +60,7 @@ def _count_ranges(command: command_pb2.TxnCommand) -> int:
 
 
 def steps(space: KvSpace, command: command_pb2.TxnCommand) -> Generator[int, None, TxnResult | Failed]:
-    """Like `apply`, in steps (`users.core.registry.Steps`)."""
-    yield 2 * COMMAND_WORK_MAX  # more than any later step, which must not cause the first pause
+    """Runs a transaction in steps, each of which yields its work. If it fails, nothing has changed."""
     try:
         return (yield from _Transaction(space).run(command))
     except _RefusedError as refused:
@@ -115,26 +103,28 @@ class _Transaction:
                 break
         for operation in (command.success if succeeded else command.failure)[:]:
             before = space.work
-            if operation.HasField("txn"):
+            kind = operation.WhichOneof("operation")
+            if kind == "txn":
                 results.append((yield from self.run(operation.txn)))
+            elif kind == "delete_range":
+                results.append((yield from self._delete_range(operation.delete_range)))
+                yield 1
             else:
-                results.append(self._execute(operation))
+                results.append(self._execute(kind, operation))
                 yield space.work - before
         return TxnResult(succeeded, tuple(results))
 
-    def _execute(self, operation: command_pb2.TxnCommand.Operation) -> TxnOperationResult:
-        match operation.WhichOneof("operation"):
+    def _execute(self, kind: str | None, operation: command_pb2.TxnCommand.Operation) -> TxnOperationResult:
+        match kind:
             case "put":
                 return self._put(operation.put)
             case "delete":
                 return self._delete(operation.delete)
-            case "delete_range":
-                return self._delete_range(operation.delete_range)
             case "get":
                 return self._get(operation.get.key)
             case "range":
                 return self._range(operation.range)
-            case kind:
+            case _:
                 raise UnknownCommandError(f"unknown transaction operation kind {kind}")
 
     def _put(self, command: command_pb2.PutCommand) -> PutResult:
@@ -151,8 +141,10 @@ class _Transaction:
         self._charge_response(command.key, result.previous)
         return result
 
-    def _delete_range(self, command: command_pb2.DeleteRangeCommand) -> DeleteRangeResult:
-        result = kv.delete_range(self._space, command)
+    def _delete_range(
+        self, command: command_pb2.DeleteRangeCommand
+    ) -> Generator[int, None, DeleteRangeResult]:
+        result = yield from kv.delete_range(self._space, command)
         self._deletions_left -= result.deleted
         if self._deletions_left < 0:
             raise _too_large(DELETED_KEYS_MAX)

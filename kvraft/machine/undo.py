@@ -1,4 +1,4 @@
-"""Rolls back a command's changes to the key-value space.
+"""Rolls back a command's changes to the key-value space, if it fails or must start again with a pause.
 
 `KvSpace` already records each change with the previous row, for watches. Replaying that list backwards
 restores the state, so a command that succeeds pays nothing for being able to roll back.
@@ -6,14 +6,41 @@ restores the state, so a command that succeeds pays nothing for being able to ro
 
 from __future__ import annotations
 
+from collections.abc import Generator
+from typing import TypeVar
+
 from kvraft.machine import keys, leases
 from kvraft.machine.records import attached_lease
 from kvraft.machine.space import KvSpace
+from kvraft.machine.work import COMMAND_WORK_MAX, UNPAUSED_WORK_MAX
+
+ResultT = TypeVar("ResultT")
+
+
+def briefly(space: KvSpace, steps: Generator[int, None, ResultT]) -> ResultT | None:
+    """Runs all steps of a command at once, if they take little work. Otherwise reverts them and returns None,
+    because a command can begin to pause only before its first change."""
+    work = space.work
+    try:
+        while space.work <= UNPAUSED_WORK_MAX:
+            next(steps)
+    except StopIteration as end:
+        result: ResultT = end.value
+        return result
+    undo(space)
+    space.work = work
+    return None
+
+
+def announced(steps: Generator[int, None, ResultT]) -> Generator[int, None, ResultT]:
+    """Makes a command pause before its steps."""
+    yield 2 * COMMAND_WORK_MAX  # more than any later step, which must not cause the first pause
+    return (yield from steps)
 
 
 def undo(space: KvSpace) -> None:
     """Reverts all changes of the command, newest first."""
-    state = space.state
+    state, space.removed_bytes = space.state, 0
     while space.changes:
         row_key, row, previous = space.changes.pop()
         if previous is not None:

@@ -1,7 +1,8 @@
 """The cost of commands, in units of work. A unit is about one row read or written, or 3 microseconds.
 
-Work decides results, so all nodes must count it alike: a command above `COMMAND_WORK_MAX` is truncated or
-refused, and a list stops at `LIST_WORK_MAX`. This bounds the time and memory that any log entry can take,
+Work includes the pages of the rows that a command writes, replaces or deletes. It decides results, so all
+nodes must count it alike: a command above `COMMAND_WORK_MAX` is truncated, refused or continued by later
+ones, and a list stops at `LIST_WORK_MAX`. This bounds the time and memory that any log entry can take,
 however small it is.
 
 Work that differs between nodes, such as skipping unflushed tombstones or waiting for the disk, only decides
@@ -11,7 +12,18 @@ when a node pauses (`Machine.local_work`).
 from __future__ import annotations
 
 COMMAND_WORK_MAX = 20_000
-"""The limit of one key-value command, about 60 ms."""
+"""The budget of one command, about 60 ms or 80 MiB."""
+BACKGROUND_WORK_MAX = 5_000
+"""The limit of a command that continues a deletion. One follows another, so every write may wait for it."""
+REMOVED_BYTES_MAX = 32 << 20
+"""The old values after which a list or the end of a lease stops. They stay in memory until the next flush,
+for the watches."""
+KEPT_BYTES_MAX = 96 << 20
+"""The old values that a node keeps of one entry: more than one command may remove. Only old entries, and
+those with several of the largest commands, exceed it."""
+UNPAUSED_WORK_MAX = 3_000
+"""A key-value command that takes more may pause. Pausing needs a read snapshot, which smaller ones are
+spared."""
 QUEUE_WORK = 8
 """The cost of a message for each queue."""
 RECIPIENT_WORK = 2 * QUEUE_WORK

@@ -120,7 +120,7 @@ class Node:
         self.queue_waiters = replica.queue_waiters
         replica.applying.timer = TurnTimer(time.perf_counter, count_page_faults)
         self.jobs = replica.maintenance.jobs
-        self.views = Views(lambda: replica.state.view())  # noqa: PLW0108 - the state is exchanged
+        self.views = Views(lambda: replica.machine.reader(replica.state.view()))
         self._stopped: asyncio.Future[None] | None = None
         """Exists while `run` runs, and is done when turns must end."""
         self._is_turn_due = False

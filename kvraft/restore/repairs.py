@@ -17,6 +17,7 @@ from kvraft.machine.space import KvSpace
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core.rows import users_after
 from kvraft.machine.users.core.space import Touched, UserSpace
+from kvraft.machine.work import ENDLESS
 from kvraft.node.writes.refusals import request_error
 from kvraft.storage.interfaces import StateReader, StateStore
 from kvraft.v1.user_data_pb2 import UserDataCommand
@@ -65,6 +66,7 @@ class Repairs:
                     yield f"{command.WhichOneof('command')} failed: {request_error(answer.result)}"
 
         failures: list[str] = []
+        machine.work_max = ENDLESS  # the new files must not have the rows of an erased user
         # With the present time, a later restore would take the erasure for a new one, of the ID's next owner.
         erasures = (
             (at, [UserDataCommand(erase_user={"user_id": n, "note": NOTE})])

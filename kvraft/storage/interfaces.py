@@ -154,6 +154,8 @@ class Cleaned:
 Change = tuple[bytes, bytes | None, bytes | None]
 """A row's key, including its key space prefix; its new value, or None if it was deleted; and its previous
 value, or None if it was created."""
+NOT_KEPT = b""
+"""In place of a previous value for which there was no memory. No row of a key is empty."""
 
 
 class HistoryCompactedError(Copyable):

@@ -109,10 +109,14 @@ class AdminServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def EraseUser(self, request, context):
-        """Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
-        admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-        recipients' queues, but their media files are deleted. The call is idempotent and writes an
-        audit entry.
+        """Makes all of a user's records unreadable in one revision, and deletes them. If a group loses its
+        last owner, its oldest admin, or else its oldest member, becomes owner. Messages the user sent
+        remain in their recipients' queues, but their media files are deleted. The call is idempotent
+        and writes an audit entry.
+
+        The deletion of more than a few thousand rows continues after the response. Until GetErasure
+        reports `applied`, groups may list the user, their reactions may be visible, and registering the
+        ID returns UNAVAILABLE with reason ERASURE_IN_PROGRESS.
 
         Ties between admins or members go to the lowest ID. The user's reactions are removed everywhere;
         others' reactions to their messages stay. A suspension ends, because the ID may get a new owner.

@@ -182,6 +182,9 @@ class HistoryServiceServicer:
         events and messages sent without history are removed too, but scheduled messages are still
         delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
         there is no event.
+
+        Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
+        within seconds. A device may receive some before the event, which is then always sent.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

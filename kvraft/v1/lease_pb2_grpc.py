@@ -78,8 +78,8 @@ class LeaseServiceServicer:
 
     def RevokeLease(self, request, context):
         """Revokes a lease, deleting its keys and closing its sessions. Each revision removes up to 10,000
-        keys and sessions, of which at most 100 are sessions; the rest follow shortly. An unknown lease
-        returns NOT_FOUND with reason LEASE_NOT_FOUND.
+        keys with up to 32 MiB, or about 1,000 sessions; the rest follow shortly. An unknown lease returns
+        NOT_FOUND with reason LEASE_NOT_FOUND.
 
         Expiry uses the same steps. A larger lease becomes invalid at once, and is emptied keys first
         and in order. Until it is empty, granting its ID returns LEASE_EXISTS.

@@ -199,7 +199,7 @@ MUTANTS = (
     ),
     _mutant(
         "an erasure stays in its shard",
-        _edit(recording, "erased", "placement.ALL_SHARDS", "[placement.shard_of(user_id)]"),
+        _edit(recording, "redact", "placement.ALL_SHARDS", "[placement.shard_of(user_id)]"),
     ),
     _mutant("totals stay behind in a move", _edit(change_rows, "count_moved", "!= HEAD_KEY_BYTES", "")),
     _mutant(

@@ -290,6 +290,31 @@ class ErasedUser(_message.Message):
     revision: int
     def __init__(self, digest: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., erase_ms: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
+class QueueRemovalRow(_message.Message):
+    __slots__ = ("due_ms", "ranges", "through_revision", "clearing", "blocker_id", "departure")
+    class Range(_message.Message):
+        __slots__ = ("device_id", "start", "end")
+        DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
+        START_FIELD_NUMBER: _ClassVar[int]
+        END_FIELD_NUMBER: _ClassVar[int]
+        device_id: str
+        start: bytes
+        end: bytes
+        def __init__(self, device_id: _Optional[str] = ..., start: _Optional[bytes] = ..., end: _Optional[bytes] = ...) -> None: ...
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
+    CLEARING_FIELD_NUMBER: _ClassVar[int]
+    BLOCKER_ID_FIELD_NUMBER: _ClassVar[int]
+    DEPARTURE_FIELD_NUMBER: _ClassVar[int]
+    due_ms: int
+    ranges: _containers.RepeatedCompositeFieldContainer[QueueRemovalRow.Range]
+    through_revision: int
+    clearing: _message_pb2.ClearConversationRequest
+    blocker_id: str
+    departure: Effect.Cancellation
+    def __init__(self, due_ms: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[QueueRemovalRow.Range, _Mapping]]] = ..., through_revision: _Optional[int] = ..., clearing: _Optional[_Union[_message_pb2.ClearConversationRequest, _Mapping]] = ..., blocker_id: _Optional[str] = ..., departure: _Optional[_Union[Effect.Cancellation, _Mapping]] = ...) -> None: ...
+
 class RowsCommand(_message.Message):
     __slots__ = ("rows",)
     ROWS_FIELD_NUMBER: _ClassVar[int]

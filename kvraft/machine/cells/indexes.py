@@ -18,7 +18,7 @@ def write(space: UserSpace, row_key: bytes, row: bytes | None, previous: bytes |
         (due_index.delete if row is None else due_index.put)(space, *keys.queue_of_due_row(row_key))
         return
     for index_key in () if previous is None else row_kinds.index_keys(row_key, previous):
-        space.delete(index_key, keys.NO_ROW)
+        space.write(index_key, None)
     if row is not None:
         space.put(row_key, row, previous)
         for index_key in row_kinds.index_keys(row_key, row):

@@ -30,7 +30,7 @@ from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import gateway_leases
-from kvraft.machine.users.core import calendar_time, fingerprints, rewrites
+from kvraft.machine.users.core import calendar_time, erasing, fingerprints, rewrites
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import bodies
 from kvraft.machine.work import PAGE_BYTES
@@ -243,7 +243,10 @@ def _share_bodies(space: UserSpace, command: ShardCommand) -> dict[int, int] | F
 
 
 def _freeze(space: UserSpace, row: MoveRow, _: ShardCommand) -> str:
-    """Stops serving the shards, so that the last changes can be copied."""
+    """Stops serving the shards, so that the last changes can be copied. An erasure must end in the cell that
+    knows its ID."""
+    if erasing.is_in_shards(space.state, shards_of(row.move)):
+        return "a user of these shards is being erased"
     space.touched.lost_shards = True
     return _store(space, row, MOVE_PHASE_FROZEN)
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from itertools import islice, repeat
+from itertools import chain, islice, repeat
 
 from kvraft.machine import shards
 from kvraft.machine.users import commands  # noqa: F401 - imports the modules that declare rows
 from kvraft.machine.users.accounts import account_check
 from kvraft.machine.users.auth import audit
 from kvraft.machine.users.changes import change_check
-from kvraft.machine.users.core import keys, row_kinds, timers
+from kvraft.machine.users.core import erasing, keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import MISPLACED_INDEX, UNREADABLE, UNREADABLE_ROW, Report, read_row
 from kvraft.machine.users.groups.group_check import GroupCheck
 from kvraft.machine.users.history import history_check
@@ -35,7 +35,12 @@ class StateCheck(Report):
     """The check of one state, which must not change meanwhile."""
 
     def __init__(self, state: StateReader) -> None:
-        super().__init__(shards.served(state, shards.COMPLETE), is_sharded=shards.cell(state) is not None)
+        state = erasing.whole(state)
+        self._erased = dict.fromkeys(erasing.users(state))
+        """The users who are being erased, whose rows are not checked."""
+        visible = erasing.Hiding(state) if self._erased else state
+        has_delays = shards.cell(state) is not None or bool(self._erased)
+        super().__init__(shards.served(visible, shards.COMPLETE), has_delays=has_delays)
         self._media = media_check.MediaCheck(self)
         self._changes = change_check.ChangeCheck(self)
         self._rows = self._check(state)
@@ -53,7 +58,9 @@ class StateCheck(Report):
         """Runs all checks, yielding once for each row. Owners come first, because they count the references
         and totals with which the shared rows are compared."""
         yield from self._owned()
-        yield from queue_check.check_shared_bodies(self, shards.incomplete_rows(unfiltered))
+        served = shards.served(unfiltered, shards.COMPLETE)
+        hidden = (row for user_id in self._erased for row in served.scan(*keys.of_user_range(user_id, b"q")))
+        yield from queue_check.check_shared_bodies(self, chain(shards.incomplete_rows(unfiltered), hidden))
         self.progress = 0.95
         for index in keys.SESSION_INDEXES.values():
             yield from account_check.check_lease_slots(self, index)
@@ -80,7 +87,8 @@ class StateCheck(Report):
             elif kind is keys.RowKind.CHANGES:
                 self._changes.row(row_key, row)
             elif kind is keys.RowKind.BODY:
-                queue_check.check_body(self, row_key, row)
+                if keys.owner_of_row(row_key) not in self._erased:
+                    queue_check.check_body(self, row_key, row)
             elif kind in keys.SESSION_INDEXES:
                 account_check.check_lease_session(self, keys.SESSION_INDEXES[kind], row_key)
             else:
@@ -128,6 +136,8 @@ class StateCheck(Report):
         for timer, _ in self.state.scan(*timers.ALL):
             yield
             due_ms, kind, row_key = timers.parts(timer)
+            if erasing.hides(self.state, row_key):
+                continue
             row = self.state.get(row_key)
             expected = read_row(partial(row_kinds.index_keys, row_key), row) or ()
             if row is None or (kind in timers.HANDLERS and timer not in expected):

@@ -16,9 +16,10 @@ from itertools import islice
 
 from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
 from kvraft.machine import features, work
+from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import keys, timers
+from kvraft.machine.users.core import erasing, keys, timers
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import entries, history_rows, log_sweep
 from kvraft.machine.users.messages import deduplication, scheduled
@@ -38,6 +39,8 @@ from kvraft.v1.message_pb2 import CONTENT_TYPE_RECEIPT, Message
 
 MESSAGES_AT_ONCE_MAX = 2_000
 """Messages that one command expires, enqueues or examines. Each queue also counts as one."""
+QUEUE_MESSAGES_AT_ONCE_MAX = 200
+"""Those of one queue, which is a step without a pause."""
 SENT_AT_ONCE_MAX = 10_000
 """Deduplication records that one command deletes."""
 _PRUNE_COST = 4
@@ -64,14 +67,19 @@ def exists(state: StateReader, clock_ms: int, level: int) -> bool:
         or revocations.has_expired(state, clock_ms)
         or timers.has_due(state, clock_ms)
         or log_sweep.is_pending(state, level)
+        or erasing.next_user(state) is not None
     )
 
 
 def work_ahead(space: UserSpace) -> int:
     """Returns the work to announce before `process` (`registry.Steps`)."""
-    found = islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1)
-    has_background = timers.has_due_in_background(space.state, space.clock_ms)
-    return work.ahead_for_queues(sum(1 for _ in found)) + has_background * timers.BACKGROUND_WORK_MAX
+    if erasing.next_user(space.state) is not None:
+        return work.COMMAND_WORK_MAX
+    found = list(islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1))
+    of_queues = work.ahead_for_queues(len(found)) or sum(
+        queues.work_of(queues.find(space.state, *device)) for device in found
+    )
+    return of_queues + timers.has_due_in_background(space.state, space.clock_ms) * timers.BACKGROUND_WORK_MAX
 
 
 def process(space: UserSpace) -> Iterator[int]:
@@ -82,14 +90,16 @@ def process(space: UserSpace) -> Iterator[int]:
         devices.append(device)
         yield 0
     for user_id, device_id in devices:
-        if budget <= 0:
+        if budget <= 0 or space.is_spent:
             break
-        budget -= 1 + _process(space, OpenQueue(space, user_id, device_id), budget)
+        share = min(budget, QUEUE_MESSAGES_AT_ONCE_MAX) if space.level >= features.BUDGETS else budget
+        budget -= 1 + _process(space, OpenQueue(space, user_id, device_id), share)
         yield _SCAN_WORK
     deduplication.forget(space, SENT_AT_ONCE_MAX)
     revocations.sweep(space)
     yield from log_sweep.step(space)
     yield from timers.fire(space)
+    yield from erasure.proceed(space)
 
 
 def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:

@@ -1,8 +1,8 @@
-"""Erases a user: one command deletes all their rows.
+"""Erases a user: the first command makes the user unreadable, and as many as necessary delete the rows.
 
-It is one command because senders and other devices could write to a partly erased user. It costs every node a
-few microseconds for each row (docs/guides/user-data.md), so a large erasure runs in steps, and is invisible
-until it completes.
+The deletion consists of *passes* over the user's rows. A command that uses up its budget hides the rest
+(`core.erasing`), and the leader's `expire` commands continue. The other cells and the change feed learn of
+the erasure with the last command, because effects can name the user until then.
 
 Other users keep their data: the user's messages in their queues and histories or in a group's, and contacts
 and blocks that name the user. The user's reactions are removed everywhere.
@@ -10,109 +10,203 @@ and blocks that name the user. The user's reactions are removed everywhere.
 
 from __future__ import annotations
 
-from kvraft.api.limits import MEMBERS_MAX
+from collections.abc import Callable, Generator, Iterable, Iterator
+from functools import partial
+
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import row_pb2
 from kvraft.internal.v1.cell_pb2 import ErasedUser
 from kvraft.machine import features, work
+from kvraft.machine.keys import prefix_end
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import sessions
 from kvraft.machine.users.auth import audit, revocations
-from kvraft.machine.users.changes import recording, subscriptions
+from kvraft.machine.users.changes import recording
 from kvraft.machine.users.core import (
     effects,
+    erasing,
     fingerprints,
-    group_rows,
     keys,
     pending_effects,
     placement,
+    rewrites,
     row_kinds,
     user_incarnations,
 )
 from kvraft.machine.users.core.effects import Effect
+from kvraft.machine.users.core.erasing import Progress
 from kvraft.machine.users.core.registry import Steps, command
+from kvraft.machine.users.core.row_kinds import Pass
 from kvraft.machine.users.core.rows import find_user
-from kvraft.machine.users.core.space import ROW_WORK, SessionEnd, UserSpace
-from kvraft.machine.users.groups import departures, memberships
+from kvraft.machine.users.core.space import SessionEnd, UserSpace
+from kvraft.machine.users.groups import memberships
 from kvraft.machine.users.history import history_rows, removals
-from kvraft.machine.users.media import media
 from kvraft.machine.users.messages import reactions
 from kvraft.machine.users.push import push_tokens
 from kvraft.machine.users.queues import queues
-from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, user_data_pb2
 from kvraft.v1.message_pb2 import Message
 
-_FEW_ROWS = 100
-"""An allowance for the rows that every user has, including devices and sessions."""
+_Part = Callable[[UserSpace, str, bytes], Generator[int, None, bytes | None]]
+"""Receives a user ID and the key at which to continue. Returns such a key if the budget ends first."""
 
 
-@command("erase_user", work=queues.MESSAGES_MAX, awaits=lambda *_: placement.ALL_SHARDS)
+@command("erase_user", work=work.COMMAND_WORK_MAX, awaits=lambda *_: placement.ALL_SHARDS)
 def erase_user(space: UserSpace, request: admin_pb2.EraseUserRequest) -> Steps:
-    """Erases a user. The response waits for the effects on every shard."""
+    """Erases a user. The response waits for the effects of this command on every shard."""
     return erase(space, request)
 
 
 def erase(space: UserSpace, request: admin_pb2.EraseUserRequest, original_ms: int = 0) -> Steps:
-    """Erases a user, in steps. With `original_ms`, it repeats an erasure that a restore has lost, and the
-    revocation record keeps the original time."""
+    """Begins an erasure, and completes a small one. With `original_ms`, it repeats an erasure that a restore
+    has lost, and the revocation record keeps the original time."""
     user_id = request.user_id
-    found = find_user(space.state, user_id)
-    if found is None:
+    if (found := find_user(space.state, user_id)) is None:
         return admin_pb2.EraseUserResponse(existed=False)
-    yield _work_of(space.state, user_id, found[0])
-    start, end = keys.user_range(user_id)
-    removed_rows = 0
-    for _ in queues.rows_in_steps(space.state, start, end):
-        removed_rows += 1
-        space.looked_at += 1
-        if removed_rows % 100 == 0:
-            yield 0
-    for device in found[0].devices:
+    user = found[0]
+    yield work.COMMAND_WORK_MAX
+    rows = yield from _count(space, user_id)
+    for device in user.devices:
         push_tokens.remove(space, user_id, device.device_id)
         sessions.end(space, user_id, device.device_id, SessionEnd.REMOVED)
-        yield from queues.remove(space, user_id, device.device_id)
-    for group_id in list(group_rows.of_user(space.state, user_id)):
-        join_revision = int.from_bytes(space.get(keys.user_group_key(user_id, group_id)) or b"")
-        yield from memberships.end_for_erased(space, user_id, group_id, join_revision)
+        queues.detach(space, user_id, device.device_id)
+    if space.level >= features.BUDGETS:
+        yield from _take_pending(space, user_id)
+    left = yield from _delete(space, user_id, Progress(space.revision, user.create_ms))
+    is_logout = _revoke(space, user_id, user)
+    if not original_ms:  # a later time would also cover the messages of the ID's next owner
+        revocations.record_erasure(space, user_id)
+    action = admin_pb2.AuditEntry.ACTION_ERASE_USER
+    audit.record(space, action, user_id=user_id, note=request.note, time_ms=original_ms)
+    if left is None:
+        yield from _report(space, user_id, user.create_ms)
+    else:
+        yield from recording.redact(space, user_id)
+        erasing.hide(space, user_id, left)
+    space.touched.erased = space.revision
+    space.touched.visibility[user_id] = None
+    response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=rows)
+    if is_logout:
+        response.revoke_time.FromMilliseconds(revocations.now_ms(space))
+    return response
+
+
+def proceed(space: UserSpace) -> Iterator[int]:
+    """Continues an erasure that is in progress, if there is one. The caller has announced the work."""
+    if (user_id := erasing.next_user(space.state)) is None:
+        return
+    progress = erasing.reveal(space, user_id)
+    space.work_max = space.work + work.BACKGROUND_WORK_MAX
+    if (left := (yield from _delete(space, user_id, progress))) is not None:
+        erasing.hide(space, user_id, left)
+        return
+    yield from _report(space, user_id, progress.create_ms)
+    erasing.record_end(space, progress.erasure_id)
+    rewrites.note(space, space.clock_ms, space.clock_ms)
+    space.touched.cells = True  # a move may wait for it
+
+
+def _count(space: UserSpace, user_id: str) -> Generator[int, None, int]:
+    """Returns the number of a user's rows, as far as the budget allows to count them."""
+    count = 0
+    for _, row in queues.rows_in_steps(space.state, *keys.user_range(user_id)):
+        count += 1
+        space.looked_at += 1
+        space.charge(len(row) // work.PAGE_BYTES)
+        if space.is_spent:
+            break
         yield 0
-    # Other cells have already recorded these joins and messages, so they must learn of the erasure too.
+    return count
+
+
+def _delete(space: UserSpace, user_id: str, progress: Progress) -> Generator[int, None, Progress | None]:
+    """Runs the remaining parts of the deletion. Returns where to continue, or None if nothing is left."""
+    passes = [each for kind in row_kinds.of_users() for each in kind.on_erase]
+    parts: dict[int, _Part] = {each.rank: partial(_run_pass, each) for each in passes} | _PARTS
+    for rank in sorted(parts):
+        if rank >= progress.rank:
+            start = yield from parts[rank](space, user_id, progress.start if rank == progress.rank else b"")
+            if start is not None:
+                return progress._replace(rank=rank, start=start)
+    return None
+
+
+def _run_pass(each: Pass, space: UserSpace, user_id: str, start: bytes) -> Generator[int, None, bytes | None]:
+    first, end = keys.of_user_range(user_id, each.prefix)
+    return _visit(space, max(start, first), end, each.visit)
+
+
+def _visit(
+    space: UserSpace,
+    start: bytes,
+    end: bytes,
+    visit: Callable[[UserSpace, bytes, bytes], Iterable[int] | None],
+) -> Generator[int, None, bytes | None]:
+    """Visits the rows of a range until the budget ends. Returns the key at which to continue then."""
+    for row_key, row in queues.rows_in_steps(space.state, start, end):
+        if space.is_spent:
+            return row_key
+        space.charge(work.of_row(row))
+        yield from visit(space, row_key, row) or ()
+        yield 0
+    return None
+
+
+def _take_pending(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Settles the pending effects in the first command, because their entries can arrive before the next."""
+    yield from _end_pending(space, user_id)
+    for _, pending in pending_effects.of_user(space.state, user_id):
+        if pending.joined:
+            yield from reactions.erase_in_group(space, user_id, pending.joined)
+    pending_effects.remove_all(space, user_id)
+
+
+def _end_pending(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Other cells have already recorded these joins and messages, so they must learn of the erasure too."""
     for _, pending in pending_effects.of_user(space.state, user_id):
         if pending.joined:
             yield from memberships.end_for_erased(space, user_id, pending.joined, pending.revision)
         elif pending.keep_for_sender:
             log = history_rows.direct(user_id, Message.FromString(pending.message).user_id)
             removals.report(space, log, pending.revision, pending.message)
-    for group_id, _ in list(departures.of_user(space.state, user_id)):
-        memberships.forget_departure(space, user_id, group_id)
-        yield 0
-    yield from reactions.erase(space, user_id)
-    pending_effects.remove_all(space, user_id)
+
+
+def _end_old_pending(space: UserSpace, user_id: str, _: bytes) -> Generator[int, None, None]:
+    if space.level < features.BUDGETS:
+        yield from _end_pending(space, user_id)
+
+
+def _end_incarnation(space: UserSpace, user_id: str, _: bytes) -> Generator[int, None, None]:
+    if space.level < features.BUDGETS:
+        pending_effects.remove_all(space, user_id)
     user_incarnations.end(space, user_id)
-    for _, on_erase in sorted(kind.on_erase for kind in row_kinds.of_users() if kind.on_erase):
-        yield from on_erase(space, user_id)
-    # Skips the queues: scanning past so many freshly deleted rows would be a long step.
+    yield 0
+
+
+def _delete_rows(space: UserSpace, user_id: str, start: bytes) -> Generator[int, None, bytes | None]:
+    """Deletes the remaining rows. It skips the queues, where so many deleted rows would make a long step."""
+    user = keys.user_key(user_id)
     queues_start, queues_end = keys.of_user_range(user_id, b"q")
-    for left in ((start, queues_start), (queues_end, end)):
-        for row_key, row in queues.rows_in_steps(space.state, *left):
-            for index_key in row_kinds.index_keys(row_key, row):
-                space.delete(index_key, keys.NO_ROW)
-            space.delete(row_key, row)
-            yield 0
-    is_logout = _revoke(space, user_id, found[0])
-    if not original_ms:  # a later time would also cover the messages of the ID's next owner
-        revocations.record_erasure(space, user_id)
-    action = admin_pb2.AuditEntry.ACTION_ERASE_USER
-    audit.record(space, action, user_id=user_id, note=request.note, time_ms=original_ms)
-    report = _report(space, user_id, found[0])
-    yield from recording.erased(space, user_id)
-    effects.send(space, user_id, [effects.HOME], report)
-    space.touched.erased = space.revision
-    space.touched.visibility[user_id] = None
-    response = admin_pb2.EraseUserResponse(existed=True, erasure_id=space.revision, removed_rows=removed_rows)
-    if is_logout:
-        response.revoke_time.FromMilliseconds(revocations.now_ms(space))
-    return response
+    for first, end in ((user, queues_start), (queues_end, prefix_end(user))):
+        if start < end and (left := (yield from _visit(space, max(start, first), end, _delete_row))):
+            return left
+    return None
+
+
+def _delete_row(space: UserSpace, row_key: bytes, row: bytes) -> None:
+    for index_key in row_kinds.index_keys(row_key, row):
+        space.write(index_key, None)  # see `timers.delete`
+    space.delete(row_key, row)
+
+
+_PARTS: dict[int, _Part] = {
+    30: _end_old_pending,
+    50: reactions.erase_in_groups,
+    55: reactions.erase_in_slots,
+    60: _end_incarnation,
+    250: _delete_rows,
+}
+"""The parts besides the passes that the kinds of rows declare, by rank."""
 
 
 def _revoke(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> bool:
@@ -126,26 +220,16 @@ def _revoke(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> bool:
     return is_logout
 
 
-def _report(space: UserSpace, user_id: str, user: row_pb2.UserRow) -> Effect:
-    """Fingerprints the user, whom the outbox may name after the rewrite. Returns the effect for cell 0."""
-    if not fingerprints.is_enabled(space):
-        return Effect(space, "erasure", True)
-    erased = ErasedUser(digest=revocations.digest(user_id), create_ms=user.create_ms)
-    fingerprints.add(space, erased.digest)
-    return Effect(space, "erased_user", erased)
-
-
-def _work_of(state: StateReader, user_id: str, user: row_pb2.UserRow) -> int:
-    """Returns an upper bound of the erasure's work. Each group may have to be searched for a new owner."""
-    if subscriptions.of(state):
-        return work.ENDLESS  # each has a partition in every shard
-    for kind in row_kinds.of_users():
-        if not kind.is_estimated and any(state.scan(*keys.of_user_range(user_id, kind.tag))):
-            return work.ENDLESS  # the number of these rows is not recorded
-    rows = 3 * (user.contacts + user.deleted_contacts + user.blocked)
-    of_queues = sum(queues.work_of(queues.find(state, user_id, device.device_id)) for device in user.devices)
-    of_media = media.erasure_work(state, user_id)
-    return ROW_WORK * (rows + _FEW_ROWS) + of_queues + of_media + user.groups * MEMBERS_MAX
+def _report(space: UserSpace, user_id: str, create_ms: int) -> Iterator[int]:
+    """Reports a complete erasure to the change feed and to cell 0. The outbox may name the user after the
+    rewrite, so the user gets a fingerprint."""
+    report = Effect(space, "erasure", True)
+    if fingerprints.is_enabled(space):
+        erased = ErasedUser(digest=revocations.digest(user_id), create_ms=create_ms)
+        fingerprints.add(space, erased.digest)
+        report = Effect(space, "erased_user", erased)
+    yield from recording.erased(space, user_id)
+    effects.send(space, user_id, [effects.HOME], report)
 
 
 @command("record_export")

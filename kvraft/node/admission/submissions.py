@@ -246,14 +246,16 @@ class Submissions:
         self, waiting: list[Submission | None], stages: Stages, outcomes: Sequence[Outcome | None]
     ) -> None:
         """Ends the writes of a list that have an outcome. Those that exceeded the list's budget were not
-        applied, and are proposed again alone."""
-        ended, their_outcomes = [], []
+        applied, and are proposed again alone. They probably cost as much as those that used it up."""
+        ended: list[Submission] = []
+        their_outcomes = []
         for position, outcome in enumerate(outcomes):
             write = waiting[position]
             if write is None or outcome is None:
                 continue
             waiting[position] = None
             if isinstance(outcome, Answer) and _is_skipped(outcome):
+                write.work = max(write.work, LIST_WORK_MAX // max(1, len(ended)))
                 self._single.append(write)
                 self._arrived += 1
             else:

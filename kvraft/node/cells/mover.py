@@ -34,7 +34,7 @@ from kvraft.machine.cells import directory, erasure_notices, indexes, moves
 from kvraft.machine.cells.move_digest import MoveDigest, body_hash
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import read_memory
-from kvraft.machine.users.core import calendar_time, rewrites
+from kvraft.machine.users.core import calendar_time, erasing, rewrites
 from kvraft.machine.users.queues import bodies, sequences
 from kvraft.node.cells.host import Host, apply, read_map
 from kvraft.node.cells.replicator import Fingerprints
@@ -92,6 +92,8 @@ async def send_shards(host: Host) -> bool:
         elif moves.has_begun(host.state, move):
             # A cell never takes part in the same attempt twice, so the move needs a new ID.
             await apply(host, 0, CellCommand(change_map={"retry": move.move_id}))
+        elif erasing.is_in_shards(host.state, directory.shards_of(move)):
+            return False  # the shards could not be frozen
         elif not await host.digest_shards():  # after a scan, the map must be read again
             await _attempt(host, move)
     return bool(leaving)

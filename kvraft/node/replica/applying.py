@@ -44,6 +44,9 @@ class ApplyingReplica(Core, Protocol):
     maintenance: Maintenance
     entry_traces: EntryTraces
 
+    @property
+    def has_memory(self) -> bool: ...
+
 
 class Applying:
     """The committed entries that one replica has yet to apply."""
@@ -82,6 +85,14 @@ class Applying:
         """Whether an entry is partly applied, so that the state matches no log index."""
         return self._steps is not None
 
+    @property
+    def may_proceed(self) -> bool:
+        """Whether an entry can be applied now. Small entries can fill the memory with the rows that they
+        remove, so the next one then waits for a flush, unless a read snapshot waits for it."""
+        return bool(self._entries) and (
+            self.is_amid_entry or self._replica.has_memory or bool(self._on_views)
+        )
+
     def add(self, committed: Sequence[Entry], now_ms: int) -> None:
         """Queues committed entries. The replica takes none from Raft while earlier ones are queued."""
         if committed:
@@ -108,7 +119,7 @@ class Applying:
         replica.machine.node_id = replica.node_id
         replica.machine.allowance = replica.settings.turn_work_max
         self.timer.begin(replica.machine, replica.store.take_scan_work)
-        while self._entries and replica.machine.allowance > 0:
+        while self.may_proceed and replica.machine.allowance > 0:
             was_half_applied = self.is_amid_entry
             self._apply(self._entries[0])
             if was_half_applied and not self.is_amid_entry:

@@ -349,7 +349,7 @@ class Replica:
     @property
     def has_work(self) -> bool:
         """Whether another turn is due at once."""
-        may_apply = bool(self.applying) or (
+        may_apply = self.applying.may_proceed or (
             self.raft.has_unapplied and not self._defers_applying() and self.has_memory
         )
         return bool(self._inbox) or self._has_released or (may_apply and not self._applies_after_write)
@@ -382,7 +382,8 @@ class Replica:
     def awaited_write(self) -> object:
         """Identifies the disk write that holds up this node, if any: a flush once the memory is used up, or
         else the log write in flight."""
-        is_blocked = not self.has_memory and not self.applying and self.raft.has_unapplied
+        has_entries = bool(self.applying) or self.raft.has_unapplied
+        is_blocked = has_entries and not self.has_memory and not self.applying.may_proceed
         return self.store.applied.index if is_blocked else self._current_write
 
     @property

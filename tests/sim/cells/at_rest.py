@@ -13,7 +13,7 @@ from kvraft.machine.machine import Machine
 from kvraft.machine.users.accounts import gateway_leases, sessions
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import group_rows, keys, outbox
+from kvraft.machine.users.core import erasing, group_rows, keys, outbox
 from kvraft.machine.users.history import conversations, history_rows
 from kvraft.machine.users.queues import queues
 from kvraft.node.cells import frames
@@ -47,6 +47,8 @@ def unfinished(world: World) -> str:
         state = cell.state
         if row := next(moves.scan(state), None):
             return f"cell {cell.cell_id} has the move {row}"
+        if user_id := next(erasing.users(state), None):
+            return f"cell {cell.cell_id} is erasing {user_id}"
         if channel := next(outbox.waiting(state), None):
             return f"cell {cell.cell_id} has entries in channel {channel}"
         if any(queues.find(state, *each).scheduled for each in DEVICES):

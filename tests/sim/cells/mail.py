@@ -139,6 +139,8 @@ class Mail:
     def write(self, key: bytes, row: bytes | None, previous: bytes | None) -> None:
         if self._is_move:
             return
+        if key.startswith(keys.ERASING) and (machine := self._cell.leader.machine).shards:
+            self.last_erase_ms = max(self.last_erase_ms, machine.clock_ms)  # its last command dates it
         if device := _QUEUES.get(key[:-8]):
             if previous is None:
                 self._append(device, keys.seq_of_row(key), row)

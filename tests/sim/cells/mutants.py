@@ -30,10 +30,12 @@ from kvraft.machine.cells import (
 )
 from kvraft.machine.cells.tracker import Tracker
 from kvraft.machine.machine import Machine
+from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import calendar_time, effects, fingerprints, outbox, timers
+from kvraft.machine.users.core import calendar_time, effects, erasing, fingerprints, outbox, timers
 from kvraft.machine.users.groups import repairs
+from kvraft.machine.users.messages import reactions
 from kvraft.machine.users.queues import bodies
 from kvraft.node.cells import courier, host, leading, mover, parts, rejoin, remote_rows, routed_write
 from kvraft.node.cells.batch_limit import BatchLimit
@@ -389,6 +391,25 @@ REOPENING_MUTANTS = {
     ),
 }
 """By the story of `test_cell_erasures` that shows each."""
+
+STEPPED_ERASURE_MUTANTS = (
+    _mutant(
+        "a user is readable until the last step", _edit(erasing, "hides", "user is not _NO_USER", "False")
+    ),
+    _mutant(
+        "a shard moves during an erasure",
+        _edit(erasing, "is_in_shards", "return any(", "return False and any("),
+    ),
+    _mutant(
+        "the other cells never learn of a long erasure",
+        _edit(erasure, "proceed", "yield from _report(space, user_id, progress.create_ms)", "pass"),
+    ),
+    _mutant(
+        "another cell stops removing reactions",
+        _edit(reactions, "_erase", "if effect.is_delayed:", "if False:"),
+    ),
+)
+"""`test_cell_erasure_steps` shows each."""
 
 RESTORE_MUTANTS = (
     _mutant(

@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 
 from kvraft.api.errors import RequestError
-from kvraft.machine import gaps, lease_commands
+from kvraft.machine import gaps, lease_commands, machine, work
 from kvraft.machine.cells import moves
 from kvraft.machine.users.accounts import gateway_leases
 from kvraft.machine.users.core import outbox
@@ -62,6 +62,9 @@ def run(seed: int, show: Callable[[str], None] | None = None, story: Story | Non
 async def _run(
     seed: int, show: Callable[[str], None] | None, story: Story, patch: pytest.MonkeyPatch
 ) -> Result:
+    if seed % 4 == 3:  # most erasures and removals from queues then take several commands
+        patch.setattr(machine, "COMMAND_WORK_MAX", 20)
+        patch.setattr(work, "BACKGROUND_WORK_MAX", 60)
     world = World(seed, show, is_new=seed % 2 == 0)
     world.loop.set_exception_handler(
         lambda _, context: world.fail(context.get("exception") or AssertionError(context["message"]))

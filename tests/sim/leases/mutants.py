@@ -18,6 +18,7 @@ from kvraft.internal.v1 import command_pb2
 from kvraft.machine import lease_commands, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import RenewLeasesResult
+from kvraft.machine.space import KvSpace
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.node.core import Proposer
 from kvraft.node.replica import expiry
@@ -31,14 +32,14 @@ Patch = pytest.MonkeyPatch
 
 
 def _expiry_of_any_term(patch: Patch) -> None:
-    expire = Machine._expire
+    expire = Machine._execute_expire
 
     def of_any_term(
-        machine: Machine, space: UserSpace, command: command_pb2.ExpireCommand, term: int
+        machine: Machine, space: KvSpace, command: command_pb2.ExpireCommand, term: int
     ) -> object:
         return expire(machine, space, command, command.term)
 
-    patch.setattr(Machine, "_expire", of_any_term)
+    patch.setattr(Machine, "_execute_expire", of_any_term)
 
 
 def _expiry_at_any_time(patch: Patch) -> None:

@@ -1967,7 +1967,7 @@ type EraseUserResponse struct {
 	Existed bool `protobuf:"varint,2,opt,name=existed,proto3" json:"existed,omitempty"`
 	// ID to pass to GetErasure, or 0 if there was nothing to erase.
 	ErasureId uint64 `protobuf:"varint,3,opt,name=erasure_id,json=erasureId,proto3" json:"erasure_id,omitempty"`
-	// Number of rows deleted.
+	// Number of rows deleted. It is a lower bound if the deletion continues.
 	RemovedRows uint32 `protobuf:"varint,4,opt,name=removed_rows,json=removedRows,proto3" json:"removed_rows,omitempty"`
 	// JWTs of the user that were issued up to this time are refused. Unset without a JWT issuer.
 	RevokeTime    *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=revoke_time,json=revokeTime,proto3" json:"revoke_time,omitempty"`
@@ -2101,7 +2101,7 @@ type GetErasureResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Whether this node has applied the erasure, so that reads no longer return the user.
+	// Whether this node has applied the erasure, and deleted all of the user's rows.
 	Applied bool `protobuf:"varint,2,opt,name=applied,proto3" json:"applied,omitempty"`
 	// Whether this node's log files are free of the user's data, including the erase command itself.
 	LogClean bool `protobuf:"varint,3,opt,name=log_clean,json=logClean,proto3" json:"log_clean,omitempty"`
@@ -2116,7 +2116,7 @@ type GetErasureResponse struct {
 	BackupsUntil *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=backups_until,json=backupsUntil,proto3" json:"backups_until,omitempty"`
 	// Whether the media store may still hold files of the user, deleted by this erasure or before it.
 	MediaPending bool `protobuf:"varint,7,opt,name=media_pending,json=mediaPending,proto3" json:"media_pending,omitempty"`
-	// Time of the erasure, if the audit log still has it.
+	// Time at which the erasure deleted its last rows, if the audit log still has the erasure.
 	EraseTime *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=erase_time,json=eraseTime,proto3" json:"erase_time,omitempty"`
 	// With `remote_erase_time`: the revision that this cell's files must be rewritten through. Pass it as
 	// `erasure_id` once `applied` is true in every cell, so that later erasures do not delay the result.

@@ -50,10 +50,14 @@ type AdminServiceClient interface {
 	// first line. An interrupted export must be restarted. An unknown user returns NOT_FOUND with
 	// reason USER_NOT_FOUND.
 	ExportUser(ctx context.Context, in *ExportUserRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ExportUserResponse], error)
-	// Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
-	// admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-	// recipients' queues, but their media files are deleted. The call is idempotent and writes an
-	// audit entry.
+	// Makes all of a user's records unreadable in one revision, and deletes them. If a group loses its
+	// last owner, its oldest admin, or else its oldest member, becomes owner. Messages the user sent
+	// remain in their recipients' queues, but their media files are deleted. The call is idempotent
+	// and writes an audit entry.
+	//
+	// The deletion of more than a few thousand rows continues after the response. Until GetErasure
+	// reports `applied`, groups may list the user, their reactions may be visible, and registering the
+	// ID returns UNAVAILABLE with reason ERASURE_IN_PROGRESS.
 	//
 	// Ties between admins or members go to the lowest ID. The user's reactions are removed everywhere;
 	// others' reactions to their messages stay. A suspension ends, because the ID may get a new owner.
@@ -295,10 +299,14 @@ type AdminServiceServer interface {
 	// first line. An interrupted export must be restarted. An unknown user returns NOT_FOUND with
 	// reason USER_NOT_FOUND.
 	ExportUser(*ExportUserRequest, grpc.ServerStreamingServer[ExportUserResponse]) error
-	// Deletes all of a user's records in one revision. If a group loses its last owner, its oldest
-	// admin, or else its oldest member, becomes owner. Messages the user sent remain in their
-	// recipients' queues, but their media files are deleted. The call is idempotent and writes an
-	// audit entry.
+	// Makes all of a user's records unreadable in one revision, and deletes them. If a group loses its
+	// last owner, its oldest admin, or else its oldest member, becomes owner. Messages the user sent
+	// remain in their recipients' queues, but their media files are deleted. The call is idempotent
+	// and writes an audit entry.
+	//
+	// The deletion of more than a few thousand rows continues after the response. Until GetErasure
+	// reports `applied`, groups may list the user, their reactions may be visible, and registering the
+	// ID returns UNAVAILABLE with reason ERASURE_IN_PROGRESS.
 	//
 	// Ties between admins or members go to the lowest ID. The user's reactions are removed everywhere;
 	// others' reactions to their messages stay. A suspension ends, because the ID may get a new owner.

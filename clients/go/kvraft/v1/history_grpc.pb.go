@@ -107,6 +107,9 @@ type HistoryServiceClient interface {
 	// events and messages sent without history are removed too, but scheduled messages are still
 	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
 	// there is no event.
+	//
+	// Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
+	// within seconds. A device may receive some before the event, which is then always sent.
 	ClearConversation(ctx context.Context, in *ClearConversationRequest, opts ...grpc.CallOption) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
 	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as
@@ -348,6 +351,9 @@ type HistoryServiceServer interface {
 	// events and messages sent without history are removed too, but scheduled messages are still
 	// delivered. A later edit of a cleared message does not reach the user. If nothing is removed,
 	// there is no event.
+	//
+	// Of more than about 1,000 queued copies, or among more than 10,000 others, the rest are removed
+	// within seconds. A device may receive some before the event, which is then always sent.
 	ClearConversation(context.Context, *ClearConversationRequest) (*ClearConversationResponse, error)
 	// Appends messages from another system to a conversation's history, and creates its users without
 	// devices. Nothing is queued, pushed or added to the change feed. Blocks and retention apply as

@@ -5778,7 +5778,8 @@ type ClearConversationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the write, or the current revision if nothing changed.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Revision of the newest message that was removed, or 0 if there was none.
+	// Revision of the newest message that was removed, or 0 if there was none. It is an upper bound if
+	// the removal continues.
 	ThroughRevision uint64 `protobuf:"varint,2,opt,name=through_revision,json=throughRevision,proto3" json:"through_revision,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -107,7 +107,7 @@ class UserCheck:
         member = read_row(
             group_pb2.GroupMember.FromString, self._report.state.get(keys.member_key(group_id, self._user_id))
         )
-        if not self._report.is_sharded and (member is None or member.join_revision != joined):
+        if not self._report.has_delays and (member is None or member.join_revision != joined):
             self._dangling(
                 f"joined group {group_id!r} at revision {joined}, but the group has no matching member"
             )
@@ -167,7 +167,7 @@ class UserCheck:
                 keys.gateway_lease_key(session.lease_id)
             )
         else:
-            is_missing = not self._report.is_sharded and leases.find(state, session.lease_id) is None
+            is_missing = not self._report.has_delays and leases.find(state, session.lease_id) is None
         if is_missing:
             self._dangling(
                 f"the session of device {device_id!r} uses lease {session.lease_id}, which no longer exists"

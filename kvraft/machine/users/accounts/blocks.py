@@ -7,10 +7,10 @@ after it in the log, wherever the sender and the recipient are connected.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 
 from kvraft.api.limits import BLOCKED_MAX
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
 from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.results import Failed
@@ -19,7 +19,8 @@ from kvraft.machine.users.core.registry import Steps, command
 from kvraft.machine.users.core.rows import find_user, put_user
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, journal
-from kvraft.machine.users.queues import locators, outcomes, purges
+from kvraft.machine.users.queues import locators, outcomes, purges, queue_removals
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import contact_pb2, message_pb2
@@ -94,9 +95,16 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
         origin = (
             locators.origin(request.blocked_id, "") if is_direct else locators.of_sender(request.blocked_id)
         )
-        is_rejected = partial(rejects, space.state, request.user_id)
-        yield from purges.cancel_scheduled(space, request.user_id, is_rejected, [origin], outcomes.BLOCKED)
+        cause = QueueRemovalRow(blocker_id=request.user_id)
+        yield from purges.cancel_scheduled(space, request.user_id, cause, [origin], space.revision)
     return contact_pb2.BlockUserResponse()
+
+
+def _match_blocked(space: UserSpace, user_id: str, entry: EntryRow, message: message_pb2.Message) -> int:
+    return entry.revision if rejects(space.state, user_id, message) else 0
+
+
+queue_removals.declare("blocker_id", _match_blocked, outcomes.BLOCKED)
 
 
 @command("unblock_user")

@@ -272,4 +272,4 @@ def _export(subject: exports.Subject) -> exports.Items:
 
 
 for _tag in (b"b", b"c", b"d"):
-    Kind(USER, _tag, "accounts", export=_export, is_estimated=True).declare()
+    Kind(USER, _tag, "accounts", export=_export).declare()

@@ -7,7 +7,7 @@ user never sees: from then on, each user's messages follow that user's own setti
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 
 from kvraft.api.limits import CONVERSATION_SETTINGS_MAX, STRANGER_SETTINGS_MAX
 from kvraft.api.reasons import Reason
@@ -26,11 +26,11 @@ from kvraft.machine.users.core import (
 )
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import PLAIN_WORK, command, reading
-from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversation_rows, history_rows
 from kvraft.machine.users.history.conversation_rows import Origin, Row
-from kvraft.machine.users.queues import collapse_keys, queues
+from kvraft.machine.users.queues import collapse_keys
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 from kvraft.v1.message_pb2 import ConversationSettings
@@ -241,16 +241,14 @@ def leave(space: UserSpace, user_id: str, group_id: str) -> None:
     conversation_rows.store(space, user_id, conversation_rows.name_of("", group_id), None)
 
 
-def _erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Deletes a user's rows, and turns `disappear_after` off for their peers, in steps."""
-    start, end = keys.of_user_range(user_id, conversation_rows.TAG)
-    for row_key, encoded in queues.rows_in_steps(space.state, start + b"\0", end):
-        name, row = row_key[len(start) :], conversation_rows.decode(encoded)
+def _erase(space: UserSpace, row_key: bytes, encoded: bytes) -> None:
+    """Deletes the settings of a user who is being erased, and turns `disappear_after` off for the peer."""
+    user_id = keys.owner_of_row(row_key)
+    if name := row_key.removeprefix(keys.user_key(user_id) + conversation_rows.TAG):
+        version, peer_id = conversation_rows.decode(encoded).version, conversation_rows.ids_of(name)[0]
         conversation_rows.store(space, user_id, name, None)
-        peer_id = conversation_rows.ids_of(name)[0]
-        if row.version and peer_id != user_id:
-            _send(space, user_id, peer_id, Change(version=row.version, cause=Change.CAUSE_ERASED))
-        yield 0
+        if version and peer_id != user_id:
+            _send(space, user_id, peer_id, Change(version=version, cause=Change.CAUSE_ERASED))
 
 
 def _export(subject: exports.Subject) -> exports.Items:
@@ -265,4 +263,5 @@ _TIMER = Timer(
     _expire,
     lambda row_key: row_key != keys.owner_prefix(row_key) + conversation_rows.TAG,
 )
-Kind(USER, conversation_rows.TAG, "history", [_TIMER], on_erase=(3, _erase), export=_export).declare()
+_ERASURE = Pass(90, conversation_rows.TAG, _erase)
+Kind(USER, conversation_rows.TAG, "history", [_TIMER], on_erase=[_ERASURE], export=_export).declare()

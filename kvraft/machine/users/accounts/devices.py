@@ -11,9 +11,9 @@ from kvraft.machine import features
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import directory, gateway_leases, idle_devices, prekeys, sessions
 from kvraft.machine.users.auth import revocations
-from kvraft.machine.users.core import effects, exports, fingerprints, keys, user_incarnations
+from kvraft.machine.users.core import effects, erasing, exports, fingerprints, keys, user_incarnations
 from kvraft.machine.users.core.registry import PLAIN_WORK, Steps, command
-from kvraft.machine.users.core.row_kinds import USER, Kind
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass
 from kvraft.machine.users.core.rows import choose_receipts, find_device, find_user, has_device, put_user
 from kvraft.machine.users.core.space import SessionEnd, UserSpace
 from kvraft.machine.users.push import push_tokens
@@ -34,6 +34,8 @@ def register(
     if is_checked and revocations.is_removed_since(space.state, request.user_id, request.device_id, login_ms):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     found = find_user(space.state, request.user_id)
+    if found is None and erasing.hides(space.state, keys.user_key(request.user_id)):
+        return Failed(Reason.ERASURE_IN_PROGRESS, name=request.user_id)
     if found is None and user_incarnations.is_held(space, request.user_id):
         return Failed(Reason.SHARD_MOVING)  # the router retries until the ID is free
     user, previous = (_new_user(space, request.user_id), None) if found is None else found
@@ -243,5 +245,5 @@ def _export(subject: exports.Subject) -> exports.Items:
         yield from queues.export(state, user_id, device_id)
 
 
-Kind(USER, b"p", "accounts", export=_export, is_estimated=True).declare()
-Kind(USER, b"q", "queues", export=_export, is_estimated=True).declare()
+Kind(USER, b"p", "accounts", export=_export).declare()
+Kind(USER, b"q", "queues", on_erase=[Pass(10, b"q", queues.remove_row)], export=_export).declare()

@@ -293,4 +293,4 @@ def _export(subject: exports.Subject) -> exports.Items:
         yield "session", session
 
 
-Kind(USER, b"s", "accounts", export=_export, is_estimated=True).declare()
+Kind(USER, b"s", "accounts", export=_export).declare()

@@ -8,8 +8,9 @@ administrator is refused.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import cache
 from hashlib import sha256
 from typing import TypeVar
 
@@ -416,7 +417,7 @@ def _locks_out(space: UserSpace, row_key: bytes, message: Message | None, princi
     auth_row = space.get(keys.AUTH)
     if not space.space.caller.name or auth_row is None or not row_pb2.AuthRow.FromString(auth_row).enabled:
         return False
-    if principal and not _may_administer(space.state, principal):
+    if principal and not _administrator_test(space.state)(principal):
         return False
     row = None if message is None else message.SerializeToString(deterministic=True)
     changed = _Overlay(space.state, row_key, row)
@@ -425,19 +426,25 @@ def _locks_out(space: UserSpace, row_key: bytes, message: Message | None, princi
 
 def _has_administrator(space: UserSpace, state: StateReader) -> bool:
     """Returns whether a principal with a valid token can administer auth in `state`."""
+    may_administer = _administrator_test(state)
     for token in rows(state, keys.TOKENS, auth_pb2.Token):
         space.looked_at += ROW_WORK
-        if token.expire_time.ToMilliseconds() > revocations.now_ms(space) and _may_administer(
-            state, token.principal
-        ):
+        if token.expire_time.ToMilliseconds() > revocations.now_ms(space) and may_administer(token.principal):
             return True
     return False
 
 
-def _may_administer(state: StateReader, name: str) -> bool:
-    """Returns whether a principal may administer auth."""
-    principal = find_principal(state, name)
-    return principal is not None and any(
-        grant.resource == operation_pb2.RESOURCE_AUTH and grant.access == _ADMIN
-        for grant in grants_of(state, principal.roles)
-    )
+def _administrator_test(state: StateReader) -> Callable[[str], bool]:
+    """Returns a test of whether a principal may administer auth. It reads each principal and role once."""
+
+    @cache
+    def is_administering(role: str) -> bool:
+        grants = grants_of(state, [role])
+        return any(each.resource == operation_pb2.RESOURCE_AUTH and each.access == _ADMIN for each in grants)
+
+    @cache
+    def may_administer(name: str) -> bool:
+        principal = find_principal(state, name)
+        return principal is not None and any(map(is_administering, principal.roles))
+
+    return may_administer

@@ -327,7 +327,7 @@ class Partition:
         space = self._space
         if entry.is_indexed():
             space.delete(self._by_message_key(row_key, entry), keys.NO_ROW)
-        if entry.expire_ms and space.get(timers.key(entry.expire_ms, EXPIRY_TIMER, row_key)) is not None:
+        if entry.expire_ms:
             timers.delete(space, entry.expire_ms, EXPIRY_TIMER, row_key)
 
     def _remove_first(self, row_key: bytes, row: bytes) -> None:

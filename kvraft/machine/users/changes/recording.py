@@ -164,15 +164,20 @@ def group_changed(
 
 
 def erased(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Removes a user from the partitions of all shards, and records the erasure, in steps."""
-    if not (subscribed := subscriptions.of(space.state)):
-        return
-    for shard in placement.ALL_SHARDS:
+    """Redacts the events that name a user, and records the erasure, in steps."""
+    if subscribed := subscriptions.of(space.state):
+        yield from redact(space, user_id)
+        entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_ERASURE, 0, user_id.encode())
+        _append(space, subscribed, user_id, entry)
+
+
+def redact(space: UserSpace, user_id: str) -> Iterator[int]:
+    """Removes a user from the partitions of all shards, in steps."""
+    subscribed = subscriptions.of(space.state)
+    for shard in placement.ALL_SHARDS if subscribed else ():
         erasure = cell_pb2.Effect.FeedErasure(user=revocations.digest(user_id), shard=shard)
         effects.send(space, user_id, (shard,), Effect(space, "feed_erasure", erasure))
         yield len(subscribed)
-    entry = Entry(0, space.revision, 0, space.clock_ms, 0, CHANGE_KIND_ERASURE, 0, user_id.encode())
-    _append(space, subscribed, user_id, entry)
 
 
 def after_restore(space: UserSpace) -> None:

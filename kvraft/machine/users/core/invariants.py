@@ -35,9 +35,10 @@ class Finding(NamedTuple):
 class Report:
     """The state under check, and the findings so far, which the caller may clear."""
 
-    def __init__(self, state: StateReader, *, is_sharded: bool) -> None:
-        self.state, self.is_sharded = state, is_sharded
-        """If it is sharded, rows of different owners are not compared: they may be in different cells."""
+    def __init__(self, state: StateReader, *, has_delays: bool) -> None:
+        self.state, self.has_delays = state, has_delays
+        """With sharding or during an erasure, effects are delayed, so rows of different owners are not
+        compared."""
         self.findings: list[Finding] = []
         self.references = Counter[bytes]()
         """The number of entries seen that refer to each body, by its key."""

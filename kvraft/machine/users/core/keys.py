@@ -132,6 +132,7 @@ class RowKind(IntEnum):
 
 OWNED = (_OWNED, _SENT)
 """The rows of all users and groups."""
+ERASING = b"\x1c\x0b"
 
 
 def _slot(name: bytes) -> bytes:
@@ -156,6 +157,11 @@ def _owned(kind: bytes, owner: str) -> bytes:
 def user_key(user_id: str) -> bytes:
     """Returns the key of a user's row, which is the prefix of all the user's rows."""
     return _USER_KEYS.get(user_id) or binary.cached(_USER_KEYS, user_id, _owned(_USER, user_id))
+
+
+def erasing_key(user: bytes) -> bytes:
+    """Returns the key of the index entry that hides the rows under a `user_key` (`erasing`)."""
+    return ERASING + user
 
 
 def owner_of_row(row_key: bytes) -> str:

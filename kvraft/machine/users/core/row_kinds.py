@@ -24,6 +24,18 @@ class Timer(NamedTuple):
     """Selects by key the rows that can have this timer."""
 
 
+class Pass(NamedTuple):
+    """A part of an erasure, which visits some of the user's rows in key order. Any visit may be the last of
+    its command."""
+
+    rank: int
+    """Orders the passes, and with them the effects. It is unique, below 250, and stored in `erasing`."""
+    prefix: bytes
+    """What follows the user's key in the keys of these rows."""
+    visit: Callable[[UserSpace, bytes, bytes], Iterable[int] | None]
+    """Receives a key and its row, and does a bounded amount of work. It may return steps."""
+
+
 class Kind(NamedTuple):
     """The rows with one tag. The tag is empty unless the owner is a user, a group or a group's history."""
 
@@ -38,12 +50,10 @@ class Kind(NamedTuple):
     """Updates other rows of the cell after a move wrote a row. Receives its key, value and previous value."""
     check: Callable[[Report, bytes, bytes], None] | None = None
     """Given a key and a row, checks more than that the timers and the index entry exist."""
-    on_erase: tuple[int, Callable[[UserSpace, str], Iterable[int]]] | None = None
-    """A unique rank, which orders the effects, and steps that run before a user's rows are deleted."""
+    on_erase: Sequence[Pass] = ()
+    """What an erasure must do before it deletes a user's rows."""
     export: Export | None = None
     """Kinds whose lines are interleaved share one, which runs once."""
-    is_estimated: bool = False
-    """Whether `erasure` can estimate the work for these rows. If not, one row makes it proceed in steps."""
 
     def declare(self) -> None:
         """Registers this kind and the handlers of its timers."""

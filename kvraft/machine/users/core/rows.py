@@ -48,15 +48,16 @@ def has_device(state: StateReader, user_id: str, device_id: str) -> bool:
 
 
 def users_after(state: StateReader, user_id: str, first_slot: bytes = b"") -> Iterator[str]:
-    """Yields the users after this one (empty: all), by slot and then by ID. The state may change
-    meanwhile."""
+    """Yields the users after this one (empty: all), by slot and then by ID, apart from those who are being
+    erased. The state may change meanwhile."""
     start, end = keys.OWNED
     start = keys.next_user(user_id) if user_id else start + first_slot
     while (row := next(state.scan(start, end), None)) is not None:
         row_key = row[0]
         if keys.kind_of_row(row_key) is keys.RowKind.USER:
             user_id = keys.owner_of_row(row_key)
-            yield user_id
+            if state.get(keys.erasing_key(keys.user_key(user_id))) is None:
+                yield user_id
             start = keys.next_user(user_id)
         else:
             start = keys.next_slot(row_key)  # users sort first, so this slot has no more

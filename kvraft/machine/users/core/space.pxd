@@ -7,7 +7,7 @@ from kvraft.storage.row_access cimport RowAccess
 
 @cython.final
 cdef class Touched:
-    cdef public object cells, dropped, erased, evicted, lost_shards, revocations
+    cdef public object cells, dropped, erased, erasing, evicted, lost_shards, revocations
     cdef public dict posted, queues, received, sessions, visibility
     cdef public list displaced, nearly_full, own_writes, receipts
 
@@ -17,14 +17,14 @@ cdef class Touched:
 cdef class UserSpace:
     cdef public KvSpace space
     cdef public Touched touched
-    cdef public object foreign, level, migrated, state
+    cdef public object foreign, level, migrated, state, work_max
     cdef public bytes shards
     cdef public int64_t clock_ms, foreign_revision, revision
     cdef public Py_ssize_t looked_at
     cdef public bint is_pending, lacks_foreign_rows, needs_result
     cdef object _bodies
     cdef RowAccess _rows
-    cdef Py_ssize_t _written
+    cdef Py_ssize_t _bytes, _written
 
     cpdef advance_to(self, int64_t revision)
     cpdef note_own_write(self, str user_id, str device_id, key)

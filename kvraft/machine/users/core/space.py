@@ -5,7 +5,9 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Any
 
+from kvraft.machine import features
 from kvraft.machine.space import KvSpace
+from kvraft.machine.work import COMMAND_WORK_MAX, PAGE_BYTES
 from kvraft.storage import row_access
 from kvraft.storage.interfaces import StateReader, StateTransaction
 
@@ -36,6 +38,7 @@ class Touched:
         "displaced",
         "dropped",
         "erased",
+        "erasing",
         "evicted",
         "lost_shards",
         "nearly_full",
@@ -65,6 +68,8 @@ class Touched:
         """Users whose presence may have become visible or hidden to someone."""
         self.erased = 0
         """The revision of the last erasure of a user, or 0."""
+        self.erasing = False
+        """Whether an erasure of several commands has begun, continued or ended."""
         self.cells = False
         """Whether the tasks of a cell may have new work (`kvraft.node.cells`)."""
         self.revocations = False
@@ -87,6 +92,7 @@ class UserSpace:
 
     __slots__ = (
         "_bodies",
+        "_bytes",
         "_rows",
         "_written",
         "clock_ms",
@@ -103,6 +109,7 @@ class UserSpace:
         "space",
         "state",
         "touched",
+        "work_max",
     )
 
     def __init__(
@@ -135,7 +142,9 @@ class UserSpace:
         and count the same work."""
         self.looked_at = 0
         """Rows that the command read but did not write. Counted only where they may be many."""
-        self._written = 0
+        self.work_max = COMMAND_WORK_MAX
+        """The `work` at which the command leaves to later ones whatever can continue there."""
+        self._written = self._bytes = 0
         self._bodies = 0
 
     @property
@@ -150,8 +159,19 @@ class UserSpace:
 
     @property
     def work(self) -> int:
-        """The cost so far. A written row counts more, because it is usually decoded first."""
-        return self.looked_at + ROW_WORK * self._written
+        """The cost so far. A written row counts more, because it is usually decoded first, and so does each
+        page of its old and its new value."""
+        pages = self._bytes // PAGE_BYTES if self._bytes and self.level >= features.BUDGETS else 0
+        return self.looked_at + ROW_WORK * self._written + pages
+
+    @property
+    def is_spent(self) -> bool:
+        """Whether the command has used its budget. Old entries had none."""
+        return self.level >= features.BUDGETS and self.work >= self.work_max
+
+    def charge(self, work: int) -> None:
+        """Counts reading that old entries did not count."""
+        self._bytes += work * PAGE_BYTES
 
     def advance_to(self, revision: int) -> None:
         """Gives the command at least this revision. Call it before the revision is used."""
@@ -175,11 +195,13 @@ class UserSpace:
         """Writes a row whose current value is `previous` (None if it is new)."""
         self._rows.put(row_key, row, previous)
         self._written += 1
+        self._bytes += len(row) if previous is None else len(row) + len(previous)
 
     def delete(self, row_key: bytes, previous: bytes) -> None:
         """Deletes a row whose current value is `previous`."""
         self._rows.delete(row_key, previous)
         self._written += 1
+        self._bytes += len(previous)
 
     def write(self, row_key: bytes, row: bytes | None) -> None:
         """Writes a row whose current value the caller has not read. None deletes it, if it exists."""

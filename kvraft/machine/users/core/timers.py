@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import islice
 
-from kvraft.machine import shards
+from kvraft.machine import features, shards
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.interfaces import StateReader
@@ -33,7 +33,7 @@ _BACKGROUND = 1 << 63
 
 Handler = Callable[[UserSpace, bytes], None]
 """Receives the row key of a timer that has just been deleted, and may set a new one. It does a bounded
-amount of work."""
+amount of work, or stops when the space `is_spent`."""
 
 HANDLERS: dict[bytes, Handler] = {}
 """By kind of timer, which is one stored byte. `row_kinds.Kind.declare` adds them."""
@@ -60,8 +60,8 @@ def put(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
 
 
 def delete(space: UserSpace, due_ms: int, kind: bytes, row_key: bytes) -> None:
-    """Cancels a timer that exists."""
-    space.delete(key(due_ms, kind, row_key), b"")
+    """Cancels a timer, unless it has fired. One fires without effect while an erasure hides its row."""
+    space.write(key(due_ms, kind, row_key), None)
 
 
 def move(space: UserSpace, before_ms: int, after_ms: int, kind: bytes, row_key: bytes) -> None:
@@ -105,6 +105,7 @@ def fire(space: UserSpace) -> Iterator[int]:
 
 
 def _fire(space: UserSpace, clock_ms: int, work_max: int) -> Iterator[int]:
+    space.work_max = work_max
     # A list, because the handlers write to the index.
     for timer, row in list(islice(_due(space.state, clock_ms), _TIMERS_MAX)):
         if space.work >= work_max:
@@ -112,5 +113,6 @@ def _fire(space: UserSpace, clock_ms: int, work_max: int) -> Iterator[int]:
         if space.get(timer) is not None:  # an earlier handler may have cancelled it
             space.delete(timer, row)
             _, kind, row_key = parts(timer)
-            HANDLERS[kind](space, row_key)
+            if space.level < features.BUDGETS or space.get(row_key) is not None:  # see `delete`
+                HANDLERS[kind](space, row_key)
             yield 0

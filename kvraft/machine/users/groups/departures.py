@@ -1,10 +1,11 @@
 """Former members of groups, whose queues and devices a deletion must still reach.
 
     04 <S> 02 <group> 00 l <user>       the `Membership` of each that has ended, oldest first
+    04 <S> 02 <group> 00 N              the next of them to learn that the group is deleted
     04 <S> 01 <user> 00 l <group>       when the user's timer fires, and the last such join revision
 
-Both rows are deleted with the user, or by the user's timer once every message that they received has expired
-(`memberships`). They outlive the group, as its queued messages do.
+The rows of a membership are deleted with the user, or by the user's timer once every message that they
+received has expired (`memberships`). They outlive the group, as its queued messages do.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from kvraft.storage.interfaces import StateReader
 
 TAG = b"l"
 """Of both rows, and the kind of the timer."""
+NOTICE = b"N"
 KEPT_MS = AHEAD_MS_MAX
 """The longest TTL."""
 MEMBERSHIPS_MAX = 16
@@ -129,10 +131,11 @@ def are_many(state: StateReader, group_id: str) -> bool:
     return any(islice(state.scan(prefix, prefix_end(prefix)), _UNPAUSED_ROWS_MAX, None))
 
 
-def of_group(state: StateReader, group_id: str) -> Iterator[tuple[str, Membership]]:
-    """Yields each former member with their last ended membership. The caller may pause between two."""
+def of_group(state: StateReader, group_id: str, first_id: str = "") -> Iterator[tuple[str, Membership]]:
+    """Yields each former member from `first_id` on, with their last ended membership. The caller may pause
+    between two."""
     prefix = _group_key(group_id)
-    for row_key, row in queues.rows_in_steps(state, prefix, prefix_end(prefix)):
+    for row_key, row in queues.rows_in_steps(state, prefix + first_id.encode(), prefix_end(prefix)):
         yield keys.last_part(row_key, prefix), decode_memberships(row)[-1]
 
 
@@ -170,8 +173,7 @@ def take_from_user(space: UserSpace, user_id: str, group_id: str) -> int:
     row = space.get(row_key)
     assert row is not None, f"row {row_key.hex()} is missing"
     due_ms, join_revision = _PAIR.unpack(row)
-    if space.get(timers.key(due_ms, TAG, row_key)) is not None:
-        timers.delete(space, due_ms, TAG, row_key)
+    timers.delete(space, due_ms, TAG, row_key)
     space.delete(row_key, row)
     return int(join_revision)
 

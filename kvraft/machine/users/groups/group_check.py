@@ -21,7 +21,9 @@ class GroupCheck:
     def row(self, rest: bytes, row: bytes) -> None:
         """Checks a row whose key continues with `rest` after the prefix."""
         report = self._report
-        if not self._is_read and not rest.startswith(departures.TAG):  # former members outlive the group
+        if not self._is_read and not rest.startswith(
+            (departures.TAG, departures.NOTICE)
+        ):  # they outlive the group
             row_key, self._is_read = keys.group_key(self._group_id), True
             self._group = report.owner(row_key, group_pb2.Group.FromString, self.subject)
         if rest.startswith(b"m"):
@@ -29,7 +31,7 @@ class GroupCheck:
             self._members += 1
             self._owners += member.role == group_pb2.GROUP_ROLE_OWNER
             if (
-                not report.is_sharded
+                not report.has_delays
                 and report.state.get(keys.user_group_key(user_id, self._group_id)) is None
             ):
                 detail = f"member {user_id!r} has no matching membership row"
@@ -37,7 +39,7 @@ class GroupCheck:
         elif rest.startswith(departures.TAG):
             user_id = rest[1:].decode()
             departures.decode_memberships(row)
-            if not report.is_sharded and not departures.has_left(report.state, user_id, self._group_id):
+            if not report.has_delays and not departures.has_left(report.state, user_id, self._group_id):
                 detail = f"former member {user_id!r} has no matching row"
                 report.found(DANGLING_REFERENCE, self.subject, detail)
         elif rest.startswith(schedules.TAG):

@@ -14,9 +14,9 @@ from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
 from kvraft.machine.users.accounts import blocks, conversation_settings, directory, fanout
 from kvraft.machine.users.changes import recording
-from kvraft.machine.users.core import effects, exports, group_rows, keys, user_incarnations
+from kvraft.machine.users.core import effects, exports, group_rows, keys, timers, user_incarnations
 from kvraft.machine.users.core.effects import Effect
-from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.rows import find_user, put_user, unqueued_receipt_devices
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.groups import departures, schedules
@@ -58,11 +58,33 @@ def delete_group(space: UserSpace, group_id: str) -> Iterator[int]:
     retention.recheck(space, history_rows.group_log(group_id), clear=True)
     media_links.end_group(space, group_id)
     if space.level >= features.FORMER_MEMBER_NOTICE:
-        floor = retention.floor_effect(space, group_id)
-        for user_id, last in departures.of_group(space.state, group_id):
-            if last.leave_revision != space.revision:  # the last members learn of it as they leave
-                yield from effects.Route(space, group_id, [user_id]).send(floor)
+        yield from _notify_former_members(space, group_id, "")
+
+
+def _notify_former_members(space: UserSpace, group_id: str, first_id: str) -> Iterator[int]:
+    """Lets the views of former members drop the history of a deleted group. A timer continues what exceeds
+    the budget. Its row has the deadline and the next user."""
+    floor, row_key = retention.floor_effect(space, group_id), keys.group_key(group_id) + departures.NOTICE
+    if (row := space.get(row_key)) is not None:  # also that of an earlier group with this ID
+        timers.delete(space, int.from_bytes(row[:8]), departures.NOTICE, row_key)
+        space.delete(row_key, row)
+    for user_id, last in departures.of_group(space.state, group_id, first_id):
+        if last.leave_revision == space.revision:  # the last members learn of it as they leave
             yield _LOOKUP_WORK
+        elif space.is_spent:
+            space.put(row_key, space.clock_ms.to_bytes(8) + user_id.encode(), None)
+            timers.put(space, space.clock_ms, departures.NOTICE, row_key)
+            return
+        else:
+            yield from effects.Route(space, group_id, [user_id]).send(floor)
+            space.charge(_LOOKUP_WORK)
+            yield _LOOKUP_WORK
+
+
+def _continue_notices(space: UserSpace, row_key: bytes) -> None:
+    first_id = (space.get(row_key) or b"")[8:].decode()
+    for _ in _notify_former_members(space, keys.owner_of_row(row_key), first_id):
+        pass
 
 
 def put_member(space: UserSpace, group_id: str, changed: group_pb2.GroupMember) -> None:
@@ -194,16 +216,20 @@ def _left(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator
         yield _LOOKUP_WORK
 
 
-def forget_departure(space: UserSpace, user_id: str, group_id: str) -> None:
-    """Deletes both records of a former membership (`departures`)."""
+def _forget_departure(space: UserSpace, row_key: bytes, _row: bytes = b"") -> None:
+    """Deletes both records of a former membership (`departures`), given the key of the user's."""
+    user_id = keys.owner_of_row(row_key)
+    group_id = keys.last_part(row_key, keys.user_key(user_id) + departures.TAG)
     join_revision = departures.take_from_user(space, user_id, group_id)
     member = cell_pb2.Effect.Erased(user_id=user_id, join_revision=join_revision)
     effects.send(space, user_id, [group_id], Effect(space, "erased", member))
 
 
-def _departure_expired(space: UserSpace, row_key: bytes) -> None:
-    group_id = keys.last_part(row_key, keys.owner_prefix(row_key) + departures.TAG)
-    forget_departure(space, keys.owner_of_row(row_key), group_id)
+def _end_listed(space: UserSpace, row_key: bytes, row: bytes) -> Iterable[int]:
+    """Ends a membership in the list of a user who is being erased."""
+    user_id = keys.owner_of_row(row_key)
+    group_id = keys.last_part(row_key, keys.user_group_key(user_id, ""))
+    return end_for_erased(space, user_id, group_id, int.from_bytes(row))
 
 
 def end_for_erased(space: UserSpace, user_id: str, group_id: str, join_revision: int) -> Iterable[int]:
@@ -320,6 +346,9 @@ def _export_group(group_id: str, subject: exports.Subject) -> exports.Items:
     yield "group", exports.fields_of(member, group_id=group_id, title="" if group is None else group.title)
 
 
-_TIMER = Timer(departures.TAG, departures.deadline, _departure_expired)
-Kind(USER, b"g", "groups", export=_export, is_estimated=True).declare()
-Kind(USER, departures.TAG, "groups", [_TIMER], export=_export).declare()
+_TIMER = Timer(departures.TAG, departures.deadline, _forget_departure)
+Kind(USER, b"g", "groups", on_erase=[Pass(20, b"g", _end_listed)], export=_export).declare()
+_ERASURE = Pass(40, departures.TAG, _forget_departure)
+Kind(USER, departures.TAG, "groups", [_TIMER], on_erase=[_ERASURE], export=_export).declare()
+_NOTICE_TIMER = Timer(departures.NOTICE, lambda row: int.from_bytes(row[:8]), _continue_notices)
+Kind(keys.RowKind.GROUP, departures.NOTICE, "groups", [_NOTICE_TIMER]).declare()

@@ -14,7 +14,8 @@ from kvraft.machine import features
 from kvraft.machine.users.core import effects, group_rows, keys, policy
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import locators, purges
+from kvraft.machine.users.queues import locators, outcomes, purges, queue_removals
+from kvraft.machine.users.queues.queue_rows import EntryRow
 from kvraft.v1.message_pb2 import Message
 
 TAG = b"s"
@@ -55,15 +56,19 @@ def cancel(space: UserSpace, group_id: str, sender_ids: Sequence[str]) -> Iterat
 
 @effects.handler("cancellation")
 def _receive(space: UserSpace, user_ids: Sequence[str], effect: Effect) -> Iterator[int]:
-    """Removes the scheduled messages of former members from these users' queues. System messages belong to
-    the application, and stay."""
-    group_id, sender_ids = effect.body.group_id, set(effect.body.sender_ids)
-
-    def is_cancelled(message: Message) -> bool:
-        return message.group_id == group_id and message.sender_id in sender_ids and not message.system
-
-    origins = sorted({locators.origin(each, group_id) for each in sender_ids})
+    """Removes the scheduled messages of former members from these users' queues."""
+    origins = sorted({locators.origin(each, effect.body.group_id) for each in effect.body.sender_ids})
     for user_id in user_ids:
-        yield from purges.cancel_scheduled(space, user_id, is_cancelled, origins)
+        cause = cell_pb2.QueueRemovalRow(departure=effect.body)
+        yield from purges.cancel_scheduled(space, user_id, cause, origins, effect.revision)
         space.looked_at += 1
         yield 0
+
+
+def _match(_: UserSpace, departure: cell_pb2.Effect.Cancellation, entry: EntryRow, message: Message) -> int:
+    """System messages belong to the application, and stay."""
+    is_theirs = message.group_id == departure.group_id and message.sender_id in departure.sender_ids
+    return entry.revision if is_theirs and not message.system else 0
+
+
+queue_removals.declare("departure", _match, outcomes.CANCELED)

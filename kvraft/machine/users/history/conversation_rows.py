@@ -141,7 +141,7 @@ def store(space: UserSpace, user_id: str, name: bytes, row: Row | None) -> None:
     row_key = key(user_id, name)
     previous = space.get(row_key)
     before, after = Row() if previous is None else decode(previous), row or Row()
-    if before.due_ms and space.get(timers.key(before.due_ms, TIMER, row_key)) is not None:  # unless it fired
+    if before.due_ms:
         timers.delete(space, before.due_ms, TIMER, row_key)
     if after.due_ms:
         timers.put(space, after.due_ms, TIMER, row_key)

@@ -77,6 +77,7 @@ def step(space: UserSpace) -> Iterator[int]:
             kind == TIMER
             and due_ms > space.clock_ms
             and not (place := place_of(row_key)).name.startswith(GROUP)
+            and space.get(row_key) is not None  # an erasure may hide it
         ):
             log, previous = threads.load(space, place)
             fullness.note_if_nearly_full(space, place)

@@ -88,6 +88,6 @@ def _of_message(report: Report, log: Place, revision: int) -> _Problem | None:
     last = rows.last_change(state, log)
     if last is None or last.version < stored.version or None in map(state.get, indexes):
         return MISPLACED_INDEX, f"has not indexed the reactions to revision {revision}"
-    if not report.is_sharded and any(state.get(keys.user_key(each)) is None for each in values):
+    if not report.has_delays and any(state.get(keys.user_key(each)) is None for each in values):
         return DANGLING_REFERENCE, f"has a reaction to revision {revision} by a user who does not exist"
     return None

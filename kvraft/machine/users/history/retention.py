@@ -10,7 +10,7 @@ the group is in another cell, the timer asks for the floor by an effect, and the
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from itertools import islice
 
 from kvraft.api.limits import DAY_MS
@@ -18,7 +18,7 @@ from kvraft.internal.v1 import cell_pb2
 from kvraft.machine import features
 from kvraft.machine.users.core import effects, keys, placement, timers
 from kvraft.machine.users.core.effects import Effect
-from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import (
     entries,
@@ -35,7 +35,6 @@ from kvraft.machine.users.history import (
 )
 from kvraft.machine.users.history.history_rows import (
     COUNTED,
-    ENTRY,
     GROUP,
     MISSED,
     SPAN,
@@ -44,7 +43,6 @@ from kvraft.machine.users.history.history_rows import (
     Thread,
 )
 from kvraft.machine.users.history.retention_limits import Limits
-from kvraft.machine.users.queues import queues
 from kvraft.machine.users.queues.open_queue import DEFAULT_TTL_MS
 
 VIEW_CHECK_MS = 7 * DAY_MS
@@ -109,15 +107,12 @@ def catch_up(space: UserSpace, place: Place) -> None:
     _expire(space, place.thread())
 
 
-def _report_erased(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Reports the entries of a user who is being erased as removed, in steps."""
-    for row_key, _ in queues.rows_in_steps(space.state, *keys.of_user_range(user_id, history_rows.THREAD)):
-        yield 0
-        place = history_rows.place_of(row_key)
-        for each in queues.rows_in_steps(space.state, *place.all(ENTRY)):
-            for entry in entries.of_row(place, *each):
-                removals.report(space, place, entry.revision, entry.message)
-                yield 1
+def _report_erased(space: UserSpace, row_key: bytes, row: bytes) -> None:
+    """Reports the entries in a row of a user who is being erased as removed."""
+    if (log := history_rows.log_of_entries(row_key)) is not None:
+        for entry in entries.of_row(log, row_key, row):
+            removals.report(space, log, entry.revision, entry.message)
+            space.charge(entries.work_of(entry))
 
 
 def _expire(space: UserSpace, row_key: bytes) -> None:
@@ -212,8 +207,9 @@ _TIMERS = (
     ),
 )
 _THREADS = Kind(USER, history_rows.THREAD, "history", _TIMERS)
-_THREADS._replace(on_erase=(1, _report_erased), export=history_export.export).declare()
+_THREADS._replace(export=history_export.export).declare()
 _THREADS._replace(owner=keys.RowKind.GROUP_HISTORY).declare()
-Kind(USER, history_rows.ROWS, "history", export=history_export.export, is_estimated=True).declare()
+_ERASURE = Pass(70, history_rows.ROWS, _report_erased)
+Kind(USER, history_rows.ROWS, "history", on_erase=[_ERASURE], export=history_export.export).declare()
 for _tag in (history_rows.ACTIVITY, history_rows.UNREAD):
-    Kind(USER, _tag, "history", is_estimated=True).declare()
+    Kind(USER, _tag, "history").declare()

@@ -11,21 +11,21 @@ deleted that content. A crash at any step therefore leaves no unknown object.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from hashlib import sha256
 
 from kvraft.api.limits import MEDIA_FILES_MAX, MEDIA_REFERENCES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaRow, ResumableUpload
-from kvraft.machine import features, work
+from kvraft.machine import features
 from kvraft.machine.caller import END_USER
 from kvraft.machine.results import Failed
 from kvraft.machine.users.auth import rbac
 from kvraft.machine.users.core import effects, keys, placement, policy, timers
 from kvraft.machine.users.core.effects import Effect
 from kvraft.machine.users.core.registry import command
-from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.machine.users.media import media_holds, media_links, media_rows
 from kvraft.storage.interfaces import StateReader
@@ -267,19 +267,10 @@ def unlink(space: UserSpace, file: bytes, message: bytes, object_name: bytes) ->
     effects.send(space, keys.owner_of_row(file), [shard], Effect(space, "media_unlink", link))
 
 
-def erasure_work(state: StateReader, user_id: str) -> int:
-    """Returns an upper bound of the work of `_erase`."""
-    if any(media_rows.prefixed(state, media_rows.hold_key(user_id))):
-        return work.ENDLESS  # their number is not recorded
-    return media_rows.usage(state, media_rows.usage_key(user_id)).files * _REMOVE_WORK_MAX
-
-
-def _erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Removes the holds and files of a user who is being erased, in steps."""
-    yield from media_holds.erase(space, user_id)
-    for media_id, row in media_rows.rows_of(space.state, user_id):
-        remove(space, media_rows.file_key(user_id, media_id), row)
-        yield 0
+def _erase(space: UserSpace, row_key: bytes, _: bytes) -> None:
+    """Removes a file of a user who is being erased. Its grants go with it."""
+    if media_rows.is_file(row_key) and (row := media_rows.find(space.state, row_key)) is not None:
+        remove(space, row_key, row)
 
 
 def after_restore(space: UserSpace) -> None:
@@ -320,7 +311,6 @@ Kind(
     [_TIMER, media_holds.TIMER],
     index_key=_object_key,
     on_move=_count_moved,
-    on_erase=(2, _erase),
+    on_erase=[media_holds.ERASURE, Pass(85, media_rows.TAG + media_rows.FILE, _erase)],
     export=lambda subject: (("media", each) for each in media_rows.files_of(subject.state, subject.user_id)),
-    is_estimated=True,
 ).declare()

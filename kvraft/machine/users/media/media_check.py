@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from kvraft.internal.v1.media_row_pb2 import MediaRow, MediaShareRow, MediaStoreRow, MediaUsageRow
-from kvraft.machine.users.core import keys, placement, row_kinds
+from kvraft.machine.users.core import erasing, keys, placement, row_kinds
 from kvraft.machine.users.core.invariants import (
     COUNTER_LAW,
     DANGLING_REFERENCE,
@@ -43,7 +43,7 @@ class MediaCheck:
         elif message:
             MediaShareRow.FromString(row)
             owner = self._report.owner(file, MediaRow.FromString, subject)
-            if owner is None or self._report.is_sharded:
+            if owner is None or self._report.has_delays:
                 return
             link = self._get(media_rows.link_key(message, owner.object_name))
             if link is None or media_rows.decode_link(link).file != file:
@@ -58,7 +58,7 @@ class MediaCheck:
         except UNREADABLE as error:
             self._report.found(UNREADABLE_ROW, _SUBJECT, f"row {row_key.hex()}: {error}")
             return
-        if self._report.is_sharded or media_rows.is_sweep(row_key):
+        if self._report.has_delays or media_rows.is_sweep(row_key):
             return
         link, message = media_rows.decode_link(row), media_rows.message_of_link(row_key)
         file = read_row(MediaRow.FromString, self._get(link.file) or b"") if link.is_withdrawn else None
@@ -74,8 +74,8 @@ class MediaCheck:
     def shared_rows(self) -> Iterator[None]:
         """Checks the rows that belong to no user, stopping at each."""
         state, found = self._report.state, self._report.found
-        if placement.is_moving(state):
-            return  # the totals include files of shards that were not checked
+        if placement.is_moving(state) or any(erasing.users(state)):
+            return  # the totals include files that were not checked
         self._compare(_SUBJECT, media_rows.TOTAL, self._total)
         objects = 0
         for _ in media_rows.prefixed(state, media_rows.OBJECTS):

@@ -6,14 +6,13 @@ the copy has gone, the hold lasts one more interval, in which the device can dow
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 
 from kvraft.internal.v1 import cell_pb2
 from kvraft.internal.v1.media_row_pb2 import MediaHoldRow
-from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.core import effects, keys, timers
 from kvraft.machine.users.core.effects import Effect
-from kvraft.machine.users.core.row_kinds import Timer
+from kvraft.machine.users.core.row_kinds import Pass, Timer
 from kvraft.machine.users.core.rows import devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.media import media_rows
@@ -99,17 +98,15 @@ def _check(space: UserSpace, row_key: bytes) -> None:
     _put(space, row_key, hold)
 
 
-def erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Releases the holds of a user who is being erased, in steps."""
-    prefix = media_rows.hold_key(user_id)
-    for row_key, row in queues.rows_in_steps(space.state, prefix, prefix_end(prefix)):
-        hold = MediaHoldRow.FromString(row)
-        timers.delete(space, hold.due_ms, media_rows.HOLD_TIMER, row_key)
-        space.delete(row_key, row)
-        _release(space, [user_id], row_key.removeprefix(prefix), hold.revision)
-        yield 0
+def _erase(space: UserSpace, row_key: bytes, row: bytes) -> None:
+    """Releases a hold of a user who is being erased."""
+    hold, user_id = MediaHoldRow.FromString(row), keys.owner_of_row(row_key)
+    timers.delete(space, hold.due_ms, media_rows.HOLD_TIMER, row_key)
+    space.delete(row_key, row)
+    _release(space, [user_id], row_key.removeprefix(media_rows.hold_key(user_id)), hold.revision)
 
 
+ERASURE = Pass(80, media_rows.TAG + media_rows.HOLD, _erase)
 TIMER = Timer(
     media_rows.HOLD_TIMER, lambda row: MediaHoldRow.FromString(row).due_ms or None, _check, media_rows.is_hold
 )

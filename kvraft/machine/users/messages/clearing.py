@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator
 
 from kvraft.api.reasons import Reason
+from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
 from kvraft.machine import work
 from kvraft.machine.plain import Order, outgoing
 from kvraft.machine.results import Failed
@@ -16,10 +17,9 @@ from kvraft.machine.users.core.rows import Device, devices_of
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.history import conversations, history, history_rows, journal, removals
 from kvraft.machine.users.messages import cleared_rows
-from kvraft.machine.users.queues import collapse_keys, missed, outcomes, push_feed, queues
-from kvraft.machine.users.queues.open_queue import OpenQueue
+from kvraft.machine.users.queues import collapse_keys, missed, outcomes, push_feed, queue_removals, queues
+from kvraft.machine.users.queues.queue_removals import Removal
 from kvraft.machine.users.queues.queue_rows import EntryRow
-from kvraft.machine.users.queues.queued_copies import Copy
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import (
     CONTENT_TYPE_EVENT,
@@ -59,8 +59,7 @@ def clear(space: UserSpace, request: ClearConversationRequest) -> Steps:
     for row_key in pending_keys:
         last = max(last, _clear_pending(space, request, row_key))
         yield 0
-    for device in devices:
-        last = max(last, (yield from _clear_queue(space, request, device)))
+    last = max(last, (yield from _clear_queues(space, request, devices)))
     # Also if nothing was removed: an acknowledged message without history could return through an edit.
     cleared_rows.add(space, user_id, (peer_id, group_id), last, request.through_revision or space.revision)
     if last:
@@ -103,23 +102,28 @@ def _clear_pending(space: UserSpace, request: ClearConversationRequest, row_key:
     return effect.revision
 
 
-def _clear_queue(
-    space: UserSpace, request: ClearConversationRequest, device: Device
+def _clear_queues(
+    space: UserSpace, request: ClearConversationRequest, devices: list[Device]
 ) -> Generator[int, None, int]:
-    """Removes the queued and dead-lettered messages and their edits. Returns the last one's revision, or 0.
-    Scheduled messages count as later ones, and silent ones stay."""
-    queue, last = OpenQueue(space, *device), 0
-    for bounds in (keys.entry_range(queue.key, queue.row.ack_floor + 1), keys.dead_letter_range(queue.key)):
-        for row_key, row in queues.rows_in_steps(space.state, *bounds):
-            entry = EntryRow.decode(row)
-            message = queues.message_of(space.state, entry)
-            space.looked_at += 2 + entry.size_bytes // work.PAGE_BYTES
-            has_content = message.content_type not in (CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT)
-            revision = entry.revision if has_content else message.event.edited.revision
-            if revision and not message.silent and _covers(request, message, revision):
-                Copy(queue, row_key, row, entry).remove(space, outcomes.CLEARED)
-                last = max(last, revision)
-            yield 0
-    if last:
-        queue.close()
-    return last
+    """Removes the queued and dead-lettered messages and their edits. Returns the last one's revision or, if
+    the removal continues later, an upper bound. Scheduled messages count as later ones."""
+    removal = Removal(space, request.user_id, QueueRemovalRow(clearing=request))
+    for device in devices:
+        queue = keys.queue_key(*device)
+        row = queues.find_by_key(space.state, queue)
+        queued = keys.entry_range(queue, row.ack_floor + 1, row.next_seq)
+        dead = keys.dead_letter_key(queue, 0), keys.dead_letter_key(queue, row.next_seq)
+        yield from removal.visit(device[1], [queued, dead])
+    if removal.close(space.revision):
+        return min(space.revision, request.through_revision or _ALL)
+    return removal.last_revision
+
+
+def _match(_: UserSpace, request: ClearConversationRequest, entry: EntryRow, message: Message) -> int:
+    """Silent messages stay."""
+    has_content = message.content_type not in (CONTENT_TYPE_EVENT, CONTENT_TYPE_RECEIPT)
+    revision = entry.revision if has_content else message.event.edited.revision
+    return revision if not message.silent and _covers(request, message, revision) else 0
+
+
+queue_removals.declare("clearing", _match, outcomes.CLEARED)

@@ -375,9 +375,7 @@ def _receive_group(space: UserSpace, user_ids: Sequence[str], effect: Effect) ->
         is_member = space.get(keys.user_group_key(user_id, group_id)) is not None
         if not (is_member or devices.import_user(space, user_id)):
             if space.get(keys.user_key(user_id)) is None:  # the erasure has not found these reactions
-                yield from reactions.send_erasure(
-                    space, user_id, group_id, reactions.Erasure(user_id=user_id)
-                )
+                yield from reactions.erase_in_group(space, user_id, group_id)
             continue
         place = history_rows.group_view(user_id, group_id)
         seen = decode_thread(space.get(place.thread()) or b"").last_revision

@@ -7,7 +7,9 @@ first, and an effect changes the peer's. The leader hands the events to connecte
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from heapq import merge
+from itertools import groupby
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2
@@ -39,6 +41,7 @@ from kvraft.machine.users.history import (
     reaction_writes,
 )
 from kvraft.machine.users.history.history_rows import GROUP, THREAD, Entry, Place
+from kvraft.machine.users.queues import queues
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.message_pb2 import Message, Reactions, SetReactionRequest, SetReactionResponse
 
@@ -226,44 +229,93 @@ def _announce(space: UserSpace, owner_id: str, event: Message, reactions: Reacti
     space.touched.receipts.append(((owner_id, ""), complete.SerializeToString()))
 
 
-def erase(space: UserSpace, user_id: str) -> Iterator[int]:
-    """Removes a user's reactions from the logs of others, in steps. Their memberships must have ended."""
-    for group_id in _groups_of(space.state, user_id) if space.level >= features.REACTIONS else ():
-        yield from send_erasure(space, user_id, group_id, Erasure(user_id=user_id))
+def erase_in_groups(space: UserSpace, user_id: str, start: bytes) -> Generator[int, None, bytes | None]:
+    """Removes the reactions of a user whose memberships have ended, from the group `start` on. Returns the
+    group at which the budget ends, whose removal may be incomplete."""
+    for group_id in _groups_of(space.state, user_id, start) if space.level >= features.REACTIONS else ():
+        yield from _send_erasure(space, group_id, Erasure(user_id=user_id), is_repeated=True)
+        space.charge(PLAIN_WORK)
+        if space.is_spent:
+            return group_id.encode()
         yield 1
-    start, end = keys.of_user_range(user_id, reaction_rows.TAG + reaction_rows.SLOT)
-    for row_key, _ in list(space.state.scan(start, end)):
-        slot = row_key[len(start) :]
-        shard = placement.of_row(keys.OWNED[0] + slot) or 0
-        yield from send_erasure(space, user_id, shard, Erasure(user_id=user_id, slot=slot))
-        yield 1
+    return None
 
 
-def _groups_of(state: StateReader, user_id: str) -> list[str]:
-    """Returns the groups in which a user may have reacted. A view stays until the group has none of its
-    entries, however long ago the user has left."""
+def erase_in_group(space: UserSpace, user_id: str, group_id: str) -> Iterable[int]:
+    """Removes the few reactions of a user in a group that does not list them. Returns steps."""
+    return _send_erasure(space, group_id, Erasure(user_id=user_id), is_repeated=False)
+
+
+def erase_in_slots(space: UserSpace, user_id: str, start: bytes) -> Generator[int, None, bytes | None]:
+    """Like `erase_in_groups`, for the peers' sides of direct conversations."""
+    prefix, end = keys.of_user_range(user_id, reaction_rows.TAG + reaction_rows.SLOT)
+    for row_key, _ in queues.rows_in_steps(space.state, prefix + start, end):
+        slot = row_key[len(prefix) :]
+        yield from _send_erasure(
+            space, _shard_of(slot), Erasure(user_id=user_id, slot=slot), is_repeated=True
+        )
+        space.charge(PLAIN_WORK)
+        if space.is_spent:
+            return slot
+        yield 1
+    return None
+
+
+def _groups_of(state: StateReader, user_id: str, first: bytes) -> Iterator[str]:
+    """Yields the groups in which a user may have reacted, in order. A view stays until the group has none of
+    its entries, however long ago the user has left."""
     start, end = keys.of_user_range(user_id, THREAD + GROUP)
-    viewed = (keys.last_part(row_key, start) for row_key, _ in state.scan(start, end))
+    viewed = (keys.last_part(key, start) for key, _ in queues.rows_in_steps(state, start + first, end))
     joining = (each.joined for _, each in pending_effects.of_user(state, user_id) if each.joined)
-    return sorted({*viewed, *group_rows.of_user(state, user_id), *joining})
+    listed = sorted(
+        each for each in (*group_rows.of_user(state, user_id), *joining) if each.encode() >= first
+    )
+    return (group_id for group_id, _ in groupby(merge(viewed, listed)))
 
 
-def send_erasure(space: UserSpace, source_id: str, owner: effects.Owner, erasure: Erasure) -> Iterable[int]:
-    """Sends an erasure to a group, or to the shard of its slot. Returns steps."""
-    return Route(space, source_id, [owner]).send(Effect(space, "reaction_erasure", erasure))
+def _shard_of(slot: bytes) -> int:
+    return placement.of_row(keys.OWNED[0] + slot) or 0
+
+
+def _send_erasure(
+    space: UserSpace, owner: effects.Owner, erasure: Erasure, *, is_repeated: bool
+) -> Iterable[int]:
+    """Sends an erasure to a group, or to the shard of its slot. Returns steps. `is_repeated`: the caller
+    sends it again if the budget ends."""
+    effect = Effect(space, "reaction_erasure", erasure)
+    effect.prepared = is_repeated
+    return Route(space, erasure.user_id, [owner]).send(effect)
 
 
 # One for a slot must not overtake the user's `reaction` effects.
 @effects.handler("reaction_erasure", early=lambda posted: not posted.body.slot)
 def _erase(space: UserSpace, owner_ids: Sequence[str], effect: Effect) -> Iterator[int]:
+    """Stops at the end of the budget if its sender repeats it, or if it can post the rest to the outbox."""
     user_id, slot = effect.body.user_id, effect.body.slot
+    may_stop = effect.prepared or effect.is_delayed
     for owner_id in rows.users_of_slot(space.state, slot) if slot else owner_ids:
         log = history_rows.direct(owner_id, user_id) if slot else history_rows.group_log(owner_id)
         is_changed = False
         for removed in reaction_writes.remove_user(space, log, user_id, effect.body.through_ms):
             is_changed |= removed > 0
+            if may_stop and space.is_spent:
+                break
             yield 0
         if is_changed:  # a `reacted` event would name the user
             notice = Message(group_id="" if slot else owner_id, event={"synchronize": {}})
             space.touched.receipts.append(((owner_id, ""), notice.SerializeToString()))
+        if may_stop and space.is_spent:
+            if effect.is_delayed:
+                _post_rest(space, _shard_of(slot) if slot else owner_id, effect)
+            return
         yield 2
+
+
+def _post_rest(space: UserSpace, owner: effects.Owner, effect: Effect) -> None:
+    """Keeps the time of the effect, so that the erasure does not count as settled. The ID's next owner may
+    react before the rest is removed."""
+    through_ms = effect.body.through_ms or effect.clock_ms + user_incarnations.SKEW_MS
+    rest = Erasure(user_id=effect.body.user_id, slot=effect.body.slot, through_ms=through_ms)
+    again = Effect(space, "reaction_erasure", rest)
+    again.clock_ms = effect.clock_ms
+    Route(space, owner, [owner], False).send(again)

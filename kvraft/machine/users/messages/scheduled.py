@@ -7,12 +7,13 @@ from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import keys, policy
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import queue_removals, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
 
 
 def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
-    """Returns whether the user blocks the sender or has left the group, or the sender has been erased."""
+    """Returns whether the user blocks the sender or has left the group, or the sender has been erased or has
+    just left."""
     if space.level < features.MESSAGE_LIFETIME:
         return False
     state, message = space.state, queues.message_of(space.state, entry)
@@ -23,5 +24,7 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
     if message.group_id:
         joined = state.get(keys.user_group_key(user_id, message.group_id))
         if joined is None or int.from_bytes(joined) > entry.revision:
+            return True
+        if queue_removals.is_cancelled(space, user_id, entry):
             return True
     return blocks.rejects(state, user_id, message)

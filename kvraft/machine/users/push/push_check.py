@@ -28,7 +28,7 @@ def check_token(report: Report, row_key: bytes, encoded: bytes) -> None:
         if row.create_ms or queues.find(state, user_id, device_id).push:
             report.found(MISPLACED_INDEX, subject, "has no push token, but is in the push feed")
         return
-    for kind in () if report.is_sharded else push_feed.KINDS:
+    for kind in () if report.has_delays else push_feed.KINDS:
         held = token_claims.of(row, user_id, device_id, kind)
         stored = read_row(token_claims.Claim.FromString, state.get(token_claims.key(held.token)))
         if held.version and stored != held:

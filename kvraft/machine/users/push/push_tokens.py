@@ -235,5 +235,4 @@ Kind(
     on_move=old_tokens.note_arrival,
     check=push_check.check_token,
     export=_export,
-    is_estimated=True,
 ).declare()

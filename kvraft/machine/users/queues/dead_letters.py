@@ -10,7 +10,7 @@ when the message would have, and a redrive does not extend that time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from kvraft.api.limits import DAY_MS
@@ -31,8 +31,7 @@ ATTEMPTS_MAX = 20
 KEPT_MAX = 1_000
 """Below feature level 9, the dead letters per device. Beyond this, the oldest is deleted."""
 _FEW_MAX = 1_000
-"""The dead letters that a command changes without a pause. More than these are searched for expired ones only
-once in `_SCAN_INTERVAL_MS`."""
+"""More dead letters than these are searched for expired ones only once in `_SCAN_INTERVAL_MS`."""
 _SCAN_INTERVAL_MS = 10_000
 
 
@@ -125,9 +124,9 @@ def redrive(space: UserSpace, request: message_pb2.RedriveDeadLettersRequest) ->
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
     stored = queue.row.dead_letters
-    yield _work_ahead(queue)
+    yield queues.work_of(queue.row)
     _drop_expired(space, queue, stored)
-    rows = _select(space, queue, request.seqs)
+    count, rows = _select(space, queue, request.seqs)
     redriven = 0
     for row_key, encoded in rows:
         entry = EntryRow.decode(encoded)
@@ -140,7 +139,7 @@ def redrive(space: UserSpace, request: message_pb2.RedriveDeadLettersRequest) ->
         yield 0
     if queue.row.dead_letters != stored:
         queue.close()
-    return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=len(rows) - redriven)
+    return message_pb2.RedriveDeadLettersResponse(redriven=redriven, left=count - redriven)
 
 
 def _requeue(space: UserSpace, queue: OpenQueue, entry: EntryRow) -> None:
@@ -156,11 +155,6 @@ def _requeue(space: UserSpace, queue: OpenQueue, entry: EntryRow) -> None:
         entry.collapse_key = collapse_keys.of_edits(message) if message.event.HasField("edited") else ""
     set_expiry(entry, space.clock_ms)
     queue.append(entry, entry.encode())
-
-
-def _work_ahead(queue: OpenQueue) -> int:
-    """Returns the work to announce before the dead letters are redriven or deleted (`registry.Steps`)."""
-    return queues.work_of(queue.row) if queue.row.dead_letters > _FEW_MAX else 0
 
 
 def expire(space: UserSpace, queue: OpenQueue) -> int:
@@ -201,17 +195,17 @@ def delete(space: UserSpace, request: message_pb2.DeleteDeadLettersRequest) -> S
     if not has_device(space.state, request.user_id, request.device_id):
         return Failed(Reason.DEVICE_NOT_FOUND, name=request.device_id)
     queue = OpenQueue(space, request.user_id, request.device_id)
-    yield _work_ahead(queue)
-    rows = _select(space, queue, request.seqs)
+    yield queues.work_of(queue.row)
+    count, rows = _select(space, queue, request.seqs)
     for row_key, encoded in rows:
         _drop(space, queue, row_key, encoded)
         yield 0
-    if rows:
+    if count:
         row = queue.row
         if space.level >= features.MESSAGE_LIFETIME and not (row.live or row.scheduled or row.dead_letters):
             queue.set_deadline(0)
         queue.close()
-    return message_pb2.DeleteDeadLettersResponse(deleted=len(rows))
+    return message_pb2.DeleteDeadLettersResponse(deleted=count)
 
 
 def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) -> None:
@@ -222,10 +216,12 @@ def _drop(space: UserSpace, queue: OpenQueue, row_key: bytes, encoded: bytes) ->
     queue.count_dead(entry, -1, -entry.size_bytes)
 
 
-def _select(space: UserSpace, queue: OpenQueue, seqs: Iterable[int]) -> list[tuple[bytes, bytes]]:
-    """Returns the rows of the existing dead letters among `seqs` in order, or all if `seqs` is empty."""
-    wanted = sorted(set(seqs))
-    if not wanted:
-        return list(space.state.scan(*keys.dead_letter_range(queue.key)))
-    row_keys = [keys.dead_letter_key(queue.key, seq) for seq in wanted]
-    return [(row_key, row) for row_key in row_keys if (row := space.get(row_key)) is not None]
+def _select(
+    space: UserSpace, queue: OpenQueue, seqs: Iterable[int]
+) -> tuple[int, Iterator[tuple[bytes, bytes]]]:
+    """Returns the number and the rows of the existing dead letters among `seqs` in order, or of all if `seqs`
+    is empty. The rows are read as the caller proceeds."""
+    if not (wanted := sorted(set(seqs))):
+        return queue.row.dead_letters, queues.rows_in_steps(space.state, *keys.dead_letter_range(queue.key))
+    row_keys = [each for seq in wanted if space.get(each := keys.dead_letter_key(queue.key, seq)) is not None]
+    return len(row_keys), ((each, space.get(each) or b"") for each in row_keys)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from kvraft.api.reasons import Reason
-from kvraft.machine import work
+from kvraft.internal.v1.cell_pb2 import QueueRemovalRow
 from kvraft.machine.results import Failed
 from kvraft.machine.users.core import keys
 from kvraft.machine.users.core.registry import Steps, command
@@ -13,9 +13,9 @@ from kvraft.machine.users.core.rows import devices_of, has_device
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.machine.users.queues import dead_letters, locators, outcomes, queues
 from kvraft.machine.users.queues.open_queue import OpenQueue
-from kvraft.machine.users.queues.queue_rows import EntryRow
+from kvraft.machine.users.queues.queue_removals import Removal
 from kvraft.storage.interfaces import StateReader
-from kvraft.v1 import admin_pb2, message_pb2
+from kvraft.v1 import message_pb2
 
 
 @command("purge_queue", work=queues.MESSAGES_MAX)
@@ -52,30 +52,19 @@ def cancellation_work(state: StateReader, user_id: str) -> int:
 
 
 def cancel_scheduled(
-    space: UserSpace,
-    user_id: str,
-    is_cancelled: Callable[[message_pb2.Message], bool],
-    origins: Sequence[bytes],
-    outcome: admin_pb2.MessageOutcome = outcomes.CANCELED,
+    space: UserSpace, user_id: str, cause: QueueRemovalRow, origins: Sequence[bytes], through_revision: int
 ) -> Iterator[int]:
     """Removes the scheduled messages that match from all queues of a user, in steps. `origins` are distinct
     prefixes that cover their origins (`locators`)."""
+    removal = Removal(space, user_id, cause)
     for device in devices_of(space.state, user_id):
-        queue = OpenQueue(space, *device)
-        if not (count := queue.row.scheduled):
+        queue = keys.queue_key(*device)
+        if not (row := queues.find_by_key(space.state, queue)).scheduled:
             continue
         # The index is used only if it covers all scheduled messages, and needs no more seeks than a scan has
         # rows.
-        rows = (
-            (row for origin in origins for row in locators.scheduled(space.state, queue.key, origin))
-            if len(origins) <= count == queue.row.indexed
-            else queues.rows_in_steps(space.state, *keys.scheduled_range(queue.key))
-        )
-        for row_key, row in rows:
-            entry = EntryRow.decode(row)
-            space.looked_at += 2 + entry.size_bytes // work.PAGE_BYTES
-            if is_cancelled(queues.message_of(space.state, entry)):
-                queue.discard(queue.unschedule(row_key, row), outcome)
-            yield 0
-        if queue.row.scheduled < count:
-            queue.close()
+        is_indexed = len(origins) <= row.scheduled == row.indexed and not space.is_spent
+        indexed = (each for origin in origins for each in locators.scheduled(space.state, queue, origin))
+        space.charge(len(origins) if is_indexed else 1)
+        yield from removal.visit(device[1], [keys.scheduled_range(queue)], indexed if is_indexed else None)
+    removal.close(through_revision)

@@ -23,6 +23,7 @@ from kvraft.machine.users.core import exports, keys
 from kvraft.machine.users.core.space import ROW_WORK, UserSpace
 from kvraft.machine.users.queues import bodies, due_index, sequences
 from kvraft.machine.users.queues.queue_rows import EntryRow, QueueRow, decode_queue
+from kvraft.machine.work import PAGE_BYTES
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import message_pb2
 
@@ -150,30 +151,40 @@ def dead_letters(state: StateReader, user_id: str, device_id: str, after_seq: in
 
 def work_of(row: QueueRow) -> int:
     """Returns an upper bound of the work to empty a queue."""
-    return _ENTRY_WORK * (row.live + row.scheduled + row.dead_letters)
+    pages = (row.live_bytes + row.scheduled_bytes + row.dead_bytes) // PAGE_BYTES
+    return _ENTRY_WORK * (row.live + row.scheduled + row.dead_letters) + pages
 
 
 def remove(space: UserSpace, user_id: str, device_id: str) -> Generator[int, None, int]:
     """Removes a queue, including its dead letters. Returns the number of queued and scheduled messages."""
+    queue, count = keys.queue_key(user_id, device_id), detach(space, user_id, device_id)
+    for row_key, row in rows_in_steps(space.state, queue, prefix_end(queue)):
+        remove_row(space, row_key, row)
+        yield 0
+    return count
+
+
+def detach(space: UserSpace, user_id: str, device_id: str) -> int:
+    """Begins the removal of a queue: afterward, nothing outside its rows refers to it. Returns the number of
+    queued and scheduled messages."""
     queue = keys.queue_key(user_id, device_id)
-    row = space.get(queue)
-    if row is None:
+    if (row := space.get(queue)) is None:
         return 0
     header = QueueRow.decode(row)
     space.touched.queues[user_id, device_id] = None
     if header.due_ms:
         due_index.delete(space, header.due_ms, user_id, device_id)
-    for row_key, encoded in rows_in_steps(space.state, queue + b"\x00", prefix_end(queue)):
-        if row_key[len(queue) : len(queue) + 1] in _ENTRY_TAGS:
-            entry = EntryRow.decode(encoded)
-            if entry.body_id:
-                bodies.release(space, entry.body_owner, entry.body_id)
-        space.delete(row_key, encoded)
-        yield 0
-    space.delete(queue, row)
     # A later queue of this device must not reuse these numbers.
     sequences.retire(space, queue, header)
     return header.live + header.scheduled
+
+
+def remove_row(space: UserSpace, row_key: bytes, row: bytes) -> None:
+    """Deletes any row of a detached queue, and releases the body that it refers to."""
+    tag_at = row_key.index(0, len(keys.owner_prefix(row_key))) + 1
+    if row_key[tag_at : tag_at + 1] in _ENTRY_TAGS and (entry := EntryRow.decode(row)).body_id:
+        bodies.release(space, entry.body_owner, entry.body_id)
+    space.delete(row_key, row)
 
 
 _ENTRY_TAGS = (b"e", b"l", b"v")

@@ -21,7 +21,7 @@ from kvraft.machine.cells import erasure_notices
 from kvraft.machine.users.accounts import quota_updates
 from kvraft.machine.users.auth import audit, revocations
 from kvraft.machine.users.check import StateCheck
-from kvraft.machine.users.core import keys, policy, quotas, rewrites
+from kvraft.machine.users.core import erasing, keys, policy, quotas, rewrites
 from kvraft.machine.users.history import sizes
 from kvraft.machine.users.media import media_rows
 from kvraft.node.serving import Serving
@@ -105,7 +105,11 @@ class AdminServicer(UserService):
             return await self._remote_erasure(request)
         if not request.erasure_id:
             raise invalid("erasure_id", "must not be 0; an ID of 0 means that there was nothing to erase")
-        progress = self._node.erasure(request.erasure_id)
+        end = erasing.end_of(self._node.state, request.erasure_id)
+        if end is not None and not end.revision:
+            return admin_pb2.GetErasureResponse(header=self._header())  # its rows are being deleted
+        last_revision = request.erasure_id if end is None else end.revision
+        progress = self._node.erasure(last_revision)
         cells = self._node.cells
         if (
             cells.is_sharded
@@ -115,7 +119,7 @@ class AdminServicer(UserService):
             raise invalid("erasure_id", f"is not an erasure of cell {cells.cell_id}; ask the user's cell")
         entry = audit.erasure_at(self._node.state, request.erasure_id)
         user = b"" if entry is None else entry.user_id_sha256
-        media_pending = await self._has_garbage(request.erasure_id, user)
+        media_pending = await self._has_garbage(last_revision, user)
         response = admin_pb2.GetErasureResponse(
             header=self._header(),
             applied=progress.applied,
@@ -129,8 +133,8 @@ class AdminServicer(UserService):
         if progress.rewrite_ms is not None:
             response.rewrite_time.FromMilliseconds(progress.rewrite_ms)
         if entry is not None:
-            response.erase_time.CopyFrom(entry.time)
-            if (until := self._backups_until(entry.time.ToDatetime(UTC))) is not None:
+            response.erase_time.FromMilliseconds(entry.time.ToMilliseconds() if end is None else end.time_ms)
+            if (until := self._backups_until(response.erase_time.ToDatetime(UTC))) is not None:
                 response.backups_until.FromDatetime(until)
         return response
 

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
+from kvraft.machine.users import erasure
 from kvraft.machine.users.core import keys, row_kinds, timers
 from kvraft.machine.users.core.invariants import DANGLING_REFERENCE, MISPLACED_INDEX, UNREADABLE_ROW, Report
-from kvraft.machine.users.core.row_kinds import USER, Kind, Timer
+from kvraft.machine.users.core.row_kinds import USER, Kind, Pass, Timer
 from kvraft.machine.users.core.space import UserSpace
 from kvraft.storage.state import sizes
 from tests.unit.machine.users.message_store import MessageStore
@@ -88,11 +87,7 @@ def test_the_check_covers_a_new_kind(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_an_erasure_covers_a_new_kind(monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
 
-    def note(space: UserSpace, user_id: str) -> Iterator[int]:
-        seen.extend(row_key for row_key, _ in space.state.scan(*keys.of_user_range(user_id, TAG)))
-        yield 0
-
-    declare_reminders(monkeypatch, on_erase=(9, note))
+    declare_reminders(monkeypatch, on_erase=[Pass(9, TAG, lambda _, row_key, __: seen.append(row_key))])
     store = MessageStore()
     store.state.rows.update(reminder_rows("bob", store.now_ms + LIFETIME_MS))
     before = state_of_others(store)
@@ -129,7 +124,9 @@ def test_storage_counts_a_new_tag_under_its_size_class(size_class: str, first: i
 
 
 NOT_EXPORTED = {
+    b"\x80": "exists only for a user who is being erased",
     b"\x91": "digests of the IDs of imported messages, which are exported with the history",
+    b"\xa1": "exists only while messages are being removed",
     b"a": "an index of threads",
     b"u": "sums over threads",
     b"x": "holds no ID or content",
@@ -143,5 +140,5 @@ def test_each_user_row_kind_is_exported_or_listed_as_exempt() -> None:
 
 
 def test_erasure_steps_have_distinct_ranks() -> None:
-    ranks = [kind.on_erase[0] for kind in row_kinds.of_users() if kind.on_erase]
+    ranks = [*erasure._PARTS, *(each.rank for kind in row_kinds.of_users() for each in kind.on_erase)]
     assert len(ranks) == len(set(ranks))

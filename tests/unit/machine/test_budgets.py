@@ -1,0 +1,117 @@
+"""The budget of a key-value command counts the values that it deletes or replaces."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+import pytest
+
+from kvraft.api.reasons import Reason
+from kvraft.internal.v1.command_pb2 import Command
+from kvraft.machine import features, leases
+from kvraft.machine.machine import Machine
+from kvraft.machine.results import Failed
+from kvraft.storage.interfaces import NOT_KEPT
+from tests.unit.machine.plain_state import PlainState
+from tests.unit.machine.test_work import entry
+
+MIB = 1 << 20
+KEYS = [b"%03d" % number for number in range(120)]
+LEASE, OLD_LEVEL = 7, features.BUDGETS - 1
+DELETIONS = {
+    "batch": Command(batch_write={"keys": KEYS[:70], "values": [b""] * 70, "deletes": range(70)}),
+    "replacing batch": Command(batch_write={"keys": KEYS[:70], "values": [b""] * 70}),
+    "range": Command(delete_range={"limit": 70}),
+    "transaction": Command(txn={"success": [{"delete": {"key": key}} for key in KEYS[:70]]}),
+    "range in a transaction": Command(txn={"success": [{"delete_range": {"limit": 70}}]}),
+}
+
+
+@pytest.fixture(scope="module")
+def large_rows() -> dict[bytes, bytes]:
+    state = PlainState()
+    machine = Machine(state)
+    list(machine.apply(entry(Command(grant_lease={"lease_id": LEASE, "ttl_ms": 1})), 1))
+    for key in KEYS:
+        list(machine.apply(entry(Command(put={"key": key, "value": bytes(MIB), "lease_id": LEASE})), 1))
+    return dict(state.rows)
+
+
+class Large:
+    """120 keys of 1 MiB on one lease."""
+
+    def __init__(self, rows: dict[bytes, bytes]) -> None:
+        self.state = PlainState()
+        self.state.rows.update(rows)
+        self.machine = Machine(self.state)
+
+    def apply(self, *commands: Command, level: int = features.LATEST) -> list:
+        groups = list(self.machine.apply(entry(*commands), 1, level))
+        return [answer.result for group in groups if group for answer in group.answers]
+
+    @property
+    def size_mib(self) -> int:
+        return sum(map(len, self.state.rows.values())) // MIB
+
+    @property
+    def held_mib(self) -> int:
+        """What the node must keep for the watches."""
+        return sum(len(each[2] or b"") for _, changes in self.machine.changes for each in changes) // MIB
+
+
+@pytest.fixture
+def large(large_rows: dict[bytes, bytes]) -> Large:
+    return Large(large_rows)
+
+
+def test_a_lease_with_large_values_ends_in_steps(large: Large) -> None:
+    (revoked,) = large.apply(Command(revoke_lease={"lease_id": LEASE}))
+    assert revoked.deleted == large.held_mib == 32
+    assert leases.get(large.state, LEASE) is None
+    for left_mib in (56, 24, 0):
+        large.apply(*[Command(expire={"term": 1, "lease_ids": [LEASE]})] * (1 if not left_mib else 3))
+        assert large.size_mib == left_mib
+    assert leases.find(large.state, LEASE) is None
+
+
+def test_an_old_entry_ends_the_whole_lease_in_bounded_memory(large: Large) -> None:
+    (revoked,) = large.apply(Command(revoke_lease={"lease_id": LEASE}), level=OLD_LEVEL)
+    ((_, changes),) = large.machine.changes
+    assert (revoked.deleted, len(changes), large.size_mib) == (120, 120, 0)
+    assert large.held_mib <= 96
+    assert changes[-1][2] == NOT_KEPT
+
+
+def test_an_entry_of_many_commands_holds_bounded_memory(large: Large) -> None:
+    results = large.apply(*(Command(delete={"key": key}) for key in KEYS))
+    assert all(each.deleted for each in results)
+    assert large.held_mib <= 96
+
+
+def test_a_list_stops_after_large_values(large: Large) -> None:
+    (result,) = large.apply(Command(list={"commands": [Command(put={"key": key}) for key in KEYS]}))
+    skipped = [each for each in result.answers if isinstance(each.result, Failed)]
+    assert {each.result.reason for each in skipped} == {Reason.TOO_MUCH_WORK}
+    assert large.size_mib == len(skipped) == 120 - 32
+
+
+@pytest.mark.parametrize("deletes", [[], range(120)])
+def test_a_batch_beyond_the_budget_changes_nothing(large: Large, deletes: list[int]) -> None:
+    batch = Command(batch_write={"keys": KEYS, "values": [b""] * 120, "deletes": deletes})
+    before = {key: row for key, row in large.state.rows.items() if key[0]}
+    assert large.apply(batch)[0].reason is Reason.RANGE_TOO_LARGE
+    assert {key: row for key, row in large.state.rows.items() if key[0]} == before
+    assert large.apply(batch, level=OLD_LEVEL)[0].existed == (True,) * 120
+
+
+@pytest.mark.parametrize("name", DELETIONS)
+def test_a_command_over_large_values_pauses_and_stays_atomic(large: Large, name: str) -> None:
+    machine, revision, sizes = large.machine, large.machine.revision, []
+    machine.allowance = 3_000
+    for group in machine.apply(entry(DELETIONS[name]), 1):
+        if group is None:
+            sizes.append(large.size_mib)
+            machine.allowance = 3_000
+    assert sizes[0] == 120, "the read snapshot precedes every change"
+    assert max(before - after for before, after in pairwise(sizes)) <= 24
+    assert (large.size_mib, machine.revision) == (50, revision + 1)
