@@ -86,7 +86,7 @@ const AnswerTooLarge Reason = "ANSWER_TOO_LARGE"
 // AnswerErased: the request was already processed, but an erasure or a shard move removed its stored response.
 const AnswerErased Reason = "ANSWER_ERASED"
 
-// RangeTooLarge: the transaction compares, deletes or reads too much data.
+// RangeTooLarge: the transaction or batch compares, removes or reads too much data.
 const RangeTooLarge Reason = "RANGE_TOO_LARGE"
 
 // TooMuchWork: earlier commands reached the batch limit of 50,000 work units or 512 KiB of responses.
@@ -145,6 +145,9 @@ const SessionRevoked Reason = "SESSION_REVOKED"
 
 // UserSuspended: the user is suspended.
 const UserSuspended Reason = "USER_SUSPENDED"
+
+// ErasureInProgress: the previous owner of the user ID is still being erased.
+const ErasureInProgress Reason = "ERASURE_IN_PROGRESS"
 
 // IdentityKeyMissing: the device has no identity key yet.
 const IdentityKeyMissing Reason = "IDENTITY_KEY_MISSING"
@@ -344,7 +347,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, HookUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, ErasureInProgress, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, HookUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

@@ -43,6 +43,8 @@ QUEUE_MESSAGES_AT_ONCE_MAX = 200
 """Those of one queue, which is a step without a pause."""
 SENT_AT_ONCE_MAX = 10_000
 """Deduplication records that one command deletes."""
+_ESTIMATED_QUEUES_MAX = 8
+"""With more due queues, a command pauses without reading their sizes."""
 _PRUNE_COST = 4
 """The messages as which a pruned one counts, because it can rewrite one entry and remove another."""
 _SCAN_WORK = 30
@@ -73,12 +75,10 @@ def exists(state: StateReader, clock_ms: int, level: int) -> bool:
 
 def work_ahead(space: UserSpace) -> int:
     """Returns the work to announce before `process` (`registry.Steps`)."""
-    if erasing.next_user(space.state) is not None:
+    found = list(islice(due_index.until(space.state, space.clock_ms), _ESTIMATED_QUEUES_MAX + 1))
+    if len(found) > _ESTIMATED_QUEUES_MAX or erasing.next_user(space.state) is not None:
         return work.COMMAND_WORK_MAX
-    found = list(islice(due_index.until(space.state, space.clock_ms), work.UNPAUSED_QUEUES_MAX + 1))
-    of_queues = work.ahead_for_queues(len(found)) or sum(
-        queues.work_of(queues.find(space.state, *device)) for device in found
-    )
+    of_queues = sum(queues.work_of(queues.find(space.state, *device)) for device in found)
     return of_queues + timers.has_due_in_background(space.state, space.clock_ms) * timers.BACKGROUND_WORK_MAX
 
 
@@ -130,14 +130,14 @@ def _queue_scheduled(space: UserSpace, queue: OpenQueue, budget: int) -> int:
     for row_key, encoded in rows:
         entry = queue.unschedule(row_key, encoded)
         if scheduled.is_cancelled(space, queue.user_id, entry):
-            is_blocked = blocks.rejects(space.state, queue.user_id, queues.message_of(space.state, entry))
+            is_blocked = blocks.rejects(space.state, queue.user_id, queues.shared_message(space, entry))
             queue.discard(entry, outcomes.BLOCKED if is_blocked else outcomes.CANCELED)
             continue
         if space.clock_ms - entry.accept_ms > outcomes.FAR_AHEAD_MS:
             outcomes.add_entry(space, (queue.user_id, queue.device_id), entry, outcomes.QUEUED)
         entry.was_scheduled = space.level >= features.PUSH_OWNERSHIP
         if entry.collapse_key:
-            sender_id = queues.message_of(space.state, entry).sender_id
+            sender_id = queues.shared_message(space, entry).sender_id
             entry.collapse_key = collapse_keys.of_sender(space, entry.collapse_key, sender_id)
         set_expiry(entry, space.clock_ms)
         queue.append(entry, entry.encode())
@@ -203,7 +203,7 @@ def _expire(space: UserSpace, queue: OpenQueue, found: tuple[int, bytes], expire
     """Removes an expired message, and collects its outcome and what the device has missed."""
     entry, gaps = queue.take(*found), expired.gaps
     if space.level >= features.QUOTAS:
-        message = queues.message_of(space.state, entry)
+        message = queues.shared_message(space, entry)
         if outcomes.is_logged(queue.user_id, message):
             digest, outcome = outcomes.digest(queue.user_id, message), outcomes.of_expiry(entry, message)
             record = outcomes.Record(digest, entry.revision, entry.accept_ms, space.clock_ms, outcome)

@@ -17,7 +17,7 @@ cdef class Touched:
 cdef class UserSpace:
     cdef public KvSpace space
     cdef public Touched touched
-    cdef public object foreign, level, migrated, state, work_max
+    cdef public object body, foreign, level, migrated, state, work_max
     cdef public bytes shards
     cdef public int64_t clock_ms, foreign_revision, revision
     cdef public Py_ssize_t looked_at

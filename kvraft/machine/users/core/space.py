@@ -95,6 +95,7 @@ class UserSpace:
         "_bytes",
         "_rows",
         "_written",
+        "body",
         "clock_ms",
         "foreign",
         "foreign_revision",
@@ -146,6 +147,8 @@ class UserSpace:
         """The `work` at which the command leaves to later ones whatever can continue there."""
         self._written = self._bytes = 0
         self._bodies = 0
+        self.body: Any = None
+        """The last shared body that `queues.shared_message` has decoded, after its owner and ID."""
 
     @property
     def changed(self) -> bool:

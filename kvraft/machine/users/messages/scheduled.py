@@ -16,7 +16,7 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
     just left."""
     if space.level < features.MESSAGE_LIFETIME:
         return False
-    state, message = space.state, queues.message_of(space.state, entry)
+    state, message = space.state, queues.shared_message(space, entry)
     if revocations.is_erased_since(state, message.sender_id, entry.accept_ms, entry.revision):
         return True
     if policy.is_legacy(space):

@@ -85,7 +85,7 @@ def find(space: UserSpace, queue_key: bytes, key: str) -> tuple[int, bytes] | No
 
 def _is_senders(space: UserSpace, key: str, entry: EntryRow) -> bool:
     """Returns whether the owner of a private key sent an entry. An event only names them as its sender."""
-    message = queues.message_of(space.state, entry)
+    message = queues.shared_message(space, entry)
     is_event = message.HasField("event") and space.level >= features.QUOTAS
     return not is_event and key.endswith(_suffix(message.sender_id))
 

@@ -156,7 +156,7 @@ def add_blocked_direct(space: UserSpace, devices: Sequence[Device], message: Out
 def add_entry(space: UserSpace, device: Device, entry: EntryRow, outcome: MessageOutcome) -> None:
     """Like `add`, for an entry whose body has not been released yet."""
     if space.level >= features.OUTCOME_LOGS:
-        message = queues.message_of(space.state, entry)
+        message = queues.shared_message(space, entry)
         add(space, [device], message, (entry.revision, entry.accept_ms), outcome)
 
 

@@ -86,7 +86,7 @@ def _match(space: UserSpace, row: QueueRemovalRow, entry: EntryRow) -> tuple[int
     match, outcome = _CAUSES[cause]
     if 0 < row.through_revision < entry.revision:
         return 0, outcome
-    return match(space, getattr(row, cause), entry, queues.message_of(space.state, entry)), outcome
+    return match(space, getattr(row, cause), entry, queues.shared_message(space, entry)), outcome
 
 
 def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:

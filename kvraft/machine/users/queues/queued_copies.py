@@ -233,7 +233,7 @@ class Search:
         different cells can share one."""
         if entry.revision != self._revision:
             return False
-        message = queues.message_of(self._space.state, entry)
+        message = queues.shared_message(self._space, entry)
         return self._is_named(message, message.message_id)
 
     def _is_named(self, message: message_pb2.Message, message_id: str) -> bool:

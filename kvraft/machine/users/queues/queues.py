@@ -110,6 +110,16 @@ def message_of(state: StateReader, entry: EntryRow) -> message_pb2.Message:
     return message_pb2.Message.FromString(entry.message)
 
 
+def shared_message(space: UserSpace, entry: EntryRow) -> message_pb2.Message:
+    """Like `message_of`, but decodes a group's message once for all queues. The caller must not change it."""
+    if not entry.body_id:
+        return message_of(space.state, entry)
+    if space.body is None or space.body[:2] != (entry.body_owner, entry.body_id):
+        space.body = entry.body_owner, entry.body_id, message_of(space.state, entry)
+    message: message_pb2.Message = space.body[2]
+    return message
+
+
 def target_of(event: message_pb2.Message) -> message_pb2.MessageEvent.Target:
     """Returns the message that an `edited` or `deleted` event names."""
     return event.event.edited if event.event.HasField("edited") else event.event.deleted
