@@ -7,7 +7,7 @@ from kvraft.machine.users.history import conversations, reaction_reads
 from kvraft.machine.users.history.history_rows import Place, exported_id
 from kvraft.v1.message_pb2 import MessageEvent
 
-ENTRIES_MAX, BYTES_MAX = 100, 1 << 20
+ENTRIES_MAX, BYTES_MAX, LOOKUPS_MAX = 100, 1 << 20, 4_000
 """Read in one step."""
 
 
@@ -35,7 +35,7 @@ def _entries(place: Place, after: int, through: int, subject: Subject) -> Items:
     for count, entry in enumerate(() if conversation is None else conversation.entries(after, through), 1):
         yield "history_entry", fields_of(reactions.add_to(conversations.to_proto(entry)), **name)
         size_bytes += len(entry.message)
-        if count == ENTRIES_MAX or size_bytes >= BYTES_MAX:
+        if count == ENTRIES_MAX or size_bytes >= BYTES_MAX or reactions.lookups >= LOOKUPS_MAX:
             yield partial(_entries, place, entry.revision, through)
             return
 

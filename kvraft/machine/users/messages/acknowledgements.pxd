@@ -31,16 +31,16 @@ cdef class _Acknowledging:
     cdef OpenQueue _queue
     cdef UserSpace _space
     cdef bint _is_pull
-    cdef int64_t count
+    cdef int64_t _dead, _failures, count
     cdef readonly dict receipts
 
     @cython.locals(seq=int64_t, count_max=int64_t)
     cpdef bint through(self, int64_t through_seq) except -1
-    cpdef UserDataResult finish(self, list seqs, list nacks)
+    cpdef UserDataResult finish(self)
     cpdef send_receipts(self, _Receipt receipt)
     @cython.locals(receipt=_Receipt)
     cdef _add_receipt(self, EntryRow entry)
-    cdef one(self, int64_t seq)
+    cpdef one(self, int64_t seq)
     cdef _acknowledge(self, int64_t seq, bytes encoded)
 
 cpdef apply(UserSpace space, Acknowledgement acknowledgement, list nacks)

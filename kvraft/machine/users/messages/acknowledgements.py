@@ -62,11 +62,16 @@ def apply(
         return Failed(Reason.SEQ_NOT_GIVEN, name=str(highest_seq))
     acknowledging = _Acknowledging(space, queue, not acknowledgement.epoch)
     count_max = min(row.live, max(through_seq - row.ack_floor, len(seqs)))
-    if count_max > min(_UNPAUSED_MAX, STEP_MESSAGES_MAX):
-        work_ahead = queues.work_of(row) if count_max > STEP_MESSAGES_MAX else 0
+    has_many_nacks = len(nacks) > _UNPAUSED_MAX  # each rewrites its message
+    if has_many_nacks or count_max > min(_UNPAUSED_MAX, STEP_MESSAGES_MAX):
+        work_ahead = queues.work_of(row) if has_many_nacks or count_max > STEP_MESSAGES_MAX else 0
         return _in_steps(acknowledging, work_ahead, through_seq, seqs, nacks)
     acknowledging.through(through_seq)
-    response = acknowledging.finish(seqs, nacks)
+    for seq in seqs:
+        acknowledging.one(seq)
+    for nack in nacks:
+        acknowledging.fail(nack)
+    response = acknowledging.finish()
     for receipt in acknowledging.receipts.values():
         acknowledging.send_receipts(receipt)
     return response
@@ -83,7 +88,13 @@ def _in_steps(
     yield work_ahead
     while not acknowledging.through(through_seq):
         yield 0
-    response = acknowledging.finish(seqs, nacks)
+    for seq in seqs:
+        acknowledging.one(seq)
+        yield 0
+    for nack in nacks:
+        acknowledging.fail(nack)
+        yield 0
+    response = acknowledging.finish()
     for receipt in acknowledging.receipts.values():
         acknowledging.send_receipts(receipt)
         yield work.QUEUE_WORK  # also if it is not queued
@@ -130,13 +141,13 @@ class _Receipt:
 class _Acknowledging:
     """The acknowledgements of one command."""
 
-    __slots__ = ("_is_pull", "_queue", "_space", "count", "receipts")
+    __slots__ = ("_dead", "_failures", "_is_pull", "_queue", "_space", "count", "receipts")
 
     def __init__(self, space: UserSpace, queue: OpenQueue, is_pull: bool) -> None:
         self._space = space
         self._queue = queue
         self._is_pull = is_pull
-        self.count = 0
+        self.count = self._failures = self._dead = 0
         self.receipts: dict[tuple[str, bool], _Receipt] = {}
         """By sender and `_Receipt.is_first`."""
 
@@ -157,29 +168,30 @@ class _Acknowledging:
         queue.taken_through(through_seq)
         return True
 
-    def finish(self, seqs: list[int], nacks: list[message_pb2.Nack]) -> UserDataResult:
-        """Acknowledges single messages, counts the failures, and writes the queue."""
-        queue = self._queue
-        for seq in seqs:
-            self.one(seq)
+    def fail(self, nack: message_pb2.Nack) -> None:
+        """Counts a failure. All acknowledgements must precede it."""
+        space, queue = self._space, self._queue
         # A failure of the first remaining message always counts, so that must be known first.
         queue.settle()
-        failures = dead = 0
-        for nack in nacks:
-            if dead_letters.is_first(queue, nack.seq):
-                failures += 1
-                dead += dead_letters.count_failure(self._space, queue, nack.reason)
-            elif dead_letters.counts_later(self._space, queue, nack):
-                failures += 1
-                dead += dead_letters.count_later_failure(self._space, queue, nack.seq, nack.reason)
-        if self.count or failures:
+        if dead_letters.is_first(queue, nack.seq):
+            self._failures += 1
+            self._dead += dead_letters.count_failure(space, queue, nack.reason)
+        elif dead_letters.counts_later(space, queue, nack):
+            self._failures += 1
+            self._dead += dead_letters.count_later_failure(space, queue, nack.seq, nack.reason)
+
+    def finish(self) -> UserDataResult:
+        """Writes the queue."""
+        queue = self._queue
+        queue.settle()
+        if self.count or self._failures:
             if self._is_pull:
                 queue.note_pull()
             queue.close()
         response = Writer()
         response.integer(fields.AcknowledgeMessagesResponse_acknowledged, self.count)
         response.integer(fields.AcknowledgeMessagesResponse_ack_floor, queue.row.ack_floor)
-        response.integer(fields.AcknowledgeMessagesResponse_dead, dead)
+        response.integer(fields.AcknowledgeMessagesResponse_dead, self._dead)
         return UserDataResult("acknowledge_messages", response.take())
 
     def send_receipts(self, receipt: _Receipt) -> None:
