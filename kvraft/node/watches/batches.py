@@ -9,8 +9,9 @@ from functools import cached_property
 from operator import itemgetter
 from typing import NamedTuple
 
+from kvraft.machine.keys import KV
 from kvraft.node.watches.watched_keys import RowRange
-from kvraft.storage.interfaces import Change
+from kvraft.storage.interfaces import NOT_KEPT, Change
 
 BATCH_BYTES_MAX = 256 << 10
 """A larger revision has a batch of its own."""
@@ -48,6 +49,13 @@ class Batch:
             kind.keys.append(keys[position])
             kind.positions.append(position)
         return kinds
+
+    @cached_property
+    def without_previous(self) -> set[int]:
+        """The positions of the changes of keys whose previous values the node has not kept."""
+        return {
+            at for at, (key, _, previous) in enumerate(self.changes) if previous == NOT_KEPT and key[:1] == KV
+        }
 
     def select(self, ranges: Sequence[RowRange], kinds: tuple[bool, bool], first: int) -> Sequence[int]:
         """Returns the positions of a watch's changes in ascending order. `ranges` are sorted and disjoint,

@@ -42,6 +42,10 @@ REFERENCE_BYTES = 200
 """The memory of one batch for one watch in a buffer."""
 RANGE_WORK = 8
 """The cost of adding or removing a watched range (`kvraft.node.pacing`)."""
+_NOT_KEPT = (
+    "concurrent writes have removed more values than this node could keep; read the keys and watch from the "
+    "revision after that read"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -546,6 +550,11 @@ class WatchStream:
 
     def offer(self, watch: Watch, batch: Batch) -> int:
         """Buffers a batch for a watch, or parks the watch before it. Returns the work."""
+        if watch.order.previous and batch.without_previous:
+            selected = batch.select(watch.ranges, watch.kinds, watch.position)
+            if not batch.without_previous.isdisjoint(selected):
+                self._hub.cancel(watch, Reason.COMPACTED, _NOT_KEPT)
+                return watch.work + len(batch.changes) // 4
         if self._queued_bytes >= self._bytes_max and batch not in self._held:
             watch.move(None)
             self.parked[watch] = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -189,3 +190,18 @@ def test_a_new_watch_does_not_wait_for_the_batch(node: Follower, monkeypatch: py
             assert node.applied == 2
 
     asyncio.run(story())
+
+
+def test_a_batch_of_entries_waits_for_a_flush_once_the_memory_is_full(node: Follower) -> None:
+    """Such entries can be tiny, as those that delete large values are."""
+    while node.flushes:
+        node.finish_flush()
+    node.replica.settings = replace(node.replica.settings, memory_bytes_max=10_000, flush_bytes=5_000)
+    for number in range(3):
+        node.replicate(Command(put={"key": b"%d" % number, "value": bytes(10_000)}).SerializeToString())
+    node.turn(after_ms=INTERVAL_MS)
+    progress = [node.applied]
+    while node.applied < node.last:
+        node.finish_flush()
+        progress.append(node.applied)
+    assert sorted(set(progress)) == [3, 4, 5]

@@ -27,7 +27,7 @@ from kvraft.node.watches.watching import (
 )
 from kvraft.raft.configuration import Configuration
 from kvraft.raft.types import Index, Term
-from kvraft.storage.interfaces import Change, HistoryLimits
+from kvraft.storage.interfaces import NOT_KEPT, Change, HistoryLimits
 from kvraft.storage.state import LayeredState, history
 from tests.support.fakes.memory_engine import MemoryEngine
 from tests.support.watch_events import revisions_of
@@ -492,3 +492,26 @@ def test_only_idle_watches_get_progress_notifications() -> None:
     assert list(drain(stream)) == [Progress(2, 1)]
     stream.notify_quiet()
     assert list(drain(stream)) == [Progress(1, 1), Progress(2, 1)]
+
+
+@pytest.mark.parametrize("is_live", [True, False])
+def test_only_a_watch_that_needs_a_dropped_value_ends(*, is_live: bool) -> None:
+    world = World()
+    stream, key, other = world.open_stream(), b"\x01key", b"\x01other"
+    orders = [
+        WatchOrder(watch_id=1, bounds=EVERY_KEY, start_revision=1, previous=True),
+        WatchOrder(watch_id=2, bounds=EVERY_KEY, start_revision=1),
+        WatchOrder(watch_id=3, bounds=(other, b"\x02"), start_revision=1, previous=True),
+    ]
+    for order in orders if is_live else ():
+        stream.create(order)
+    world.rows[key] = NOT_KEPT
+    world.write({key: None}, {other: b"row"})
+    world.flush()
+    for order in () if is_live else orders:
+        stream.create(order)
+    world.settle()
+    deliveries = list(drain(stream))
+    ended = [(each.watch_id, each.reason) for each in deliveries if isinstance(each, Canceled)]
+    assert ended == [(1, Reason.COMPACTED)]
+    assert {each.watch_id for each in deliveries if isinstance(each, Events)} == {2, 3}
