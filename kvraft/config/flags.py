@@ -79,8 +79,8 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "with NO_SPACE.",
         "state_quota_bytes": "Maximum state size in bytes (0: no quota).",
         "memory_bytes_max": "Maximum bytes of unflushed writes in memory. Further writes wait for the flush. "
-        "With auto, the limit is 128 MiB, or 1/64 of the memory on a machine or in a container with less "
-        "than 2 GiB.",
+        "With auto, the limit is 128 MiB, or 1/64 of the memory if the machine, the cgroup or RLIMIT_DATA "
+        "allows less than 2 GiB.",
         "flush_interval_ms": "Interval between flushes to the state file, in milliseconds. Affects restart "
         "time, not durability.",
         "flush_replay_ms": "Postpone periodic flushes until a restart would replay for this long, in "

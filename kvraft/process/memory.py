@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import resource
 import sys
 from collections.abc import Iterator
 from contextlib import suppress
@@ -13,12 +14,13 @@ OWN_CGROUPS, CGROUPS = Path("/proc/self/cgroup"), Path("/sys/fs/cgroup")
 
 
 def limit_bytes() -> int:
-    """Returns the machine's memory, or the limit of a container or a systemd unit if that is lower."""
-    limits = [sys.maxsize, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    """Returns the machine's memory, or a lower limit of the process, its container or its systemd unit."""
+    data_bytes, _ = resource.getrlimit(resource.RLIMIT_DATA)
+    limits = [sys.maxsize, os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"), data_bytes]
     for file in _limit_files():
         with suppress(OSError, ValueError):  # a cgroup without a limit has no such file, or `max` in it
             limits.append(int(file.read_text()))
-    return min(each for each in limits if each > 0)  # a sandbox may report -1
+    return min(each for each in limits if each > 0)  # -1 is unlimited
 
 
 def _limit_files() -> Iterator[Path]:
@@ -33,5 +35,6 @@ def _limit_files() -> Iterator[Path]:
         for group in (own, *own.parents):
             if not controllers:
                 yield CGROUPS / group / "memory.max"
+                yield CGROUPS / group / "memory.high"  # above it, the kernel throttles the process
             elif "memory" in controllers.split(","):  # version 1
                 yield CGROUPS / "memory" / group / "memory.limit_in_bytes"

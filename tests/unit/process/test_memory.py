@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -23,6 +25,11 @@ CASES = {
         {f"{UNIT}/memory.max": 300 * MIB, "system.slice/memory.max": 200 * MIB},
         200 * MIB,
     ),
+    "a throttled unit": (
+        f"0::/{UNIT}",
+        {f"{UNIT}/memory.max": 300 * MIB, f"{UNIT}/memory.high": 250 * MIB},
+        250 * MIB,
+    ),
     "a container": ("0::/", {"memory.max": 512 * MIB}, 512 * MIB),
     "a container in version 1": (
         "5:cpu,cpuacct:/other\n4:memory:/kubepods/pod1/a:b\n0::/",
@@ -42,3 +49,12 @@ def test_the_lowest_limit_applies(
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"{value}\n")
     assert memory.limit_bytes() == expected
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux enforces RLIMIT_DATA")
+def test_the_limit_of_the_data_segment_applies() -> None:
+    program = (
+        "import resource; from kvraft.process import memory;"
+        f"resource.setrlimit(resource.RLIMIT_DATA, ({200 * MIB}, {200 * MIB})); print(memory.limit_bytes())"
+    )
+    assert int(subprocess.check_output([sys.executable, "-c", program], timeout=60)) == 200 * MIB
