@@ -23,7 +23,7 @@ from kvraft.client.media.results import (
     MediaPage,
     MediaResult,
 )
-from kvraft.client.media.upload import upload
+from kvraft.client.media.upload import check_size, upload
 from kvraft.client.messaging.message import Media
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
@@ -91,7 +91,7 @@ class MediaFiles:
         if ttl_s is not None:
             check_number("ttl_s", ttl_s, 1, _TTL_S_MAX)
             first.ttl.FromMilliseconds(round(ttl_s * 1000))
-        async with content_of(source) as content:
+        async with content_of(source, partial(check_size, self._failover, user_id)) as content:
             first.size_bytes, first.sha256 = content.size_bytes, content.sha256
             response = await upload(self._failover, first, content, progress or _ignore)
         return Media.of(response.media.ref)

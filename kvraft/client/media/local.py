@@ -7,8 +7,8 @@ import errno
 import hashlib
 import io
 import tempfile
-from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Protocol, cast, runtime_checkable
@@ -17,6 +17,8 @@ from kvraft.process import output_files
 from kvraft.process.seeking import can_seek
 
 _BLOCK_BYTES = 1 << 20
+_UNCHECKED_BYTES = 8 << 20
+"""This much of a source is read without a check of its size, which takes a call."""
 
 Progress = Callable[[int, int], object]
 """Receives the number of bytes transferred and the total."""
@@ -55,9 +57,12 @@ class Content:
 
 
 @asynccontextmanager
-async def content_of(source: bytes | str | Path | Readable) -> AsyncIterator[Content]:
+async def content_of(
+    source: bytes | str | Path | Readable, check_size: Callable[[int], Awaitable[None]]
+) -> AsyncIterator[Content]:
     """Reads a source once for its size and SHA-256. A source that cannot seek, such as a pipe, is copied to a
-    temporary file. Raises OSError or TypeError."""
+    temporary file. `check_size` receives the size of a large file before it is read, and that of a stream as
+    it grows. Raises what that raises, OSError or TypeError."""
     if isinstance(source, io.TextIOBase):
         raise TypeError("the file is open in text mode: open it with 'rb'")
     with ExitStack() as stack:
@@ -69,16 +74,33 @@ async def content_of(source: bytes | str | Path | Readable) -> AsyncIterator[Con
         file = cast(IO[bytes], source) if is_seekable else stack.enter_context(tempfile.TemporaryFile())
         start, digest = file.tell(), hashlib.sha256()
 
-        def take(readable: Readable) -> bool:
+        def take(readable: Readable) -> int:
             block = readable.read(_BLOCK_BYTES)
             digest.update(block)
             if not is_seekable:
                 file.write(block)
-            return bool(block)
+            return len(block)
 
-        while await asyncio.to_thread(take, source):
-            pass
-        yield Content(file, start, file.tell() - start, digest.digest())
+        size_bytes, expected_bytes = 0, _remaining_bytes(file) if is_seekable else 0
+        if expected_bytes > _UNCHECKED_BYTES:
+            await check_size(expected_bytes)
+        allowed_bytes = max(expected_bytes, _UNCHECKED_BYTES)
+        while block_bytes := await asyncio.to_thread(take, source):
+            size_bytes += block_bytes  # the position of a device does not advance
+            if size_bytes > allowed_bytes:
+                await check_size(size_bytes)
+                allowed_bytes += _UNCHECKED_BYTES
+        yield Content(file, start, size_bytes, digest.digest())
+
+
+def _remaining_bytes(file: IO[bytes]) -> int:
+    """Returns 0 if only reading would tell, as for a device or a decompressor."""
+    start = end = file.tell()
+    if isinstance(file, io.BufferedReader | io.BufferedRandom | io.FileIO | io.BytesIO):
+        with suppress(OSError):
+            end = file.seek(0, io.SEEK_END)
+        file.seek(start)
+    return end - start
 
 
 @asynccontextmanager

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import io
 from contextlib import suppress
 
 import grpc
 from google.protobuf.message import Message
 
 from kvraft.api.media_uris import ACCEPTED
+from kvraft.client.errors import InvalidArgument
 from kvraft.client.media.local import Content, Progress
 from kvraft.client.wire.endpoint import answer
 from kvraft.client.wire.failover import Failover
@@ -54,6 +56,17 @@ async def upload(
             return response
         finally:
             call.cancel()
+
+
+async def check_size(failover: Failover, user_id: str, size_bytes: int) -> None:
+    """Raises InvalidArgument (MEDIA_TOO_LARGE) if the cluster would refuse a file of this size, or another
+    KvraftError. A node checks the size before the SHA-256, without which it reserves nothing."""
+    request = media_pb2.UploadMediaRequest(user_id=user_id, size_bytes=size_bytes)
+    try:
+        await upload(failover, request, Content(io.BytesIO(), 0, 0, b""), lambda *_: None)
+    except InvalidArgument as error:
+        if error.reason == "MEDIA_TOO_LARGE":
+            raise
 
 
 async def _begin(call: _Call[Message, media_pb2.UploadMediaResponse], first: Message) -> bool:

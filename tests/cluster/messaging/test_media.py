@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import io
 import os
 import socket
 from collections.abc import Callable, Iterator
@@ -14,6 +15,7 @@ import grpc
 import pytest
 
 from kvraft.api import media_uris
+from kvraft.client import InvalidArgument, SyncClient
 from kvraft.testing import LocalCluster
 from kvraft.v1 import admin_pb2
 from tests.cluster.support import seaweed
@@ -149,6 +151,32 @@ def test_a_bad_upload_over_grpc_gets_a_clear_error_and_leaves_nothing(site: Medi
             call.cancel()
         until(lambda: not bob.listed("bob").used_files, "the cancelled upload is released")
     site.assert_empty("bob")
+
+
+class Counted(io.BytesIO):
+    read_bytes = 0
+
+    def read(self, size: int | None = -1, /) -> bytes:
+        data = super().read(size)
+        self.read_bytes += len(data)
+        return data
+
+
+def test_the_library_does_not_read_a_source_beyond_the_limit(site: MediaCluster) -> None:
+    site.user("zed")
+    cluster = site.cluster
+    file, pipe = Counted(bytes(4 * FILE_MAX)), Counted(bytes(4 * FILE_MAX))
+    pipe.seekable = lambda: False
+    with SyncClient(cluster.endpoints, tls=cluster.tls, token=cluster.admin_token) as client:
+        for source in (file, pipe, "/dev/zero"):
+            with pytest.raises(InvalidArgument, match=f"at most {FILE_MAX:,} .*MEDIA_TOO_LARGE"):
+                client.media.upload("zed", source)
+        assert file.read_bytes == 0
+        assert pipe.read_bytes <= FILE_MAX + 8 * MIB
+        largest = client.media.upload("zed", bytes(FILE_MAX))
+        assert largest.size_bytes == FILE_MAX
+        client.media.delete(largest)
+    site.assert_empty("zed")
 
 
 def test_a_bad_upload_over_http_gets_a_clear_error_and_leaves_nothing(site: MediaCluster) -> None:

@@ -162,7 +162,7 @@ def windows_pipe(data: bytes) -> Iterator[WindowsPipe]:
 
 def test_on_windows_an_upload_from_a_pipe_is_whole() -> None:
     async def uploaded(pipe: WindowsPipe) -> tuple[int, list[bytes]]:
-        async with content_of(pipe) as content:
+        async with content_of(pipe, pytest.fail) as content:
             return content.size_bytes, [each async for each in content.chunks(100)]
 
     with windows_pipe(VALUE) as pipe:

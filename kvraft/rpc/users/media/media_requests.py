@@ -48,7 +48,7 @@ def check_upload(request: media_pb2.UploadMediaRequest, file_bytes_max: int) -> 
     if request.action not in (_Request.ACTION_UNSPECIFIED, _Request.ACTION_CREATE):
         check_fields(request)
         return
-    if request.size_bytes > file_bytes_max:
+    if request.size_bytes > file_bytes_max:  # before `sha256`, so that a client can ask before it hashes
         what = f"the file has {request.size_bytes:,} bytes; at most {file_bytes_max:,} are allowed"
         raise RequestError.of(Reason.MEDIA_TOO_LARGE, what)
     _check_content(request, is_resumable=bool(request.action))
