@@ -15,6 +15,7 @@ import click
 from kvctl.arguments.encoding import from_typed
 from kvctl.arguments.parameters import FileType
 from kvctl.process.files import STDIN, STDOUT, read_input
+from kvraft.api.limits import VALUE_BYTES_MAX
 from kvraft.process.output_files import names_directory, own_descriptor
 
 _STDIN_TAKEN = f"{__name__}.stdin_taken"
@@ -97,9 +98,9 @@ def value_of(value: str | None, file: Path | None, *, hexadecimal: bool) -> byte
         return typed_value(value, hexadecimal=hexadecimal)
     if file is None and sys.stdin.isatty():
         raise click.UsageError("no value: pass it as an argument, with --file FILE, or on stdin")
-    return read_input(file or STDIN)
+    return read_input(file or STDIN, VALUE_BYTES_MAX)
 
 
-def typed_value(text: str, *, hexadecimal: bool) -> bytes:
+def typed_value(text: str, *, hexadecimal: bool, bytes_max: int = VALUE_BYTES_MAX) -> bytes:
     """Returns the bytes of a value on the command line, or those of stdin for `-`."""
-    return read_input(_take_stdin()) if text == "-" else from_typed(text, hexadecimal=hexadecimal)
+    return read_input(_take_stdin(), bytes_max) if text == "-" else from_typed(text, hexadecimal=hexadecimal)

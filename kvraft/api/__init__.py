@@ -24,7 +24,7 @@ Modules:
     struct_layout   the interpreted form of those rows
     protowire       the protobuf wire format, without message objects
     digest          row hashes and the state digest
-    text_files      encodings, line endings and letter case of users' files
+    text_files      size limits, encodings and letter case of users' files
     units           sizes and durations with units
     copyable        exceptions that can be pickled
 """

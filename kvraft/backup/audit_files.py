@@ -10,6 +10,7 @@ The checks detect accidents. They use no key, so they do not stop anyone who rec
 
 from __future__ import annotations
 
+import errno
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -76,8 +77,8 @@ def parse(text: str) -> Line:
     except KeyError as error:
         cause = f"it lacks the field {error}"
     except (ValueError, OverflowError) as error:
-        cause = str(error).removeprefix("line 1, ")
-    except (TypeError, RecursionError):
+        cause = str(error).removeprefix("line 1, ").removeprefix("line 1: ")
+    except TypeError:
         cause = "a value has the wrong type"
     raise ValueError(f"is truncated or was not written by `kvctl audit export`: {cause}")
 
@@ -134,12 +135,11 @@ def _has_its_hash(line: Line, fields: Mapping[str, Any]) -> bool:
 def intact(file: Path) -> tuple[list[tuple[int, Line]], int]:
     """Returns the intact lines of a file, with their numbers, and the count of the others. Raises OSError."""
     lines, damaged = [], 0
-    with file.open("rb") as opened:
-        for number, text in enumerate(text_files.stream_lines(opened, str(file)), 1):
-            try:
-                lines.append((number, parse(text)))
-            except ValueError:
-                damaged += bool(text.strip())
+    for number, text in enumerate(text_files.stream_lines(file), 1):
+        try:
+            lines.append((number, parse(text)))
+        except ValueError:
+            damaged += bool(text.strip())
     return lines, damaged
 
 
@@ -148,12 +148,15 @@ def read(file: Path, opened: IO[bytes] | None = None) -> list[tuple[int, Line]]:
     opened it. Raises BackupError, OSError."""
     lines = []
     try:
-        for number, text in text_files.read_lines(file, opened):
+        for number, text in enumerate(text_files.stream_lines(file, opened), 1):
             try:
-                lines.append((number, parse(text)))
+                if text.strip():
+                    lines.append((number, parse(text.strip())))
             except ValueError as error:
                 raise BackupError(f"line {number} of {file} {error}") from None
     except text_files.TextFileError as error:
+        if error.errno == errno.EFBIG:
+            raise
         raise BackupError(str(error)) from None
     if not lines:
         raise BackupError(f"{file} is empty, as a failed `kvctl audit export > FILE` leaves it")

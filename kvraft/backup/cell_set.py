@@ -63,7 +63,7 @@ class CellSet:
         if not _is_file(path):
             raise BackupError(f"the directory has no {MANIFEST}: it is not a complete backup")
         try:
-            document = text_files.parse_json(text_files.read_text(path))
+            document = text_files.parse_json(text_files.read_text(path, text_files.DOCUMENT_BYTES_MAX))
         except text_files.TextFileError as error:
             raise BackupError(f"{MANIFEST} is damaged: {error.strerror}") from None
         except ValueError as error:

@@ -14,6 +14,7 @@ key is derived from the given key and the salt (HKDF), so it is unique to the fi
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import struct
 import sys
@@ -93,7 +94,7 @@ def _other_spellings(key: bytes) -> list[bytes]:
     """Returns what a text key may have been before an editor or a copy changed its line endings, its final
     newline or its encoding. Encryption always uses the exact bytes, as every release does."""
     try:
-        text = text_files.decode(key, "the key").strip()
+        text = text_files.read_text("the key", text_files.KEYS_BYTES_MAX, io.BytesIO(key)).strip()
     except text_files.TextFileError:
         return []
     return [

@@ -18,6 +18,7 @@ from functools import partial
 
 import structlog
 
+from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.api.reasons import Reason
 from kvraft.backup.archive import catalog, histories, lineage
@@ -254,7 +255,7 @@ class ArchiveMaintenance:
     def _list(self, cell_id: int) -> tuple[Collection[str], list[History]]:
         keys = []
         with contextlib.suppress(OSError):  # files can be deleted without the key
-            keys = [self._config.backup_key_file.read_bytes()] if self._config.backup_key_file else []
+            keys = [text_files.read_key(self._config.backup_key_file)] if self._config.backup_key_file else []
         try:
             listing = self._store.listing(f"cell{cell_id}")
         except OSError as error:

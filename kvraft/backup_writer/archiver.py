@@ -22,6 +22,7 @@ from typing import TypeVar
 
 import structlog
 
+from kvraft.api import text_files
 from kvraft.api.errors import RequestError
 from kvraft.backup.archive import catalog, files, histories
 from kvraft.backup.archive.files import Erasure
@@ -338,7 +339,7 @@ class Archiver:
         )
 
     def _survey(self) -> _Position:
-        key, listing = self._key_file.read_bytes(), self._store.listing(f"cell{self._cell_id}")
+        key, listing = text_files.read_key(self._key_file), self._store.listing(f"cell{self._cell_id}")
         every = histories.read(self._store, listing)
         own = next((each for each in every if each.folder == self._folder), None)
         history, others = own.files if own else [], [each for each in every if each is not own]

@@ -158,13 +158,14 @@ def check(**flags: Any) -> None:
 
 def _check_backup_key(config: ServerConfig) -> None:
     """Raises ConfigError. A node starts with such a key, but all its backups fail."""
+    from kvraft.api import text_files
     from kvraft.backup.frames import KEY_BYTES_MIN
 
     file = config.backup_key_file
     if file is None or (config.backup_directory is None and not config.backup_archive_interval_ms):
         return
     try:
-        size_bytes = len(file.read_bytes())
+        size_bytes = len(text_files.read_key(file))
     except OSError as error:
         raise ConfigError(f"backup_key_file {file} cannot be read: {error.strerror}") from error
     if size_bytes < KEY_BYTES_MIN:

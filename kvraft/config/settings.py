@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import timedelta
@@ -290,7 +289,7 @@ class _Found:
 
     def read_file(self, path: Path) -> None:
         try:
-            table = tomllib.loads(text_files.read_text(path))
+            table = text_files.parse_toml(text_files.read_settings(path))
         except OSError as error:
             raise ConfigError(f"{path}: cannot be read: {error.strerror}") from None
         except ValueError as error:

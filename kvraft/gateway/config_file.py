@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +16,10 @@ _LOADED = "gateway.config"
 
 def _read(path: Path) -> dict[str, Any]:
     try:
-        return tomllib.loads(text_files.read_text(path))
-    except (OSError, ValueError) as error:
+        return text_files.parse_toml(text_files.read_settings(path))
+    except OSError as error:
+        raise ValueError(f"{path}: {error.strerror}") from None
+    except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
 
 

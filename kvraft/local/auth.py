@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from kvraft.api import text_files
 from kvraft.client import KEEP, Grant, Keep, KvraftError, NotFound, SyncClient
 from kvraft.local import issuer
 from kvraft.local.certs import LocalCertificates
@@ -32,12 +33,12 @@ class LocalAuth:
     @property
     def admin_token(self) -> str:
         """The token of the principal `root`."""
-        return self.admin_token_file.read_text()
+        return text_files.read_settings(self.admin_token_file)
 
     @property
     def service_token(self) -> str:
         """The token of the principal `chat-service`."""
-        return self.service_token_file.read_text()
+        return text_files.read_settings(self.service_token_file)
 
     def provision(self, endpoints: str, *, timeout_s: float, user_rate: int | Keep = KEEP) -> None:
         """Creates whatever is missing and enables RBAC. Existing roles, principals and valid tokens are kept.

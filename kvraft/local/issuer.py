@@ -10,6 +10,7 @@ import jwt
 from cryptography.hazmat.primitives.asymmetric import ec
 from jwt.algorithms import ECAlgorithm
 
+from kvraft.api import text_files
 from kvraft.api.limits import DAY_MS
 from kvraft.api.subjects import DEVELOPMENT_ISSUER
 from kvraft.local.private_files import write_private
@@ -34,7 +35,7 @@ class LocalIssuer:
     def __init__(self, directory: Path) -> None:
         """Loads the key. Raises OSError, ValueError."""
         path = directory / _KEY_FILE
-        key = parse_key(path.read_bytes())
+        key = parse_key(text_files.read_key(path))
         if not isinstance(key, ec.EllipticCurvePrivateKey):
             raise ValueError(
                 f"{path} is not an EC private key; delete it, and `kvraft dev --auth` creates one"

@@ -10,7 +10,6 @@ What is left out is not limited, except for the streams of a token. Callers with
 
 from __future__ import annotations
 
-import tomllib
 from dataclasses import dataclass, fields, replace
 from functools import cache
 from pathlib import Path
@@ -110,7 +109,7 @@ def _too_much(reason: Reason, what: str) -> ResourceExhausted:
 def read_policy(path: Path | None) -> Policy:
     """Reads a policy file, if there is one. Raises ValueError, which names what is wrong."""
     try:
-        found = {} if path is None else tomllib.loads(text_files.read_text(path))
+        found = {} if path is None else text_files.parse_toml(text_files.read_settings(path))
     except OSError as error:
         raise ValueError(f"{path}: {error.strerror}") from None
     except ValueError as error:

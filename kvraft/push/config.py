@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import re
-import tomllib
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -149,9 +147,9 @@ class _Table:
 
 def read(path: Path) -> Config:
     """Relative paths in the file start at its directory. Raises ValueError, OSError."""
-    text = text_files.read_text(path)
+    text = text_files.read_settings(path)
     try:
-        return _config(_Table(tomllib.loads(text), path.parent))
+        return _config(_Table(text_files.parse_toml(text), path.parent))
     except ValueError as error:
         raise ValueError(f"{path}: {error}") from None
 
@@ -220,9 +218,9 @@ def _fcm(table: _Table) -> FcmConfig:
     url = table.text("url", *_ORIGIN, "https://fcm.googleapis.com")
 
     def account(text: str) -> FcmConfig:
-        content = text_files.read_text(path := table.path(text))
+        content = text_files.read_settings(path := table.path(text))
         try:
-            fields = _Table(dict(json.loads(content)), path)
+            fields = _Table(dict(text_files.parse_json(content)), path)
             return FcmConfig(
                 fields.parsed("private_key", keys.parse_rsa),
                 fields.get("private_key_id", str),

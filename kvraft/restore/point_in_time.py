@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from kvraft.api import text_files
 from kvraft.api.shard_ranges import format_ranges
 from kvraft.backup.archive import catalog
 from kvraft.backup.archive.catalog import Point
@@ -50,7 +51,7 @@ def restore(
     """Like `restoring.restore`, to a time or, without one, to the end of the archive."""
     try:
         # The node's key may be newer, and erasures are kept only under the newest.
-        own_keys = [] if config.backup_key_file is None else [config.backup_key_file.read_bytes()]
+        own_keys = [] if config.backup_key_file is None else [text_files.read_key(config.backup_key_file)]
     except OSError as unreadable:
         try:
             restored = _restore(store, config, [key], until_ms, options)

@@ -20,6 +20,7 @@ from pathlib import Path
 
 import structlog
 
+from kvraft.api import text_files
 from kvraft.backup.archive.store import open_store
 from kvraft.backup.errors import BackupError
 from kvraft.process import children, shortages
@@ -53,10 +54,10 @@ def run(*arguments: str) -> int:
     try:
         match arguments:
             case "--backup", file, key_file, scratch:
-                rehearse(Path(file), Path(key_file).read_bytes() if key_file else None, Path(scratch))
+                rehearse(Path(file), text_files.read_key(key_file) if key_file else None, Path(scratch))
             case location, cluster_name, endpoint, region, cell_id, key_file, scratch, *history:
                 store = open_store(location, cluster_name, endpoint or None, region or None)
-                key = Path(key_file).read_bytes()
+                key = text_files.read_key(key_file)
                 source = Source(store, [key], f"cell{cell_id}")
                 _replay_archive(source, key, Path(scratch), int(history[0]) if history else None)
             case _:

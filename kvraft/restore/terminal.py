@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from kvraft.api import text_files
 from kvraft.api.invitation import Invitation
 from kvraft.api.limits import NUMBER_MAX
 from kvraft.backup.archive.store import open_store
@@ -195,7 +196,9 @@ def restore(file: Path, config: ServerConfig, key_file: Path | None, options: Op
     """Makes the data directory of the first node of a new cluster. Returns the exit code."""
 
     def run() -> Restored:
-        return restoring.restore(file, config, None if key_file is None else key_file.read_bytes(), options)
+        return restoring.restore(
+            file, config, None if key_file is None else text_files.read_key(key_file), options
+        )
 
     return _report(run, str(file), config, options)
 
@@ -208,7 +211,7 @@ def restore_until(
 
     def run() -> Restored:
         lists = [*options.erasures, *_lists_beside_archive(location, config.cluster_name, options)]
-        key = key_file.read_bytes()
+        key = text_files.read_key(key_file)
         return point_in_time.restore(store, config, key, until_ms, replace(options, erasures=lists))
 
     return _report(run, str(store), config, options)
@@ -238,6 +241,8 @@ def _report(run: Callable[[], Restored], source: str, config: ServerConfig, opti
         return _refused(f"{source}: {error}; nothing was changed", exit_codes.CORRUPTION)
     except DataDirectoryError as error:
         return _refused(str(error), exit_codes.DATA_DIRECTORY_REFUSED)
+    except text_files.TextFileError as error:
+        return _refused(str(error), exit_codes.USAGE)
     except (StorageError, OSError) as error:
         return _refused(f"{error}. Fix the problem and run this command again", exit_codes.STORAGE_FAILURE)
     for warning in restored.warnings:

@@ -82,13 +82,15 @@ async def run(node: Serving, config: ServerConfig) -> None:
 def read(path: Path) -> list[UserDataCommand]:
     """Returns the commands that a file stands for. Raises ConfigError."""
     try:
-        return commands_of(text_files.parse_json(text_files.read_text(path)))
+        return commands_of(text_files.parse_json(text_files.read_text(path, text_files.DOCUMENT_BYTES_MAX)))
     except FileNotFoundError:
         raise ConfigError(
             f"initial_auth_file {path} does not exist; unless the cluster already has auth, create an "
             "administrator and enable auth through the admin socket"
         ) from None
-    except (OSError, ValueError) as error:
+    except OSError as error:
+        raise ConfigError(f"initial_auth_file {path}: {error.strerror}") from None
+    except ValueError as error:
         raise ConfigError(f"initial_auth_file {path}: {error}") from None
 
 

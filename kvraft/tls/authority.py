@@ -239,7 +239,7 @@ def _with_certificates(file: Path, certificates: Sequence[x509.Certificate]) -> 
     blocks = (each.public_bytes(serialization.Encoding.PEM).rstrip() for each in certificates)
     try:
         # The second form is for a file in another encoding.
-        for data in (file.read_bytes(), text_files.read_pem(file)):
+        for data in (text_files.read_key(file), text_files.read_pem(file)):
             if len(_CERTIFICATE.findall(data)) == len(certificates):
                 return _CERTIFICATE.sub(lambda _: next(blocks), data)
     except OSError as error:

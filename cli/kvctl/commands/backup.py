@@ -24,6 +24,7 @@ from kvctl.process.files import STDIN, STDOUT, open_input, open_output
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding.cells import known_map
 from kvctl.sharding.shard_plan import ids_text
+from kvraft.api import text_files
 from kvraft.api.units import size_text
 from kvraft.process.output_files import is_stream
 from kvraft.process.seeking import can_seek
@@ -262,7 +263,7 @@ def verify(
     """
     from kvraft.backup.frames import with_any_key
 
-    key, earlier = _read(encryption_key), [each.read_bytes() for each in old_keys]
+    key, earlier = _read(encryption_key), [text_files.read_key(each) for each in old_keys]
     if not file.startswith("s3://"):
         path = INPUT_OR_DIRECTORY.convert(file, verify.params[0], click.get_current_context())
         if path == STDIN and earlier:
@@ -366,7 +367,7 @@ def _show_cells(settings: Settings, found: dict[int, Backup], missing: Sequence[
 
 
 def _read(encryption_key: Path | None) -> bytes | None:
-    return None if encryption_key is None else encryption_key.read_bytes()
+    return None if encryption_key is None else text_files.read_key(encryption_key)
 
 
 def _verified(file: Path, key: bytes | None) -> Backup:

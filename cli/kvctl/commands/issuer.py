@@ -14,7 +14,7 @@ from kvctl.cluster.connection import connect
 from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT
 from kvctl.printing.output import Columns, show, show_each, warn
-from kvctl.process.files import read_input
+from kvctl.process.files import read_input_text
 from kvctl.settings import Command, Settings, pass_settings
 from kvraft.api import removed, text_files
 from kvraft.api.subjects import user_id_of
@@ -169,7 +169,7 @@ def set_(
 
 
 def _read_keys(file: Path) -> str:
-    jwks = text_files.decode(read_input(file), str(file))
+    jwks = read_input_text(file, text_files.KEYS_BYTES_MAX)
     try:
         text_files.parse_json(jwks)
     except ValueError as error:

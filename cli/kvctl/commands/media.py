@@ -17,7 +17,7 @@ from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, show, show_each
 from kvctl.printing.progress import transfer_bar
-from kvctl.process.files import STDIN, STDOUT
+from kvctl.process.files import STDIN, STDOUT, name_of
 from kvctl.settings import Command, Settings, pass_settings
 
 if TYPE_CHECKING:
@@ -97,11 +97,18 @@ def upload(settings: Settings, /, *, user_id: str, file: Path, **options: Any) -
 
 def upload_file(client: SyncClient, user_id: str, file: Path, **options: Any) -> Media:
     """Uploads a file, or stdin, with a progress bar."""
+    from kvraft.client import InvalidArgument
+
     source = io.BufferedReader(cast(io.RawIOBase, sys.stdin.buffer)) if file == STDIN else file
     if not isinstance(source, Path) and not source.peek(1):  # usually because its producer has failed
         raise click.UsageError("stdin is empty")
     with checked(), transfer_bar("uploading") as progress:
-        return client.media.upload(user_id, source, progress=progress, **options)
+        try:
+            return client.media.upload(user_id, source, progress=progress, **options)
+        except InvalidArgument as error:
+            if error.reason == "MEDIA_TOO_LARGE":
+                error.add_note(f"{name_of(file)} was not uploaded.")
+            raise
 
 
 @media.command(cls=Command)

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from datetime import UTC, tzinfo
+from io import BufferedReader
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, cast
 from zoneinfo import ZoneInfo
 
 import click
@@ -190,8 +191,14 @@ def _fingerprint(file: str) -> bytes:
     """A pipe can be read only once, so it has none."""
     if file == STDIN or not Path(file).is_file():
         return b""
-    with Path(file).open("rb") as opened:
-        return hashlib.file_digest(opened, lambda: hashlib.blake2b(digest_size=16)).hexdigest().encode()
+    with open_lines(file) as (lines, raw):
+        next(lines, None)  # a file of another format is refused before all of it is read
+        raw.seek(0)
+        return (
+            hashlib.file_digest(cast(BufferedReader, raw), lambda: hashlib.blake2b(digest_size=16))
+            .hexdigest()
+            .encode()
+        )
 
 
 async def _import(settings: Settings, plan: Plan, file: str, *, from_start: bool) -> Counts:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import secrets
-import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -17,7 +16,9 @@ from kvctl.cluster.connection import connect
 from kvctl.commands.media import upload_file
 from kvctl.input_output import INPUT, typed_value
 from kvctl.printing.output import show
+from kvctl.process.files import STDIN, read_input
 from kvctl.settings import Command, Settings, pass_settings
+from kvraft.api.limits import PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import SendResult
@@ -259,15 +260,15 @@ def _destination(destination: str, *, group: bool) -> dict[str, str]:
 def _payloads(settings: Settings, text: str | None, device_payloads: DevicePayloads) -> dict[str, object]:
     """Returns the library's arguments `payload` and `device_payloads`."""
     by_device = {
-        (user_id, device_id): typed_value(data, hexadecimal=settings.hex)
+        (user_id, device_id): typed_value(data, hexadecimal=settings.hex, bytes_max=PAYLOAD_BYTES_MAX)
         for user_id, device_id, data in device_payloads
     }
     if len(by_device) < len(device_payloads):
         raise click.UsageError("--device-payload names a device twice")
     if text is None and not by_device:
-        return {"payload": sys.stdin.buffer.read()}
+        return {"payload": read_input(STDIN, PAYLOAD_BYTES_MAX)}
     return {
-        "payload": typed_value(text or "", hexadecimal=settings.hex),
+        "payload": typed_value(text or "", hexadecimal=settings.hex, bytes_max=PAYLOAD_BYTES_MAX),
         "device_payloads": by_device or None,
     }
 

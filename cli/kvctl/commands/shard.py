@@ -17,7 +17,7 @@ from kvctl.failure import refuse
 from kvctl.groups import CommandGroup
 from kvctl.input_output import INPUT, OUTPUT
 from kvctl.printing.output import Columns, Table, show, show_each, to_document, warn
-from kvctl.process.files import STDOUT, open_output, read_input
+from kvctl.process.files import STDOUT, open_output, read_input_text
 from kvctl.settings import Command, Settings, pass_settings
 from kvctl.sharding import regions, shard_plan, shard_usage, weighted_plan
 from kvctl.sharding.cells import CELL_ID, find_cell, known_map, sharded_map
@@ -196,7 +196,7 @@ def apply(settings: Settings, *, file: Path, max_retries: int, ignore_alarms: bo
     kvctl shard apply plan.json
     """
     try:
-        planned = shard_plan.parse(text_files.decode(read_input(file), str(file)))
+        planned = shard_plan.parse(read_input_text(file, text_files.DOCUMENT_BYTES_MAX))
     except ValueError as error:
         raise click.UsageError(f"{file} is not a valid plan: {error}") from None
     with connect(settings) as client, Mover(settings, client, Safety(max_retries, ignore_alarms)) as mover:

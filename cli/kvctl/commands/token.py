@@ -110,7 +110,7 @@ def renew(settings: Settings, *, file: Path, days: float) -> None:
         raise click.UsageError(f"{file} is not a regular file")
     with checked():
         old_id, status = (
-            hashlib.sha256(text_files.read_text(file).strip().encode()).hexdigest()[:16],
+            hashlib.sha256(text_files.read_settings(file).strip().encode()).hexdigest()[:16],
             file.stat(),
         )
     with connect(settings) as client, open_output(file, is_private=True, may_compress=False) as out:
@@ -125,7 +125,7 @@ def renew(settings: Settings, *, file: Path, days: float) -> None:
             )
         added = client.auth.create_token(old.principal, days=days, note=old.note)
         # Some clients send the contents of the file as they are.
-        out.write(added.token.encode() + b"\n" * file.read_bytes().endswith(b"\n"))
+        out.write(added.token.encode() + b"\n" * text_files.read_key(file).endswith(b"\n"))
     show(
         settings,
         Renewed(old.principal, added.token_id, old_id),

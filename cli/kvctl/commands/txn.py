@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import sys
 
 import click
@@ -73,10 +72,7 @@ def txn(settings: Settings, *, as_document: bool) -> None:
 
 def _read_stdin() -> str:
     """Returns stdin with invalid bytes as surrogates: quoted keys and values may hold any bytes."""
-    data = sys.stdin.buffer.read()
-    text = "".join(text_files.stream_lines(io.BytesIO(data), "stdin", keep_line_endings=True))
-    try:
-        text.encode(errors="surrogateescape")
-    except UnicodeEncodeError:
-        raise click.UsageError("stdin is invalid UTF-16: it has an unpaired surrogate") from None
+    text = text_files.read_unchecked(
+        "stdin", text_files.DOCUMENT_BYTES_MAX, sys.stdin.buffer, keep_line_endings=True
+    )
     return text if "\n" in text else text.replace("\r", "\n")

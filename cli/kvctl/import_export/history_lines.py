@@ -89,7 +89,7 @@ def _message(fields: Fields, zone: tzinfo | None, directory: Path) -> Line:
     setattr(message, "user_id" if peer_id else "group_id", peer_id or conversation)
     message.original_time.seconds, rest_us = divmod(time_us := _time_us(fields, zone), 1_000_000)
     message.original_time.nanos = 1_000 * rest_us
-    message.payload = _limited("the text", payload_of(fields), limits.PAYLOAD_BYTES_MAX)
+    message.payload = payload_of(fields)
     default = ContentType.TEXT
     if "media" in fields:
         path = _add_media(fields, message, conversation, directory)

@@ -32,6 +32,7 @@ _MAIL_TIME = re.compile(
     r"((?:[A-Z]{3},? )?\w{1,3} \w{1,3} [0-9]{4} [0-9:]+(?: UTC| GMT)?(?: ?[+-][0-9]{4})?)(?: \(.*\))?"
 )
 _NAMED_FIELDS_MAX = 20
+_TEXT_CHARACTERS_MAX = 8_192
 
 
 class BadLineError(ValueError):
@@ -42,7 +43,7 @@ class BadLineError(ValueError):
 def open_lines(name: str) -> Iterator[tuple[Iterator[str], BinaryIO]]:
     """Yields the lines of a file (`-`: stdin), and the raw file, whose position shows the progress."""
     with nullcontext(sys.stdin.buffer) if name == STDIN else open(name, "rb") as raw:
-        yield text_files.stream_lines(raw, "stdin" if name == STDIN else name), raw
+        yield text_files.stream_lines("stdin" if name == STDIN else name, raw), raw
 
 
 class _Number(str):
@@ -78,14 +79,13 @@ class Fields:
             raise BadLineError(problem)
         hint = "write one object per line (`jq -c .` converts indented JSON, `jq -c '.[]'` an array)"
         try:
+            text_files.check_json_size(line)
             values = _DECODER.decode(line.rstrip())
         except json.JSONDecodeError as error:
             found = text_files.json_problem(error)
             raise BadLineError(f"invalid JSON: {found.msg}, column {found.colno}; {hint}") from None
         except text_files.JsonValueError as error:
             raise BadLineError(str(error)) from None
-        except RecursionError:
-            raise BadLineError("the JSON is nested too deeply") from None
         if not isinstance(values, dict):
             raise BadLineError(f"not a JSON object; {hint}")
         return cls(values, known, ignored)
@@ -121,6 +121,13 @@ class Fields:
         return inner
 
     def text(self, name: str, default: str | None = None) -> str:
+        """A short string, such as an ID or a name."""
+        if len(value := self.content(name, default)) > _TEXT_CHARACTERS_MAX:
+            raise BadLineError(f"`{name}` is too long: the limit is {_TEXT_CHARACTERS_MAX:,} characters")
+        return value
+
+    def content(self, name: str, default: str | None = None) -> str:
+        """A value or a payload, whose size the caller checks."""
         value = self._values.get(name, default)
         if value is None:
             raise self.missing(f"`{name}`")
@@ -151,7 +158,7 @@ class Fields:
 
     def from_base64(self, name: str) -> bytes:
         """Standard base64, which may be wrapped. Accepting more would decode plain words to garbage."""
-        text = re.sub("[\r\n]", "", self.text(name).strip())
+        text = re.sub("[\r\n]", "", self.content(name).strip())
         try:
             return base64.b64decode(text, validate=True)
         except ValueError:
@@ -159,7 +166,7 @@ class Fields:
 
     def from_hex(self, name: str) -> bytes:
         try:
-            return bytes.fromhex(self.text(name, ""))
+            return bytes.fromhex(self.content(name, ""))
         except ValueError:
             raise BadLineError(f"`{name}` is not hexadecimal") from None
 

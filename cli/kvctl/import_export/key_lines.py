@@ -88,7 +88,7 @@ def _data(fields: Fields, name: str) -> bytes:
     """`ls -o json` prints two forms of the same bytes. They differ if only one was edited."""
     forms = {}
     if name in fields:
-        forms[name] = fields.text(name).encode()
+        forms[name] = fields.content(name).encode()
     if (form := f"{name}_b64") in fields:
         forms[form] = fields.from_base64(form)
     if (form := f"{name}_hex") in fields:

@@ -435,7 +435,12 @@ async def _numbered(lines: Iterator[str]) -> AsyncIterator[tuple[int, str]]:
 
 
 def _read_chunk(lines: Iterator[str]) -> list[str]:
-    return list(itertools.islice(lines, LINES_AT_ONCE))
+    chunk, characters = [], 0
+    for line in itertools.islice(lines, LINES_AT_ONCE):
+        chunk.append(line)
+        if (characters := characters + len(line)) >= CALL_BYTES_MAX:
+            break
+    return chunk
 
 
 def _check_settled(results: list[SendResult | KvraftError], *, maybe_applied: bool) -> None:

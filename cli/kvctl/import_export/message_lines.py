@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from kvctl.arguments.encoding import printable_json
 from kvctl.import_export.json_lines import EPOCH_SECONDS_MAX, BadLineError, Fields
 from kvraft.api import text_files
-from kvraft.api.limits import GROUP_ID_BYTES_MAX
+from kvraft.api.limits import GROUP_ID_BYTES_MAX, PAYLOAD_BYTES_MAX
 
 if TYPE_CHECKING:
     from kvraft.client import ContentType, Delivery, Media, OutgoingMessage
@@ -143,10 +143,12 @@ def content_type_of(fields: Fields, default: ContentType) -> ContentType:
 def payload_of(fields: Fields) -> bytes:
     if not any(map(fields.__contains__, _CONTENT)):
         raise fields.missing('`text`, `payload` or `media` (write "text":"" for an empty message)')
-    text = fields.text("text", "").encode()
+    text = fields.content("text", "").encode()
     payload = fields.from_base64("payload") if "payload" in fields else b""
     if text and payload and text != payload:
         raise BadLineError("`text` and `payload` conflict; keep only one")
+    if (size_bytes := len(text or payload)) > PAYLOAD_BYTES_MAX:
+        raise BadLineError(f"the text has {size_bytes:,} bytes; at most {PAYLOAD_BYTES_MAX:,} are allowed")
     return text or payload
 
 

@@ -9,6 +9,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import IO, cast
 
+from kvraft.api import text_files
 from kvraft.process import output_files
 
 STDIN = Path("/dev/stdin")
@@ -20,10 +21,21 @@ def open_input(file: Path) -> AbstractContextManager[IO[bytes]]:
     return nullcontext(sys.stdin.buffer) if file == STDIN else file.open("rb")
 
 
-def read_input(file: Path) -> bytes:
-    """Returns the contents of a file, or the rest of stdin."""
+def name_of(file: Path) -> str:
+    """Returns the name of an input in messages."""
+    return "stdin" if file == STDIN else str(file)
+
+
+def read_input(file: Path, bytes_max: int) -> bytes:
+    """Returns the contents of a file, or the rest of stdin. Raises OSError."""
     with open_input(file) as opened:
-        return opened.read()
+        return text_files.read_bytes(name_of(file), bytes_max, opened)
+
+
+def read_input_text(file: Path, bytes_max: int) -> str:
+    """Like `read_input`, for text."""
+    with open_input(file) as opened:
+        return text_files.read_text(name_of(file), bytes_max, opened)
 
 
 @contextmanager

@@ -18,6 +18,7 @@ import re
 import click
 
 from kvctl.arguments.encoding import from_typed, to_text
+from kvraft.api.limits import TXN_OPERATIONS_MAX, VALUE_BYTES_MAX
 from kvraft.client import Compare, Delete, DeleteRange, Get, KeyRange, Put, Range, Txn, TxnOperation
 from kvraft.client.kv.compare import OperandT, Side
 
@@ -26,7 +27,7 @@ _NAME = re.compile(r"[a-z]+")
 _OPTION = re.compile(r"--[a-z-]+")
 _OPEN, _CLOSE = re.compile(r"\("), re.compile(r"\)")
 _RELATION = re.compile(r"!=|=|<|>")
-_DOUBLE_QUOTED = re.compile(r'"((?:[^"\\]|\\.)*)"')
+_DOUBLE_QUOTED = re.compile(r'"((?:[^"\\]++|\\.)*+)"')
 _SINGLE_QUOTED = re.compile(r"'([^']*)'")
 _WORD = re.compile(r"[^\s\"']+")
 _WORD_IN_PARENTHESES = re.compile(r"[^\s\"'()]+")
@@ -45,6 +46,10 @@ _OPTIONS = {
     "del": {"--prefix", "--limit", "--print-previous"},
 }
 _DIGITS_MAX = 20
+_LINES_MAX = 4 * TXN_OPERATIONS_MAX
+"""More than all three blocks can hold. The node counts exactly."""
+_LINE_CHARACTERS_MAX = 5 * VALUE_BYTES_MAX
+"""More than the largest value takes, with 4 characters for each byte."""
 _WITH_NUMBER = {"--lease", "--limit"}
 
 
@@ -52,7 +57,15 @@ def parse_text(text: str, *, hexadecimal: bool) -> Txn:
     """Raises click.UsageError, which names line and column."""
     blocks: list[list[_Line]] = [[]]
     no_more: list[list[_Line]] = [[], []]
-    for number, content in enumerate(text.split("\n"), 1):
+    for number, content in enumerate(text.rstrip(" \t\r\n").split("\n", _LINES_MAX), 1):
+        if number > _LINES_MAX:
+            raise click.UsageError(
+                f"stdin has too many lines: the limit is {TXN_OPERATIONS_MAX} comparisons and requests"
+            )
+        if len(content) > _LINE_CHARACTERS_MAX:
+            raise click.UsageError(
+                f"line {number} of stdin is too long: the limit of a value is {VALUE_BYTES_MAX:,} bytes"
+            )
         line = _Line(content, number, hexadecimal=hexadecimal)
         if line.at_end:
             blocks.append([])
@@ -124,7 +137,7 @@ class _Line:
     def end(self) -> None:
         if not self.at_end:
             self._start = self._column
-            raise self.error(f"unexpected trailing text {self._text[self._column :]!r}")
+            raise self.error(f"unexpected trailing text {self._text[self._column : self._column + 80]!r}")
 
     def _skip(self) -> None:
         space = _SPACE.match(self._text, self._column)

@@ -45,7 +45,7 @@ class BearerToken:
 
 def _read(file: Path) -> Headers:
     try:
-        return _headers_of(text_files.decode(file.read_bytes(), str(file)).strip())
+        return _headers_of(text_files.read_settings(file).strip())
     except OSError as error:
         raise ValueError(f"{file}: cannot read the token: {error.strerror}") from None
     except ValueError as error:

@@ -97,6 +97,6 @@ def _update_env_files(existing: Existing, report: Report) -> list[str]:
             if not report.is_dry_run:
                 edit_file(file, text.encode())
             report.change("workstation", "update", f"the endpoints in {file}")
-        if numbers := env_files.lines_naming(text or text_files.read_text(file), known - set(current)):
+        if numbers := env_files.lines_naming(text or text_files.read_settings(file), known - set(current)):
             problems.append(f"line {numbers[0]} of {file} names a former node; edit it by hand")
     return problems

@@ -5,9 +5,9 @@ from __future__ import annotations
 import base64
 import difflib
 import re
-import tomllib
 from collections.abc import Iterator
 
+from kvraft.api import text_files
 from kvraft.commands.apply.agent import files, permissions, service, software, storage
 from kvraft.commands.apply.agent.files import digest_of
 from kvraft.commands.apply.connection import Connection
@@ -108,8 +108,10 @@ class Plan:
     def _installed_config(self) -> dict[str, object]:
         found = self.found.get(f"{files.ETC}/{self.target.kind.config}")
         try:
-            table = {} if found is None else tomllib.loads((found["text"] or "").removeprefix("\ufeff"))
-        except tomllib.TOMLDecodeError:
+            table = (
+                {} if found is None else text_files.parse_toml((found["text"] or "").removeprefix("\ufeff"))
+            )
+        except ValueError:
             return {}
         return {key.lower(): value for key, value in table.items()}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvraft.api import text_files
 from kvraft.commands.apply import readiness
 from kvraft.commands.apply.agent import files, permissions, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
@@ -105,7 +106,7 @@ class Rollout:
 
     def _pin_machine(self, plan: Plan) -> None:
         file, text = plan.target.machine_file, f"{plan.machine_id}\n"
-        if plan.target.kind is GATEWAY and (not file.exists() or file.read_text() != text):
+        if plan.target.kind is GATEWAY and (not file.exists() or text_files.read_settings(file) != text):
             edit_file(file, text.encode())
 
     def _update(self, plan: Plan) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
+from kvraft.api import text_files
 from kvraft.commands.apply.agent import files
 from kvraft.commands.apply.agent.system import MachineError
 from kvraft.commands.apply.cell import Cell
@@ -80,7 +81,7 @@ class Site(ExitStack):
                 "data aside. If it is this node's, pass --adopt-data"
             )
         is_pinned = self._gateway_count > 1 and plan.record is None and target.machine_file.exists()
-        if is_pinned and target.machine_file.read_text().strip() != plan.machine_id:
+        if is_pinned and text_files.read_settings(target.machine_file).strip() != plan.machine_id:
             return (
                 f"it was installed on another machine. Write that one's address to {target.directory}/host "
                 f"or, if it was replaced, delete {target.machine_file}"

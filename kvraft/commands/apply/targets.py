@@ -163,7 +163,7 @@ class Reader:
             settings |= {key.removeprefix("KVRAFT_").lower(): value for key, value in variables.items()}
         files = {path: self._file(kind, source) for path, source in _sources(kind, directory).items()}
         unit = directory / kind.unit
-        stored = unit.read_bytes() if unit.exists() else None
+        stored = text_files.read_bytes(unit, text_files.KEYS_BYTES_MAX) if unit.exists() else None
         is_edited = units.is_edited(unit, self._wheels, settings)
         if stored is not None and (is_edited or not self._wheels):
             wanted = stored
@@ -186,9 +186,9 @@ class Reader:
         )
 
     def _file(self, kind: Kind, source: Path) -> File:
-        stored = wanted = source.read_bytes()
+        stored = wanted = text_files.read_bytes(source, text_files.KEYS_BYTES_MAX)
         if kind is not NODE and source.name == kind.config:
-            text = text_files.read_text(source)
+            text = text_files.read_settings(source)
             if (new := endpoints.updated(text, self._existing.nodes, self._known_addresses)) != text:
                 wanted = new.encode()
         is_reloaded = {

@@ -43,7 +43,7 @@ def is_edited(file: Path, known: Sequence[Wheels], settings: Mapping[str, object
     paths that do not follow from the settings. Raises OSError, ValueError."""
     if not file.exists():
         return False
-    text, own = text_files.read_text(file), (resources.files(init) / file.name).read_text("utf-8")
+    text, own = text_files.read_settings(file), (resources.files(init) / file.name).read_text("utf-8")
     generated = {*_RELEASED, _digest(own), *(_digest(_template(file.name, each)) for each in known)}
     placeholders = "".join(f"{_WRITABLE}-{each}\n" for each in _PLACEHOLDERS)
     expected = (placeholders + _for_settings(own + placeholders, settings)).splitlines()

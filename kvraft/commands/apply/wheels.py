@@ -12,9 +12,11 @@ from functools import cached_property
 from importlib import metadata
 from pathlib import Path
 
+from kvraft.api import text_files
 from kvraft.storage.data_directory import write_atomically
 from kvraft.version import __version__
 
+_WHEEL_BYTES_MAX = 256 << 20
 _PATTERN = "kvraft-*.whl"
 _OLDEST = "0.9.0"
 """The oldest release that can share a cluster with this one."""
@@ -23,6 +25,11 @@ _OLDEST = "0.9.0"
 def release_of(version: str) -> tuple[int, ...]:
     """Returns a key by which versions are ordered."""
     return tuple(map(int, re.findall(r"\d+", version)[:3]))
+
+
+def _files_in(directory: Path) -> dict[str, bytes]:
+    files = sorted(directory.glob(_PATTERN))
+    return {each.name: text_files.read_bytes(each, _WHEEL_BYTES_MAX) for each in files}
 
 
 @dataclass(frozen=True)
@@ -35,7 +42,7 @@ class Wheels:
     @classmethod
     def read(cls, directory: Path) -> Wheels:
         """Raises ValueError, OSError."""
-        files = {each.name: each.read_bytes() for each in sorted(directory.glob(_PATTERN))}
+        files = _files_in(directory)
         versions = sorted({name.split("-")[1] for name in files})
         if not versions:
             raise ValueError(f"{directory} has no {_PATTERN}; give --wheels the result of `make release`")
@@ -80,7 +87,7 @@ class Wheels:
 
     def are_in(self, directory: Path) -> bool:
         """Returns whether it has these wheels and no others. Raises OSError."""
-        return {each.name: each.read_bytes() for each in directory.glob(_PATTERN)} == self.files
+        return _files_in(directory) == self.files
 
     def store(self, directory: Path) -> None:
         """Replaces the wheels there. Raises OSError."""

@@ -10,7 +10,6 @@ import asyncio
 import re
 import shlex
 import shutil
-import tomllib
 from collections.abc import Iterator, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import replace
@@ -114,13 +113,13 @@ class Existing:
         return {
             *(str(each.address) for each in self.nodes),
             *(each["client_address"] for each in founders),
-            *(text_files.read_text(record).split() if record.exists() else ()),
+            *(text_files.read_settings(record).split() if record.exists() else ()),
         }
 
     def remember_addresses(self, addresses: Set[str]) -> None:
         """Makes them `known_addresses` for good."""
         record, text = self.directory / _NODE_ADDRESSES, "".join(f"{each}\n" for each in sorted(addresses))
-        if not record.exists() or text_files.read_text(record) != text:
+        if not record.exists() or text_files.read_settings(record) != text:
             edit_file(record, text.encode())
 
     def add_gateway(self, host: Address) -> Gateway:
@@ -252,14 +251,16 @@ def _inherited(model: Node | Gateway) -> tuple[dict[str, Any], dict[str, bytes]]
     key, name = ("backup_key_file", BACKUP_KEY) if isinstance(model, Node) else ("policy_file", POLICY)
     settings, file = settings_of(model), model.directory / name
     is_own = settings.get(key) == str(ETC / name if model.uses_systemd else file) and file.exists()
-    return settings, {name: file.read_bytes()} if is_own else {}
+    return settings, {name: text_files.read_key(file)} if is_own else {}
 
 
 def _hook_secret(model: Gateway, settings: dict[str, Any]) -> dict[str, bytes]:
     """Returns the secret if it is in the gateway's directory. With systemd, the setting names its copy."""
     named = Path(str(settings.get("hook_secret_file", "")))
     file = model.directory / (named.name if model.uses_systemd else named)
-    return {HOOK_SECRET: file.read_bytes()} if file.is_file() and file.parent == model.directory else {}
+    return (
+        {HOOK_SECRET: text_files.read_key(file)} if file.is_file() and file.parent == model.directory else {}
+    )
 
 
 @contextmanager
@@ -275,7 +276,7 @@ def _reading(file: Path) -> Iterator[None]:
 def read_toml(file: Path) -> dict[str, Any]:
     """Returns a configuration, with the current names of its keys. Raises ValueError, OSError."""
     with _reading(file):
-        table = tomllib.loads(text_files.read_text(file))
+        table = text_files.parse_toml(text_files.read_settings(file))
     return {key.lower(): value for key, value in table.items()}
 
 
@@ -283,7 +284,7 @@ def read_variables(file: Path) -> dict[str, str]:
     """Reads an environment file of systemd. Raises ValueError, OSError."""
     variables = {}
     with _reading(file):
-        for line in text_files.read_text(file).splitlines():
+        for line in text_files.read_settings(file).splitlines():
             name, sign, value = line.strip().partition("=")
             if sign and not name.startswith(("#", ";")):
                 variables[name.strip()] = " ".join(shlex.split(value, comments=True))

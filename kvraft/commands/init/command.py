@@ -313,7 +313,7 @@ def _restore_from(
         if not path.exists():
             raise click.UsageError("Missing argument 'HOST...'.")
         flags["cluster_name"] = settings_of(Existing(path, None).nodes[0]).get("cluster_name")
-    key = (flags["encryption_key"] or path / BACKUP_KEY).read_bytes()
+    key = text_files.read_key(flags["encryption_key"] or path / BACKUP_KEY)
     s3, name = (flags["s3_endpoint"], flags["s3_region"]), flags["cluster_name"]
     original = Original.read(
         flags["source"], s3, cluster_name=name, key=key, until_ms=until_ms, history_ids=flags["history"]
@@ -470,7 +470,7 @@ def _key_set(path: Path) -> str:
     """Raises ValueError, OSError."""
     from kvraft.rpc.auth import jwks
 
-    text = text_files.read_text(path)
+    text = text_files.read_text(path, text_files.KEYS_BYTES_MAX)
     try:
         if "-----BEGIN" in text and not text.lstrip().startswith("{"):
             raise ValueError('it is PEM, not a JSON Web Key Set: {"keys": [...]}')

@@ -175,7 +175,7 @@ def destination_of(directory: Path, host: str, ssh_user: str | None) -> str:
     OSError."""
     file = directory / HOST
     if file.exists():
-        host = text_files.read_text(file).strip()
+        host = text_files.read_settings(file).strip()
     if not re.fullmatch(r"\w[^\s*]*", host) or host == "0.0.0.0":  # noqa: S104
         raise ValueError(f"the machine of {directory.name} is unknown: write its [USER@]HOST to {file}")
     return host if ssh_user is None or "@" in host else f"{ssh_user}@{host}"

@@ -28,7 +28,7 @@ def edited(
     """Adds the `wanted` addresses and drops the `former` ones, if the file lists one of the `current` nodes.
     Other entries, such as a load balancer, stay. Returns the new text, if it differs, and a report. Raises
     ValueError, OSError."""
-    text, known = text_files.read_text(file) if file.exists() else "", {*current, *former}
+    text, known = text_files.read_settings(file) if file.exists() else "", {*current, *former}
     unedited = _unedited_lines(text, known)
     skipped = f"Skipped {file}.{unedited}" if unedited else f"Skipped {file}: it lists no known node."
     found = _own_assignments(text, known)

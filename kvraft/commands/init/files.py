@@ -219,7 +219,7 @@ def write_push_worker(
         )
         create_p256(directory / "vapid.pem")
     else:
-        text = text_files.read_text(model / "push.toml")
+        text = text_files.read_settings(model / "push.toml")
         own = ("push.toml", "install.sh", "kvraft-push.service", HOST, *_PUSH_CREDENTIALS.values())
         shutil.copytree(model, directory, ignore=shutil.ignore_patterns(*own), dirs_exist_ok=True)
     settings = tomlkit.parse(text)

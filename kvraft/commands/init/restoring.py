@@ -17,7 +17,6 @@ import shlex
 import subprocess
 import sys
 import tarfile
-import tomllib
 from collections.abc import Sequence
 from datetime import UTC, datetime
 from importlib import resources
@@ -93,7 +92,7 @@ def _replace(machines: _Machines, cells: _Cells, configs: dict[Node, str]) -> No
     replaced = f"replaced-{datetime.now(UTC):%Y%m%dT%H%M%S.%f}"[:-3] + "Z"
     for node, text in configs.items():
         file = node.directory / "kvraft.toml"
-        if tomllib.loads(text) == tomllib.loads(text_files.read_text(file)):
+        if text_files.parse_toml(text) == text_files.parse_toml(text_files.read_settings(file)):
             machines.run(node, "swap", replaced)
             continue
         members = " ".join(_members(cells[node.cell]))
@@ -109,7 +108,7 @@ def _replace(machines: _Machines, cells: _Cells, configs: dict[Node, str]) -> No
 def _set_founder_variables(node: Node, members: str) -> None:
     """Edits node.env as the step `swap` does on the machine, so that `kvraft apply` finds them equal."""
     file = node.directory / "node.env"
-    lines = text_files.read_text(file).rstrip("\n").splitlines()
+    lines = text_files.read_settings(file).rstrip("\n").splitlines()
     kept = [each for each in lines if not re.match("KVRAFT_(JOIN|NODE_ID|INITIAL_MEMBERS)=", each)]
     own = [f"KVRAFT_NODE_ID={node.id}", f'KVRAFT_INITIAL_MEMBERS="{members}"']
     edit_file(file, "".join(f"{each}\n" for each in (*kept, *own)).encode())
@@ -131,7 +130,7 @@ def _token_flags(tokens: dict[str, str]) -> list[str]:
 
 def _founder_config(node: Node, founders: Sequence[Node]) -> str:
     """Returns a node's file with these initial members, and all its other settings and comments."""
-    document = tomlkit.parse(text_files.read_text(node.directory / "kvraft.toml"))
+    document = tomlkit.parse(text_files.read_settings(node.directory / "kvraft.toml"))
     names = {key.lower(): key for key in document}
     if "join" in names:
         del document[names["join"]]
@@ -202,7 +201,8 @@ class _Machines:
         return ran.stdout.decode(errors="replace")
 
     def _tar(self, node: Node) -> bytes:
-        own = {each.name: each.read_bytes() for each in node.directory.iterdir() if each.is_file()}
+        files = filter(Path.is_file, node.directory.iterdir())
+        own = {each.name: text_files.read_bytes(each, text_files.KEYS_BYTES_MAX) for each in files}
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as tar:
             for name, data in (own | self._scripts).items():

@@ -223,7 +223,7 @@ def _check_url(url: str, *, insecure: bool) -> None:
 
 def _read_secrets(path: Path) -> list[bytes]:
     try:
-        lines = text_files.read_text(path).split()
+        lines = text_files.read_settings(path).split()
         keys = [base64.b64decode(line.removeprefix("whsec_"), validate=True) for line in lines]
     except OSError as error:
         raise ValueError(f"{path}: cannot read the hook's secrets: {error.strerror}") from None

@@ -81,7 +81,7 @@ def test_erasure_with_a_future_timestamp_is_refused(tmp_path: Path) -> None:
 
 def test_binary_erasure_list_is_refused(tmp_path: Path) -> None:
     (tmp_path / "list").write_bytes(b"\x80\xff\x00")
-    with pytest.raises(BackupError, match="line 1: invalid byte"):
+    with pytest.raises(BackupError, match=r"line 1 of .*: invalid byte 0x80"):
         erased_after(tmp_path / "list", backup(0))
 
 

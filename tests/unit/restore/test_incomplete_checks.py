@@ -15,6 +15,7 @@ from typing import NoReturn
 import pytest
 from click.testing import CliRunner, Result
 
+from kvraft.api import text_files
 from kvraft.backup.archive import catalog, reader
 from kvraft.backup.archive.names import Kind
 from kvraft.backup.errors import BackupError
@@ -312,7 +313,7 @@ def test_a_configuration_is_not_good_if_no_backup_could_use_its_key(
     with_backups = [*words, f"--backup-directory={tmp_path / 'missing'}"]
     assert CliRunner().invoke(main, with_backups).exit_code == exit_codes.OK
     if problem == "Permission denied":
-        monkeypatch.setattr(Path, "read_bytes", failing(errno.EACCES))
+        monkeypatch.setattr(text_files, "read_bytes", failing(errno.EACCES))
     else:
         key.write_bytes(bytes(31))
     checked = CliRunner().invoke(main, with_backups)

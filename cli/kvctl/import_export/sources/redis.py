@@ -57,7 +57,7 @@ def _tls_settings(tls: TlsFiles, stack: ExitStack) -> dict[str, str]:
     for name, file in files.items():
         if file is not None:
             usable, pem = file, text_files.read_pem(file)
-            if pem != file.read_bytes():
+            if pem != text_files.read_key(file):
                 usable = Path(stack.enter_context(tempfile.TemporaryDirectory())) / name
                 usable.write_bytes(pem)
             settings[name] = str(usable)
