@@ -461,7 +461,7 @@ class DeliveryHub:
     def _registered(self, device: tuple[str, str]) -> int:
         """Returns the revision at which the device was registered; 0: there is no such device."""
         user_id, device_id = device
-        found = find_user(self._replica.state, user_id)
+        found = find_user(self._replica.machine.reader(self._replica.state), user_id)
         registered = None if found is None else find_device(found[0], device_id)
         return 0 if registered is None else registered.create_revision
 

@@ -150,3 +150,41 @@ def test_erasure_completes_after_a_kill_at_any_step(tmp_path: Path) -> None:
             await cluster.assert_equal_states()
 
     asyncio.run(scenario())
+
+
+def test_a_large_erasure_hides_the_user_at_once_and_survives_a_failover(tmp_path: Path) -> None:
+    async def scenario() -> None:
+        async with Cluster(tmp_path, flags=FLAGS[:4]) as cluster, cluster.client() as client:
+            await write_others(client)
+            await write_user(client)
+            for device_id in ("tablet", "laptop"):
+                await client.sessions.register_device(USER, device_id)
+            for sender_id in ("ann", "bob", "cat", "dan"):  # each may fill a quarter of a queue
+                await asyncio.gather(
+                    *(client.messages.send(sender_id, to=USER, text=PAYLOAD.decode()) for _ in range(1_000))
+                )
+            leader = await cluster.leader()
+
+            erased = await client.admin.erase_user(USER)
+            reads = (
+                client.sessions.list_devices(USER),
+                client.messages.pull(USER, "tablet"),
+                client.contacts.get(USER, CONTACT),
+                client.admin.user_status(USER),
+                anext(aiter(client.admin.export_user(USER))),
+            )
+            outcomes = await asyncio.gather(*reads, return_exceptions=True)
+            await cluster.kill(leader)
+            cluster.start(leader)
+
+            assert erased.removed_rows > 4_000
+            assert {type(each) for each in outcomes} == {NotFound}
+            await until_clean(client, erased.erasure_id)
+            for node_id in cluster.node_ids:
+                for secret in SECRETS:
+                    assert not holding(cluster, node_id, secret), f"node {node_id} still holds {secret!r}"
+            assert not [step.findings async for step in client.admin.check() if step.findings]
+            assert (await client.sessions.register_device(USER, "tablet")).created
+            await cluster.assert_equal_states()
+
+    asyncio.run(scenario())

@@ -90,10 +90,11 @@ def _cause(state: StateReader, revision: int) -> _Cause | None:
 
 
 def note_user(space: UserSpace, user: bytes) -> None:
-    """Like `note`, if the files may hold bytes of the erased user with this digest."""
+    """Like `note`, if the files may hold bytes of the erased user with this digest. An erasure of several
+    commands counts as made with the last, at any time since its record."""
     if not fingerprints.is_enabled(space) or fingerprints.may_hold(space.state, user, 0):
         erase_ms = RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"").erase_time_ms
-        note(space, erase_ms, erase_ms or NEVER_MS)
+        note(space, erase_ms, max(erase_ms, space.clock_ms) if erase_ms else NEVER_MS)
 
 
 def latest(state: StateReader) -> Stamp:
