@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import aclosing
+from weakref import WeakValueDictionary
 
 import grpc.aio
 from google.protobuf.message import Message
@@ -13,13 +14,16 @@ from google.protobuf.message import Message
 from kvraft.client.kv.keys import KeyRange
 from kvraft.client.kv.watch import Event, EventKind, KeyFeed, Watch
 from kvraft.client.wire.endpoint import Endpoint
-from kvraft.client.wire.following import follow
+from kvraft.client.wire.following import responses
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.routing import WAIT_SHARE
 from kvraft.v1 import common_pb2, kv_pb2
 
 Update = tuple[int, tuple[Event, ...]]
 """The revision up to which all events were delivered, and the latest of them, if any."""
+
+UNPACED_EVENTS_MAX = 16
+_turns = WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock]()
 
 
 class Changes:
@@ -66,9 +70,24 @@ class Changes:
             attempts = failover.attempts()
             # The watch starts at a healthy node, but may need the history of any.
             await route.find_address(failover.timeout_s * WAIT_SHARE)
-            async with aclosing(follow(failover, self._feed, attempts)) as updates:
-                async for update in updates:
-                    yield update
+            continues = False
+            async with aclosing(responses(failover, self._feed, attempts)) as received:
+                async for response, is_first in received:
+                    if is_first:
+                        self._feed.begin(response)
+                        continue
+                    if continues or len(response.events) > UNPACED_EVENTS_MAX:
+                        await _take_turn()
+                    continues = response.fragment
+                    for update in self._feed.take(response):
+                        yield update
+
+
+async def _take_turn() -> None:
+    """Lets one watch continue in each iteration of the event loop, because a large revision reaches them all
+    at once."""
+    async with _turns.setdefault(asyncio.get_running_loop(), asyncio.Lock()):
+        await asyncio.sleep(0)
 
 
 class _Feed(KeyFeed):

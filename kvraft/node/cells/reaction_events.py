@@ -255,6 +255,7 @@ class ReactionEvents:
         if not (user_ids or event.group_id):  # in the background, because that may outlast the call
             cells.spawn(self._request_synchronization(cells.cell_id, list(hub.reaction_devices)))
         elif hub.reaction_devices:
+            await cells.read_turns.take()  # one entry can have events for many large groups
             found = await cells.read(partial(self._events, event, served if user_ids else None))
             source = event.sender_id, event.sender_device_id
             for user_id, encoded in found.items():

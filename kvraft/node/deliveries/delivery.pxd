@@ -18,7 +18,7 @@ cdef class DeliveryHub:
     cdef set _watching
     cdef Gathering _gathering
     cdef readonly object _delays_counted, _is_shut, _now_ms, _replica, _stalled, _proposals_in_flight
-    cdef object _stale_delays
+    cdef object _receipts, _stale_delays
 
     @cython.locals(attachment=Attachment)
     cpdef publish(self, Touched touched)
@@ -26,6 +26,8 @@ cdef class DeliveryHub:
     cpdef check_own_write(self, device, key)
     cpdef tick(self, now_ms, bint has_proposals=*)
     cpdef notify(self, str user_id)
+    @cython.locals(attachment=Attachment)
+    cdef _publish_receipt(self, device, bytes event)
     cdef _hand_over_receipt(self, Attachment attachment, bytes event)
     @cython.locals(attachment=Attachment)
     cdef _end_all(self, list attachments, ending)

@@ -20,6 +20,7 @@ together by a flag, and a paced job removes them. Everything runs in the owner's
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
@@ -70,6 +71,8 @@ REMEMBERED_MAX = 10_000
 END_WORK = 8
 """The cost of removing an attachment (`kvraft.node.pacing`)."""
 TIMERS_PER_TICK = 500
+UNPACED_RECEIPTS_MAX = 2_000
+"""An entry can have more: a changed key causes an event for each device of 20,000 group members."""
 
 # An expired lease suggests that the receiver crashed. The other ends are deliberate.
 _ENDS = {
@@ -116,6 +119,7 @@ class DeliveryHub:
         "_is_shut",
         "_now_ms",
         "_proposals_in_flight",
+        "_receipts",
         "_replica",
         "_stale_delays",
         "_stalled",
@@ -130,6 +134,8 @@ class DeliveryHub:
         self._by_device: dict[tuple[str, str], Attachment] = {}
         self._streams: dict[DeliveryStream, None] = {}
         self._gathering = Gathering()
+        self._receipts: deque[tuple[tuple[str, str], bytes]] = deque()
+        """The `Touched.receipts` that a job has yet to hand over."""
         self._delays: list[tuple[int, int, Attachment, int]] = []
         """A heap of redeliveries: due time, delay number, attachment and sequence number."""
         self._delays_counted = 0
@@ -208,12 +214,14 @@ class DeliveryHub:
             attachment = self._by_device.get(device)
             if attachment is not None:
                 attachment.stream.mark(attachment)
-        for device, event in touched.receipts:
-            attachment = self._by_device.get(device)
-            if attachment is not None and not attachment.is_detaching:
-                self._hand_over_receipt(attachment, event)
-            elif self._watching and not event:
-                self.notify(device[0])
+        if self._receipts:
+            self._receipts.extend(touched.receipts)
+        elif len(touched.receipts) > UNPACED_RECEIPTS_MAX:
+            self._receipts.extend(touched.receipts)
+            self._replica.pacer.run(self._publish_receipts())
+        else:
+            for device, event in touched.receipts:
+                self._publish_receipt(device, event)
         for device, key in touched.own_writes:
             self.check_own_write(device, key)
         for user_id in touched.displaced:  # `reaction_events` notifies them only some seconds later
@@ -228,6 +236,22 @@ class DeliveryHub:
                 self._end_all([attachment], _ENDS[end])
             elif self._epoch(device) != attachment.order.epoch:
                 self._end_all([attachment], _SUPERSEDED)
+
+    def _publish_receipts(self) -> Steps:
+        try:
+            while self._receipts:
+                device, event = self._receipts.popleft()
+                self._publish_receipt(device, event)
+                yield 2
+        finally:
+            self._receipts.clear()  # after a storage error
+
+    def _publish_receipt(self, device: tuple[str, str], event: bytes) -> None:
+        attachment = self._by_device.get(device)
+        if attachment is not None and not attachment.is_detaching:
+            self._hand_over_receipt(attachment, event)
+        elif self._watching and not event:
+            self.notify(device[0])
 
     def _interrupt_unserved(self) -> None:
         """Interrupts the streams that have a device of a shard that this cell no longer serves."""
@@ -422,9 +446,11 @@ class DeliveryHub:
     def watched_since(self, device: tuple[str, str], revision: int) -> Attachment | None:
         """Returns the attachment of a device whose cursor at a revision may be advanced, because its
         deliveries show every change since."""
-        attachment = self._by_device[device] if device in self._watching else None
-        is_unbroken = attachment and attachment.order.may_advance and attachment.complete_from <= revision
-        return attachment if attachment and is_unbroken and attachment.ending is None else None
+        if device not in self._watching or self._receipts:
+            return None
+        attachment = self._by_device[device]
+        is_unbroken = attachment.ending is None and attachment.complete_from <= revision
+        return attachment if is_unbroken and attachment.order.may_advance else None
 
     def notify(self, user_id: str) -> None:
         """Sends a deferrable `synchronize` event to a user's watching devices, and ends their watches."""

@@ -13,7 +13,6 @@ from typing import NamedTuple
 
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.watches.watching import Canceled, Created, Events, Progress, WatchStream
-from kvraft.rpc.admission.calls import SMALL_RESPONSE_BYTES
 from kvraft.rpc.core.pacing import Wakeup
 from kvraft.storage.interfaces import Change
 
@@ -24,6 +23,7 @@ sent in fragments."""
 PROGRESS_INTERVAL_S = 10.0
 CACHED_BYTES_MAX = 1 << 10
 """A larger event is encoded for each watch, which costs little more than copying it."""
+SMALL_BYTES_MAX = 16 << 10
 LARGE_RESPONSES_MAX = 16
 """Large responses in transit. One for each stream could exceed the node's limit on unread responses."""
 READ_BYTES_PER_S = 512 << 10
@@ -78,7 +78,7 @@ class WatchResponses:
                 stream.notify_quiet()
             delivery = stream.take()
             if isinstance(delivery, Events):
-                is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_RESPONSE_BYTES
+                is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_BYTES_MAX
                 pages, has_more = self._pages(delivery), True
                 while has_more:
                     with await self._slot(is_large) as slot:

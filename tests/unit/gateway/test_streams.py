@@ -18,6 +18,7 @@ from kvraft.gateway.streaming.sse import Events, changes, messages
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.v1 import kv_pb2, message_pb2
 from tests.support.fakes.one_node import one_node
+from tests.unit.rpc.fake_node import put_rows
 
 
 def test_disconnect_before_the_first_event_leaks_nothing() -> None:
@@ -93,6 +94,28 @@ def test_idle_watch_still_reports_its_resume_revision() -> None:
             assert b"Y2Zn" in said[0]
             with pytest.raises(InvalidArgument, match="set one or the other"):
                 await heard(caller, 0, prefix=b"cfg", start=b"d")
+            await backend.close()
+
+    asyncio.run(story())
+
+
+def test_the_streams_of_a_large_revision_take_turns() -> None:
+    async def story() -> None:
+        async with one_node() as served:
+            backend = Backend(served.endpoints, None, 5.0)
+            caller, iteration, ends = await backend.caller(""), [0], []
+
+            async def listen() -> None:
+                await heard(caller, 1, 0, prefix=b"key")
+                ends.append(iteration[0])
+
+            put_rows(served.node, 100)
+            listening = asyncio.gather(*(listen() for _ in range(20)))
+            while not listening.done():
+                iteration[0] += 1
+                await asyncio.sleep(0)
+            await listening
+            assert len(set(ends)) == 20
             await backend.close()
 
     asyncio.run(story())

@@ -18,6 +18,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core.space import Touched
 from kvraft.node import pacing
+from kvraft.node.deliveries import delivery
 from kvraft.node.reads.read_turns import TURN_S, ReadTurns
 from kvraft.node.settings import NodeSettings
 from kvraft.rpc.admission.calls import CALL, Call, Calls
@@ -273,6 +274,25 @@ def test_a_group_message_reaches_many_receivers() -> None:
         message = {**GROUP_MESSAGE, "sender_id": "user0"}
         await it.measure(await it.apply_unseen(user_data={"send_message": {"message": message}}))
         assert len(it.parsed(message_pb2.ReceiveMessagesResponse, "events")) == RECEIVERS
+
+    assert max(run(story)) < ITERATION_CALLS_MAX
+
+
+def test_many_unstored_events_are_handed_over_in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As those of a changed key. A later entry's event does not overtake them."""
+    monkeypatch.setattr(delivery, "UNPACED_RECEIPTS_MAX", 10)
+    events = [message_pb2.Message(message_id=str(number)).SerializeToString() for number in range(5)]
+
+    async def story(it: Clients) -> None:
+        it.receive(devices := await it.devices(), 1)
+        many, one = Touched(), Touched()
+        many.receipts = [((each["user_id"], "phone"), event) for event in events[:-1] for each in devices]
+        one.receipts = [(("user0", "phone"), events[-1])]
+        await it.measure(lambda: [it.node.deliveries.publish(each) for each in (many, one)])
+        received = it.parsed(message_pb2.ReceiveMessagesResponse, "events")
+        assert len(received) == 4 * RECEIVERS + 1
+        ids = [each.delivery.message.message_id for each in received if each.attachment_id == 1]
+        assert ids == list("01234")
 
     assert max(run(story)) < ITERATION_CALLS_MAX
 

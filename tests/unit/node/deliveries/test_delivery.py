@@ -10,6 +10,7 @@ from kvraft.machine.users.core.space import Touched
 from kvraft.node.connection_limits import ConnectionLimit
 from kvraft.node.deliveries import delivery_stream
 from kvraft.node.deliveries.events import CommandRefused
+from kvraft.node.pacing import WORK_MAX
 from kvraft.v1 import message_pb2, session_pb2
 from tests.unit.node.deliveries.delivery_world import (
     BOB,
@@ -672,3 +673,20 @@ def test_only_a_watching_device_is_notified_and_only_once(world: World) -> None:
     assert world.hub.watch(BOB)
     world.receiver()  # the next connection accepts no ephemeral events
     assert not world.hub.watch(BOB)
+
+
+def test_an_attachment_whose_removal_is_delayed_has_ended_already() -> None:
+    """It delivers nothing, and a stream that breaks meanwhile causes no failed delivery."""
+    world = World()
+    world.send()
+    receiver = world.receiver(fail_on_disconnect=True)
+    assert receiver.seqs() == [1]
+    world.pacer.start(lambda: None)
+    world.pacer.run(iter([WORK_MAX]))
+    world.depose()
+    world.send()
+    assert receiver.take() == []
+    receiver.stream.close()
+    world.pacer.resume()
+    assert receiver.ends() == ["NOT_LEADER"]
+    assert world.commit() == []
