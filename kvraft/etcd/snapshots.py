@@ -245,11 +245,8 @@ async def events_since(
     async with aclosing(changes.follow()) as updates:
         async for reached, events in updates:
             for event in events:
-                if event.revision > now:
-                    break
-                if event.previous is None and event.kv.version != 1:  # the history lacks the old value
-                    raise Compacted(ErrorKind.COMPACTED.text, oldest_revision=event.revision)
-                yield event
+                if event.revision <= now:
+                    yield event
             if reached >= now:
                 break
             # Without further events, only a progress notification shows that the watch has reached `now`.

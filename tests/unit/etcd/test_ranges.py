@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import random
-from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from kvraft.client.kv.watch import Event
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.node.settings import NodeSettings
 from kvraft.storage.state.history import History
@@ -129,21 +127,6 @@ def test_compacted_or_future_revision_returns_etcds_error(tell: Tell) -> None:
         assert await refusal(etcd.kv.Range(Range(**EVERY, revision=1))) == forgotten
         assert await refusal(etcd.kv.Range(Range(key=b"a", revision=1))) == forgotten
         assert (await etcd.kv.Range(Range(key=b"a", revision=last))).kvs[0].value == b"2"
-
-    tell(story)
-
-
-def test_a_revision_whose_values_the_history_lacks_is_compacted(
-    tell: Tell, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    convert = Event.of
-    monkeypatch.setattr(Event, "of", lambda message: replace(convert(message), previous=None))
-
-    async def story(etcd: Etcd) -> None:
-        revision = await put(etcd, a=b"1")
-        await etcd.kv.DeleteRange(Delete(key=b"a"))
-        for keys in (EVERY, {"key": b"a"}):
-            assert "compacted" in (await refusal(etcd.kv.Range(Range(**keys, revision=revision))))[1]
 
     tell(story)
 
