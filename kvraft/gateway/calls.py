@@ -16,15 +16,13 @@ from google.protobuf.descriptor import MethodDescriptor
 from google.protobuf.message import Message
 
 from kvraft.api.authorization import PROBE_LEASE_ID, is_jwt
-from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX
 from kvraft.api.operations import Operation, operations
-from kvraft.api.reasons import Reason
-from kvraft.client.errors import KvraftError, Unauthenticated
+from kvraft.client.errors import DeadlineExceeded, KvraftError, Unauthenticated
 from kvraft.gateway import grpc_frames, reader_epochs
 from kvraft.gateway.hook import refused_sends
 from kvraft.gateway.hook.actions import CHECKED
-from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.hook.authorizer import Authorizer, timed_out
 from kvraft.gateway.memory_limit import MemoryLimit
 from kvraft.gateway.multiplexing.multiplexer import Multiplexer
 from kvraft.gateway.open_streams import OpenStreams
@@ -42,8 +40,6 @@ from kvraft.v1.lease_pb2 import GetLeaseRequest
 READ_BYTES_MAX = 64 << 10
 """Size limit of a read request. Valid ones are much smaller, and a read may wait for a long time."""
 _READ_COPIES = 4
-_QUEUE_TIMEOUT_S = 10.0
-"""How long a call without a timeout of its own waits for memory."""
 _TIMEOUT_DIGITS_MAX = 10
 
 Headers = Mapping[bytes, bytes]
@@ -79,19 +75,12 @@ class Shared:
 
 
 class GatewayCall:
-    """One call with a single request. Use it in order: a `read_*` method, `admit`, `invoke`."""
+    """One call with a single request. Use it in order: a `read_*` method, `admit`, `invoke`.
 
-    __slots__ = (
-        "_headers",
-        "_method",
-        "_shared",
-        "_slot",
-        "_timeout_s",
-        "_upload",
-        "_writes",
-        "caller",
-        "token",
-    )
+    A timeout in the headers starts with them. The gateway's timeout starts when the body has arrived.
+    """
+
+    __slots__ = ("_due_s", "_headers", "_method", "_shared", "_slot", "_upload", "_writes", "caller", "token")
 
     caller: Caller
     """Set by `admit`."""
@@ -106,13 +95,21 @@ class GatewayCall:
         self._upload = upload
         self._slot = slot
         self._writes = _operation(method).changes_state
-        self._timeout_s = timeout_of(headers)
+        timeout_s = timeout_of(headers)
+        self._due_s = timeout_s and time.monotonic() + timeout_s
         self.token = token_of(headers)
 
     @property
     def timeout_s(self) -> float | None:
-        """What `admit` has left of the timeout in the headers, if there is one."""
-        return self._timeout_s
+        """`left_s`, if the headers have a timeout."""
+        return self._due_s and self.left_s()
+
+    def left_s(self) -> float:
+        """Returns the rest of the call's timeout. Raises DeadlineExceeded if there is none."""
+        due_s = self._due_s or self._upload.received_s + self._shared.backend.timeout_s
+        if (left_s := round(due_s - time.monotonic(), 3)) <= 0:
+            raise DeadlineExceeded("the call timed out at the gateway", reason="DEADLINE_EXCEEDED")
+        return left_s
 
     async def read_http(self, *, is_opaque: bool = False) -> bytes:
         """Returns the HTTP body, decompressed unless it is an opaque value."""
@@ -155,10 +152,10 @@ class GatewayCall:
                 if len(body) > TRIVIAL_BYTES_MAX:
                     self._upload.charge(len(body) * (1 if self._writes else _READ_COPIES))
                     if self._writes:
-                        await self._upload.wait_for_turn(self._timeout_s or _QUEUE_TIMEOUT_S)
+                        await self._upload.wait_for_turn(self._shared.slots.wait_s(self.left_s()))
                     retried = None  # holding its refusal back would tie up the budget
                 kind = Kind.SET_UP if is_stream else kind_of(name)
-                self._timeout_s = await self._slot.acquire(self.token, retried, kind, self._timeout_s)
+                await self._slot.acquire(self.token, retried, kind, self.timeout_s)
                 request = await decode(body)
         if key := self._headers.get(b"idempotency-key"):
             _set_idempotency_key(request, key)
@@ -170,27 +167,28 @@ class GatewayCall:
             self._slot.release()
             return self._long_poll(request)
         if type(request) is message_pb2.AcknowledgeMessagesRequest and not request.epoch:
-            return reader_epochs.acknowledge(self.caller, request, self._timeout_s)
+            return reader_epochs.acknowledge(self.caller, request, self.left_s)
         if type(request) in CHECKED and (hook := self._shared.hook_for(self.token)) is not None:
             return self._call_if_allowed(hook, request)
-        return self.caller.call(method or self._method, request, self._timeout_s)
+        return self.caller.call(method or self._method, request, self.left_s())
 
     async def _call_if_allowed(self, hook: Authorizer, request: Message) -> Message:
-        began_s, timeout_s = time.monotonic(), self._timeout_s
         user_id = await hook.user_of(self.caller, self.token)
         if hook.is_approved(user_id, request):
-            return await self.caller.call(self._method, request, timeout_s)
+            return await self.caller.call(self._method, request, self.left_s())
         # A slow decision must hold nothing for which other users wait.
         self._slot.release()
         had_turn = self._upload.end_turn()
         refusals = await hook.authorize(user_id, request)
-        if timeout_s is not None and (timeout_s := began_s + timeout_s - time.monotonic()) <= 0:
-            raise RequestError.of(Reason.HOOK_UNAVAILABLE, "the call timed out during its authorization")
-        if had_turn:
-            await self._upload.wait_for_turn(timeout_s or _QUEUE_TIMEOUT_S)
-        timeout_s = await self._slot.acquire(self.token, None, kind_of(self._method.name), timeout_s)
         try:
-            response = await self.caller.call(self._method, request, timeout_s)
+            left_s = self.left_s()
+        except DeadlineExceeded:
+            raise timed_out() from None
+        if had_turn:
+            await self._upload.wait_for_turn(self._shared.slots.wait_s(left_s))
+        await self._slot.acquire(self.token, None, kind_of(self._method.name), self.timeout_s)
+        try:
+            response = await self.caller.call(self._method, request, self.left_s())
         except KvraftError as error:
             raise refused_sends.error_for(refusals.get(0), error) from None
         refused_sends.report_in_batch(refusals, response)
@@ -199,7 +197,7 @@ class GatewayCall:
     async def _long_poll(self, request: Message) -> Message:
         """Waits for messages or the entries of a feed. A gateway that stops cuts the wait short."""
         with self._shared.streams.open("polls") as end:
-            polling = asyncio.create_task(self.caller.call(self._method, request, self._timeout_s))
+            polling = asyncio.create_task(self.caller.call(self._method, request, self.timeout_s))
             try:
                 await asyncio.wait((polling, end), return_when=asyncio.FIRST_COMPLETED)
                 if polling.done():
@@ -211,7 +209,7 @@ class GatewayCall:
         if type(request) is change_pb2.LeaseChangesRequest:
             return change_pb2.LeaseChangesResponse()
         request.ClearField("wait")
-        return await self.caller.call(self._method, request, self._timeout_s)
+        return await self.caller.call(self._method, request, self.timeout_s)
 
     def _limit(self, write_bytes_max: int) -> int:
         return self._shared.backend.policy.bytes_max(write_bytes_max if self._writes else READ_BYTES_MAX)

@@ -7,6 +7,7 @@ recognizes the session by its `READER_ADDRESS`.
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from typing import Any
 
 from google.protobuf.message import Message
@@ -26,7 +27,7 @@ _GET_SESSION = session_pb2.DESCRIPTOR.services_by_name["SessionService"].methods
 
 
 async def acknowledge(
-    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, timeout_s: float | None
+    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, left_s: Callable[[], float]
 ) -> Message:
     """Acknowledges with epoch 0 or, if the device has a reader's session, with its epoch. Raises
     KvraftError."""
@@ -34,28 +35,28 @@ async def acknowledge(
     try:
         for _ in range(_ACKNOWLEDGE_ATTEMPTS - 1):  # the session may change between two calls
             try:
-                return await caller.call(_ACKNOWLEDGE, attempt, timeout_s)
+                return await caller.call(_ACKNOWLEDGE, attempt, left_s())
             except KvraftError as error:
                 if error.reason != Reason.SESSION_SUPERSEDED.name:
                     raise
                 maybe_applied |= error.applied == "unknown"
-                epoch = await _reader_epoch(caller, request, timeout_s)
+                epoch = await _reader_epoch(caller, request, left_s)
                 if epoch is None:
                     raise
                 attempt = _with_epoch(request, epoch)
-        return await caller.call(_ACKNOWLEDGE, attempt, timeout_s)
+        return await caller.call(_ACKNOWLEDGE, attempt, left_s())
     except KvraftError as final:
         raise in_doubt(final, maybe_applied=maybe_applied) from None
 
 
 async def _reader_epoch(
-    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, timeout_s: float | None
+    caller: Caller, request: message_pb2.AcknowledgeMessagesRequest, left_s: Callable[[], float]
 ) -> int | None:
     """Returns the epoch of the device's reader session, 0 if it has no session, and None if it has another
     kind or the caller may not look."""
     lookup = session_pb2.GetSessionRequest(user_id=request.user_id, device_id=request.device_id)
     try:
-        found: Any = await caller.call(_GET_SESSION, lookup, timeout_s)
+        found: Any = await caller.call(_GET_SESSION, lookup, left_s())
     except PermissionDenied:
         return None
     except KvraftError as error:

@@ -206,7 +206,7 @@ async def _once(call: GatewayCall, route: Route, asked: Message, request: Reques
 
 async def _lines(call: GatewayCall, route: Route, asked: Message) -> Response:
     """Streams one line per response. An error after the first response becomes the last line."""
-    parts = call.caller.stream(route.method, asked, call.timeout_s)
+    parts = call.caller.stream(route.method, asked, call.left_s())
     first = await anext(parts, None)
 
     async def told() -> AsyncIterator[bytes]:

@@ -8,6 +8,7 @@ copy a body several times, so only a fraction of the buffered bytes is processed
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 
 from starlette.requests import ClientDisconnect
@@ -66,7 +67,7 @@ class Budget:
 class Upload:
     """The buffered input of one request or stream. Leaving the context returns its share of the budget."""
 
-    __slots__ = ("_budget", "_charged_bytes", "_lane", "_receive", "buffer", "is_complete")
+    __slots__ = ("_budget", "_charged_bytes", "_lane", "_receive", "buffer", "is_complete", "received_s")
 
     def __init__(self, budget: Budget, receive: Receive) -> None:
         self._budget = budget
@@ -75,6 +76,8 @@ class Upload:
         self._lane: tuple[_Lane, int] | None = None
         self.buffer = bytearray()
         self.is_complete = False
+        self.received_s = time.monotonic()
+        """When the last part of the request arrived."""
 
     def __enter__(self) -> Upload:
         return self
@@ -155,7 +158,7 @@ class Upload:
     def _chunk_of(self, event: Message) -> bytes:
         if event["type"] == "http.disconnect":
             raise ClientDisconnect
-        self.is_complete = not event.get("more_body")
+        self.is_complete, self.received_s = not event.get("more_body"), time.monotonic()
         chunk: bytes = event.get("body", b"")
         return chunk
 

@@ -19,8 +19,9 @@ from typing import Any, NamedTuple, Protocol
 from google.protobuf.message import Message
 from starlette.requests import ClientDisconnect
 
+from kvraft.api import request_limits
 from kvraft.api.errors import RequestError
-from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_BYTES_MAX, FRAME_CALLS_MAX
+from kvraft.api.limits import DEVICE_CALLS_MAX, DEVICE_READS_MAX, FRAME_BYTES_MAX
 from kvraft.api.protowire import Reader
 from kvraft.api.reasons import Reason
 from kvraft.api.receipts import request_to_synchronize
@@ -50,7 +51,6 @@ CLOSE_S = 2.0
 """For the last frames."""
 CONTROL_INTERVAL_S = 0.05
 """Between the token refreshes, presence subscriptions and background reports of one connection."""
-WATCHED_USERS_MAX = 500
 _FRAMES_PER_TURN = 16
 _BRIEF_S = 0.02
 """Shorter work on a frame counts as a pause only in a flood. A busy device that waits for its results would
@@ -301,8 +301,6 @@ class Connection(Handle):
     ) -> None:
         for field, value in frame.ListFields():
             if field.name == "calls":
-                if len(value) > FRAME_CALLS_MAX:
-                    raise invalid(f"a frame may have at most {FRAME_CALLS_MAX} calls")
                 for call in value:
                     await self._on_call(Call(call.id, call.method, call.request, arrived_s), errors)
             elif field.name == "acknowledge_through_seq":
@@ -478,11 +476,10 @@ class Connection(Handle):
         subscription.DiscardUnknownFields()
         try:
             self._caller.allowance.take("WatchPresence")
-            if len(subscription.user_ids) > WATCHED_USERS_MAX or subscription.ByteSize() > 64 << 10:
-                raise invalid(
-                    f"watch_presence may have at most {WATCHED_USERS_MAX} user IDs of up to 64 bytes"
-                )
-        except KvraftError as error:
+            request_limits.check(subscription)
+            if subscription.ByteSize() > 64 << 10:
+                raise invalid("the user IDs of watch_presence may have at most 64 bytes each")
+        except (KvraftError, RequestError) as error:
             subscription.Clear()
             self._emit(ConnectDeviceResponse(presence_error=failures.device_error(error)))
         self._watched = subscription.SerializeToString()

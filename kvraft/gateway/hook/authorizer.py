@@ -53,6 +53,11 @@ _log = structlog.get_logger(__name__)
 ValueT = TypeVar("ValueT")
 
 
+def timed_out() -> RequestError:
+    """Returns the error of a call whose decision has not come before its deadline."""
+    return RequestError.of(Reason.HOOK_UNAVAILABLE, "the call timed out during its authorization")
+
+
 class _Cache(Generic[ValueT]):
     """Entries with a time to live. When it is full, the oldest is evicted."""
 

@@ -15,10 +15,9 @@ from contextlib import suppress
 from google.protobuf.message import Message
 
 from kvraft.api.errors import RequestError
-from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError
 from kvraft.gateway.hook.actions import action_of, parts_of
-from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.hook.authorizer import Authorizer, timed_out
 from kvraft.gateway.multiplexing.handle import PendingCall
 from kvraft.proxy.backend import Backend
 
@@ -74,7 +73,7 @@ class DeviceWrites:
         await asyncio.wait((decision,), timeout=call.deadline_s - time.monotonic())
         if decision.done() and time.monotonic() < call.deadline_s:
             return decision.result()
-        return RequestError.of(Reason.HOOK_UNAVAILABLE, "the call timed out during its authorization")
+        return timed_out()
 
     async def _decide(self, call: PendingCall, request: Message) -> Exception | None:
         token = call.connection.token

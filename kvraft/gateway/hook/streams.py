@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from kvraft.api.errors import RequestError
@@ -10,7 +11,7 @@ from kvraft.api.operations import names_of_rpcs
 from kvraft.api.reasons import Reason
 from kvraft.api.request_limits import check_encoded
 from kvraft.gateway.hook import refused_sends
-from kvraft.gateway.hook.authorizer import Authorizer
+from kvraft.gateway.hook.authorizer import Authorizer, timed_out
 from kvraft.gateway.hook.refused_sends import Refusals
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.parsing import checked, decode
@@ -32,7 +33,7 @@ class PipelineWrites:
     """Authorizes the batches of one Pipeline, one at a time.
 
     It never fails a single batch, because the client's next batch would overtake the commands that it
-    resends. A refusal is the result of its command, and a missing decision ends the stream.
+    resends. A refusal is the result of its command, and a missing or late decision ends the stream.
     """
 
     def __init__(self, hook: Authorizer, caller: Caller, token: str) -> None:
@@ -46,6 +47,7 @@ class PipelineWrites:
 
     async def authorize(self, encoded_batch: bytes) -> bytes:
         """Returns the batch to forward. Raises RequestError or KvraftError if the stream must end."""
+        began_s = time.monotonic()
         # The hook reads every command, so the batch has the total of an ordinary request.
         checked(check_encoded, PipelineRequest.DESCRIPTOR, encoded_batch, REQUEST_VALUES_MAX)
         batch = await decode(PipelineRequest, encoded_batch)
@@ -54,6 +56,10 @@ class PipelineWrites:
         user_id = await self._hook.user_of(self._caller, self._token)
         if refusals := await self._hook.decide_all(user_id, parts, batch.writes.request_id):
             self._refusals[batch.tag] = refusals
+        if parts and batch.timeout_ms:
+            if (left_ms := batch.timeout_ms - int(1_000 * (time.monotonic() - began_s))) <= 0:
+                raise timed_out()
+            batch.timeout_ms = left_ms
         # A retry may be decided differently, and would then conflict with its request ID. Only sends are
         # deduplicated without one.
         if parts and all(type(part) is SendMessageRequest for part in parts):

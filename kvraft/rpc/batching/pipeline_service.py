@@ -9,6 +9,7 @@ buffers them for the one task that writes.
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Iterable
 
 from kvraft.api import errors, request_limits
@@ -102,12 +103,13 @@ class PipelineServicer:
             async with batches:
                 try:
                     async for encoded in requests:
+                        read_s = time.monotonic()
                         await outbox.window.acquire()
                         request, refusal = _parse(encoded)
                         del encoded  # an idle stream must not keep it
                         call.in_flight += 1
                         call.last_tag = request.tag
-                        batches.create_task(self._serve_batch(request, refusal, outbox, writes))
+                        batches.create_task(self._serve_batch(request, refusal, read_s, outbox, writes))
                 # Raised inside the task group, it would cancel the batches in flight.
                 except RequestError as error:
                     failure = error
@@ -122,6 +124,7 @@ class PipelineServicer:
         self,
         request: pipeline_pb2.PipelineRequest,
         refusal: RequestError | None,
+        read_s: float,
         outbox: Outbox,
         writes: _Writes,
     ) -> None:
@@ -134,7 +137,8 @@ class PipelineServicer:
         try:
             match kind:
                 case "writes":
-                    set_deadline(request.timeout_ms / 1000 or None)
+                    if request.timeout_ms:
+                        set_deadline(read_s + request.timeout_ms / 1000 - time.monotonic())
                     if request.dropped_writes and not call.is_end_user:
                         self._node.overload.count(Cause.DEADLINE, request.dropped_writes)
                     call.meters.batch_commands.note(len(request.writes.commands))

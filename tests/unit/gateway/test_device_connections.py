@@ -13,10 +13,12 @@ import pytest
 
 from kvraft.api.limits import DEVICE_CALLS_MAX, FRAME_CALLS_MAX
 from kvraft.gateway.app import Gateway
+from kvraft.gateway.grpc_frames import framed
 from kvraft.gateway.multiplexing.cell_stream import CellStream
 from kvraft.proxy import admission
 from kvraft.proxy.policy import Policy
-from tests.unit.gateway.test_overload import Exchange, body, serving
+from kvraft.v1.device_pb2 import ConnectDeviceRequest, ConnectDeviceResponse
+from tests.unit.gateway.test_overload import GRPC, Exchange, body, serving
 from tests.unit.proxy.test_batch_calls import until
 
 
@@ -89,6 +91,36 @@ def test_a_reconnect_does_not_count_as_another_stream() -> None:
             phone.incoming.put_nowait({"type": "websocket.disconnect", "code": 1_000})
             await phone.task
             assert "ready" in (await site.connect("laptop")).frames[0]
+
+    asyncio.run(story())
+
+
+def test_a_frame_with_too_many_calls_closes_the_connection() -> None:
+    async def story() -> None:
+        calls = [{"id": n + 1, "method": "Status"} for n in range(FRAME_CALLS_MAX + 1)]
+        async with phones() as site:
+            phone = await site.connect()
+            phone.frame(calls=calls)
+            assert "at most 128" in (await phone.first("close"))["close"]["message"]
+            assert not phone.results
+            frame = framed(ConnectDeviceRequest(calls=calls).SerializeToString())
+            stream = Exchange(site.gateway, "POST /kvraft.v1.DeviceService/ConnectDevice", GRPC, body(frame))
+            _, _, data = await stream.response()
+            assert "at most 128" in ConnectDeviceResponse.FromString(data[5:]).close.message
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize(("user_ids", "limit"), [(["bob"] * 501, "500"), (["b" * 70_000], "64 bytes")])
+def test_an_oversized_subscription_fails_alone(user_ids: list[str], limit: str) -> None:
+    async def story() -> None:
+        async with phones() as site:
+            phone = await site.connect()
+            phone.frame(watchPresence={"userIds": user_ids}, ping=1)
+            error = (await phone.first("presenceError", "close"))["presenceError"]
+            assert error["reason"] == "INVALID_ARGUMENT"
+            assert f"at most {limit}" in error["message"]
+            await phone.first("pong")
 
     asyncio.run(story())
 

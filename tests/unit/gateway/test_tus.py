@@ -25,7 +25,9 @@ def ask(verb: str, methods: tuple[str, ...] | None = None) -> tuple[int, dict[by
     """Returns the status, the headers and the number of further calls to the cluster."""
     policy, path, send = Policy(methods=methods), "/v1/users/ann/media/f/content", AsyncMock()
     caller = SimpleNamespace(allowance=policy.allowance(), call=AsyncMock())
-    rest = Rest(Shared(SimpleNamespace(policy=policy, caller=AsyncMock(return_value=caller))), ())
+    rest = Rest(
+        Shared(SimpleNamespace(policy=policy, timeout_s=60.0, caller=AsyncMock(return_value=caller))), ()
+    )
     scope = {"type": "http", "method": verb, "path": path, "raw_path": path.encode(), "query_string": b""}
     receive = AsyncMock(return_value={"type": "http.request"})
     asyncio.run(rest({**scope, "headers": [(b"tus-resumable", b"1.0.0")]}, receive, send))

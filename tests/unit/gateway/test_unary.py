@@ -24,7 +24,7 @@ SECRET = "what-a-client-stored"
 class Failing:
     """A backend, and whoever calls it."""
 
-    policy = Policy()
+    policy, timeout_s = Policy(), 60.0
 
     def __init__(self, error: Exception) -> None:
         self._error = error

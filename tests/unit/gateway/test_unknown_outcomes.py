@@ -82,5 +82,5 @@ def test_the_acknowledgement_of_a_reader_keeps_the_outcome_of_its_first_attempt(
     caller = AsyncMock()
     caller.call.side_effect = [first, *later[:later_calls], Unavailable("down", reason="NO_LEADER")]
     with pytest.raises(KvraftError) as failed:
-        asyncio.run(reader_epochs.acknowledge(caller, AcknowledgeMessagesRequest(), None))
+        asyncio.run(reader_epochs.acknowledge(caller, AcknowledgeMessagesRequest(), lambda: 5.0))
     assert (failed.value.reason, failed.value.applied) == ("NO_LEADER", applied)

@@ -4,13 +4,17 @@ one is wrong."""
 from __future__ import annotations
 
 import asyncio
+import time
+from types import SimpleNamespace
+from typing import Any
 
 import grpc.aio
 import pytest
 
 from kvraft.api import errors
 from kvraft.api.errors import no_leader
-from kvraft.rpc.batching import outbox
+from kvraft.node.connection_limits import DEADLINE
+from kvraft.rpc.batching import outbox, pipeline_service
 from kvraft.storage.errors import StorageError
 from kvraft.v1 import client_pb2, common_pb2, kv_pb2, pipeline_pb2
 from tests.unit.rpc.conftest import Failed, Service
@@ -245,6 +249,30 @@ def test_writes_beyond_the_response_limit_are_not_applied(
     assert not response.results[applied].error.maybe_applied
     (response,) = pipeline(service, reads(2, *(b"%d" % number for number in range(4))))
     assert [value.HasField("kv") for value in response.values] == [False] * applied + [True] * left
+
+
+def test_the_timeout_of_a_batch_covers_its_wait_for_the_window(
+    service: Service, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    skipped_s, left_s, write = [0], [], service.node.write
+
+    class SlowWindow(asyncio.Semaphore):
+        async def acquire(self) -> Any:
+            skipped_s[0] += 1_000
+            return await super().acquire()
+
+    async def record(*arguments: Any, **options: Any) -> Any:
+        left_s.append(DEADLINE.get()[1] / 1_000 - time.monotonic())
+        return await write(*arguments, **options)
+
+    slow = outbox.Outbox()
+    slow.window = SlowWindow()
+    monkeypatch.setattr(pipeline_service, "Outbox", lambda: slow)
+    clock = SimpleNamespace(monotonic=lambda: skipped_s[0])
+    monkeypatch.setattr(pipeline_service, "time", clock, raising=False)
+    monkeypatch.setattr(service.node, "write", record)
+    pipeline(service, Request(tag=1, timeout_ms=3_000_000, writes={"commands": [put(b"a")]}))
+    assert 1_000 < left_s[0] <= 2_000
 
 
 def test_pipeline_responds_out_of_order_within_a_bounded_window(
