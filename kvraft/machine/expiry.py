@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Generator
 
+from kvraft.api.limits import REMOVED_BYTES_MAX
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import erased_answers, features, keyed_answers, lease_commands
 from kvraft.machine.cells import shard_answers
 from kvraft.machine.clients import Clients
-from kvraft.machine.users import due
+from kvraft.machine.users import due, erasure
 from kvraft.machine.users.core.space import UserSpace
-from kvraft.machine.work import ENDLESS, REMOVED_BYTES_MAX
+from kvraft.machine.work import ENDLESS
 
 
 def apply(
@@ -34,6 +35,7 @@ def apply(
     forgotten, work = clients.forget_idle(command.client_ids, clock_ms)
     if command.user_data:
         yield from due.process(users)
+        yield from erasure.proceed(users)
         work += keyed_answers.forget(state, clock_ms)
         work += shard_answers.forget(state, clock_ms)
     if command.answers_before:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterable, Iterator
 from itertools import islice
 
+from kvraft.api.limits import REMOVED_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import features, leases, work
@@ -157,7 +158,7 @@ def _is_spent(space: UserSpace, work_before: int, bytes_before: int) -> bool:
     command. Each lease is counted by itself, so that a small one ends in one revision."""
     return space.level >= features.BUDGETS and (
         space.work - work_before >= work.COMMAND_WORK_MAX
-        or space.space.removed_bytes - bytes_before >= work.REMOVED_BYTES_MAX
+        or space.space.removed_bytes - bytes_before >= REMOVED_BYTES_MAX
     )
 
 

@@ -19,7 +19,7 @@ from typing import TypeVar, cast
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX
+from kvraft.api.limits import LIST_ANSWER_BYTES_MAX, LIST_WORK_MAX, REMOVED_BYTES_MAX
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import cell_pb2, command_pb2
 from kvraft.machine import (
@@ -71,7 +71,7 @@ from kvraft.machine.users.core.registry import Steps
 from kvraft.machine.users.core.space import Touched, UserSpace
 from kvraft.machine.users.messages import acknowledgements, read_markers, sends
 from kvraft.machine.users.queues import outcomes
-from kvraft.machine.work import COMMAND_WORK_MAX, ENDLESS, KEPT_BYTES_MAX, REMOVED_BYTES_MAX
+from kvraft.machine.work import COMMAND_WORK_MAX, ENDLESS, KEPT_BYTES_MAX
 from kvraft.storage import row_access
 from kvraft.storage.interfaces import Change, StateReader, StateTransaction
 

@@ -15,12 +15,9 @@ COMMAND_WORK_MAX = 20_000
 """The budget of one command, about 60 ms or 80 MiB."""
 BACKGROUND_WORK_MAX = 5_000
 """The limit of a command that continues a deletion. One follows another, so every write may wait for it."""
-REMOVED_BYTES_MAX = 32 << 20
-"""The old values after which a list or the end of a lease stops. They stay in memory until the next flush,
-for the watches."""
 KEPT_BYTES_MAX = 96 << 20
-"""The old values that a node keeps of one entry: more than one command may remove. Only old entries, and
-those with several of the largest commands, exceed it."""
+"""The old values that a node keeps of one entry, for the watches, until the next flush. It is more than one
+command may remove. Only old entries, and those with several of the largest commands, exceed it."""
 UNPAUSED_WORK_MAX = 3_000
 """A key-value command that takes more may pause. Pausing needs a read snapshot, which smaller ones are
 spared."""

@@ -16,7 +16,6 @@ from itertools import islice
 
 from kvraft.api.limits import SYNCHRONIZE_EVENTS_MAX
 from kvraft.machine import features, work
-from kvraft.machine.users import erasure
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.core import erasing, keys, timers
@@ -99,7 +98,6 @@ def process(space: UserSpace) -> Iterator[int]:
     revocations.sweep(space)
     yield from log_sweep.step(space)
     yield from timers.fire(space)
-    yield from erasure.proceed(space)
 
 
 def _process(space: UserSpace, queue: OpenQueue, budget: int) -> int:
