@@ -8,7 +8,7 @@ import grpc
 from google.protobuf.message import Message
 
 from kvraft.api import errors
-from kvraft.rpc.admission.calls import CALL
+from kvraft.rpc.admission.calls import CALL, SMALL_RESPONSE_BYTES
 from kvraft.rpc.admission.redaction import redact
 from kvraft.rpc.core.context import Context
 from kvraft.v1 import message_pb2
@@ -31,6 +31,13 @@ async def send(context: Context, message: Message | bytes, reader_timeout_s: flo
     if not call.hold(len(encoded)):
         raise errors.overloaded(call.refusal())
     await send_held(context, encoded, reader_timeout_s)
+
+
+def try_send(context: Context, encoded: bytes) -> bool:
+    """Sends a small response without a timer, unless that needs `send`: under backpressure or on grpcio."""
+    try_write = getattr(context, "try_write", None)
+    is_plain = len(encoded) <= SMALL_RESPONSE_BYTES and not CALL.get().is_lapsed()
+    return is_plain and try_write is not None and try_write(encoded)
 
 
 def _only_closes(message: Message | bytes) -> bool:

@@ -9,6 +9,7 @@ cdef class Authority:
     cdef readonly object clock, refresher, write_quota
     cdef readonly dict expired_uses_ms
     cdef object _anonymous, _auth_changes, _failures, _failures_s, _jwts, _latest, _node, _polled_at, _revision
+    cdef Py_ssize_t _unchecked
     cdef dict _known, _paces
     cdef bytes _row
     cdef bint _expects_auth

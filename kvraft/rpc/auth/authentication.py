@@ -67,6 +67,8 @@ class Authority:
         self.needs_credentials = False
         """Whether anonymous callers are refused even while auth is disabled. See `require_credentials`."""
         self.verifies_certificates = False
+        self._unchecked = 0
+        """The calls that the current round of `poll` has yet to check."""
         self._expects_auth = expects_auth and node.state.get(keys.AUTH) is None
         self._row: bytes | None = None
         """The row `keys.AUTH` for which the cached values are valid."""
@@ -321,10 +323,13 @@ class Authority:
         self.refresher.poll()
 
         def end_if_lapsed(call: Call) -> None:
+            self._unchecked -= 1
             if call in calls and call.is_lapsed():
                 call.end_lapsed()
 
-        self._node.pacer.for_each(self._affected(calls), end_if_lapsed, _RECHECK_WORK)
+        if not self._unchecked:  # overlapping rounds would repeat each other's work
+            self._unchecked = len(affected := self._affected(calls))
+            self._node.pacer.for_each(affected, end_if_lapsed, _RECHECK_WORK)
 
     def _affected(self, calls: Iterable[Call]) -> list[Call]:
         """Selects the calls that need a check, without reading the state for each."""

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from itertools import takewhile
 from typing import NamedTuple
 
@@ -28,6 +28,7 @@ LARGE_RESPONSES_MAX = 16
 """Large responses in transit. One for each stream could exceed the node's limit on unread responses."""
 READ_BYTES_PER_S = 512 << 10
 """A response that is read more slowly stops counting, so that its reader does not hold up the others."""
+_NO_SLOT = nullcontext()
 
 Encode = Callable[[int, Change, bool], bytes]
 """Encodes a change of a revision as a response with only that event, with or without the previous row."""
@@ -68,41 +69,49 @@ class WatchResponses:
         """Yields a stream's responses, each to be sent at once, and schedules its progress notifications. The
         hub sets `ready` when there are more. `is_over` is called only when nothing is left to send, and its
         exceptions propagate."""
-        loop = asyncio.get_running_loop()
-        progress_due_s = loop.time() + self._progress_interval_s
-        while True:
-            ready.clear()
-            if loop.time() >= progress_due_s:
-                progress_due_s = loop.time() + self._progress_interval_s
-                await self.turns.take()
-                stream.notify_quiet()
-            delivery = stream.take()
-            if isinstance(delivery, Events):
-                is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_BYTES_MAX
-                pages, has_more = self._pages(delivery), True
-                while has_more:
-                    with await self._slot(is_large) as slot:
-                        await self.turns.take()
-                        page, has_more = next(pages)
-                        if is_large:
-                            timer = loop.call_later(sum(map(len, page.events)) / READ_BYTES_PER_S, slot.close)
-                            slot.callback(timer.cancel)
-                        if page.events:
-                            yield page
-            elif delivery is not None:
-                await self.turns.take()
-                yield delivery
-            elif is_over():
-                return
-            else:
-                await ready.wait(progress_due_s)
+        loop, is_due = asyncio.get_running_loop(), False
 
-    async def _slot(self, is_large: bool) -> ExitStack:
-        """Waits until a response may be built. Closing the result lets the next one be."""
+        def on_timer() -> None:
+            nonlocal is_due
+            is_due = True
+            ready.set()
+
+        timer = loop.call_later(self._progress_interval_s, on_timer)
+        try:
+            while True:
+                ready.clear()
+                if is_due:
+                    is_due, timer = False, loop.call_later(self._progress_interval_s, on_timer)
+                    await self.turns.take()
+                    stream.notify_quiet()
+                delivery = stream.take()
+                if isinstance(delivery, Events):
+                    is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_BYTES_MAX
+                    pages, has_more = self._pages(delivery), True
+                    while has_more:
+                        with await self._slot() if is_large else _NO_SLOT as slot:
+                            await self.turns.take()
+                            page, has_more = next(pages)
+                            if slot is not None:
+                                read_s = sum(map(len, page.events)) / READ_BYTES_PER_S
+                                slot.callback(loop.call_later(read_s, slot.close).cancel)
+                            if page.events:
+                                yield page
+                elif delivery is not None:
+                    await self.turns.take()
+                    yield delivery
+                elif is_over():
+                    return
+                else:
+                    await ready.wait()
+        finally:
+            timer.cancel()
+
+    async def _slot(self) -> ExitStack:
+        """Waits until a large response may be built. Closing the result lets the next one be."""
+        await self._slots.acquire()
         slot = ExitStack()
-        if is_large:
-            await self._slots.acquire()
-            slot.callback(self._slots.release)
+        slot.callback(self._slots.release)
         return slot
 
     def _pages(self, delivery: Events) -> Iterator[tuple[Page, bool]]:

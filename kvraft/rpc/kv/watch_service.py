@@ -18,9 +18,9 @@ from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.serving import Serving
 from kvraft.node.watches.watching import Canceled, Created, WatchOrder, WatchStream
 from kvraft.rpc.admission import policy
-from kvraft.rpc.admission.sending import send
+from kvraft.rpc.admission.sending import send, try_send
 from kvraft.rpc.core.context import Context
-from kvraft.rpc.core.header import ResponseHeaders
+from kvraft.rpc.core.header import ResponseHeaders, header_field
 from kvraft.rpc.core.pacing import Wakeup
 from kvraft.rpc.core.rules import invalid
 from kvraft.rpc.core.watch_responses import PROGRESS_INTERVAL_S, Page, Response, WatchResponses
@@ -74,6 +74,8 @@ class WatchService:
     async def _send(self, context: Context, response: bytes, stream: WatchStream) -> None:
         """Sends a response. After one timeout the watches are canceled, and the client has as long again to
         read that notice, which has the revision to resume from."""
+        if try_send(context, response):
+            return
         slow = asyncio.get_running_loop().call_later(
             self._reader_timeout_s,
             stream.end,
@@ -87,11 +89,12 @@ class WatchService:
             slow.cancel()
 
     def _encoded(self, response: Response) -> bytes:
-        message = kv_pb2.WatchResponse(header=self._headers.at(response.revision), watch_id=response.watch_id)
+        header = header_field(self._headers.encoded(), response.revision)
+        message = kv_pb2.WatchResponse(watch_id=response.watch_id)
         match response:
             case Page():
                 message.fragment = response.is_fragment
-                return response.take(message.SerializeToString())
+                return response.take(header + message.SerializeToString())
             case Created():
                 message.created = True
             case Canceled():
@@ -99,7 +102,7 @@ class WatchService:
                 message.canceled.message = response.message
                 message.canceled.resume_revision = response.resume_revision
                 message.canceled.oldest_revision = response.oldest_revision
-        return message.SerializeToString()
+        return header + message.SerializeToString()
 
 
 async def _read(

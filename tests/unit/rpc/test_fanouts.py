@@ -27,6 +27,7 @@ from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.rpc.kv.watch_service import WatchService
 from kvraft.rpc.users.delivery.pulling import pull
 from kvraft.rpc.users.delivery.receive_service import ReceiveService
+from kvraft.rpc.users.sessions import presence_watch
 from kvraft.rpc.users.sessions.presence_watch import PresenceWatch
 from kvraft.rpc.users.sessions.session_watch import SessionWatch
 from kvraft.v1 import kv_pb2, message_pb2, session_pb2
@@ -162,6 +163,9 @@ def run(story: Callable[[Clients], Awaitable[None]]) -> list[int]:
 def small_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pacing, "WORK_MAX", TURN_CALLS // 10)
     monkeypatch.setattr(watch_responses, "RESPONSE_EVENTS_MAX", 50)
+    # No timer adds a response, however slowly the test runs.
+    monkeypatch.setattr(watch_responses, "READ_BYTES_PER_S", 1)
+    monkeypatch.setattr(presence_watch, "IDLE_INTERVAL_S", 600)
 
 
 def delete_under_watches(streams: int, watches: int, keys: int, *, is_replay: bool = False) -> list[int]:
@@ -236,7 +240,7 @@ def test_stalled_readers_do_not_hold_up_the_others(monkeypatch: pytest.MonkeyPat
 def test_a_lease_ends_under_session_watches_and_presence_subscriptions() -> None:
     async def story(it: Clients) -> None:
         await it.devices()
-        sessions = SessionWatch(it.node, it.headers, reader_timeout_s=60)
+        sessions = SessionWatch(it.node, it.headers, reader_timeout_s=60, progress_interval_s=600)
         presence = PresenceWatch(it.node, it.headers, None, reader_timeout_s=60)
         for number in range(RECEIVERS):
             it.start(sessions.serve(session_pb2.WatchSessionsRequest(user_ids=["user0"]), it))
