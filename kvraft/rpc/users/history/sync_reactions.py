@@ -8,6 +8,8 @@ meanwhile is after `Cursor.until`, and belongs to the next pass.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import chain
 
 from kvraft.api.limits import SYNCHRONIZED_ENTRIES_MAX
 from kvraft.api.shards import shard_of
@@ -15,6 +17,7 @@ from kvraft.machine.users.core import calendar_time, group_rows, keys, placement
 from kvraft.machine.users.history import conversation_rows, conversations, journal, reaction_reads
 from kvraft.machine.users.history.history_rows import DIRECT, Place, group_log
 from kvraft.machine.users.history.reaction_rows import Change, last_change
+from kvraft.rpc.users.history import sync_snapshot
 from kvraft.rpc.users.history.history_reads import Metered
 from kvraft.rpc.users.history.sync_cursor import Cursor, Position
 from kvraft.v1.history_pb2 import ConversationChange, HistoryEntry
@@ -106,19 +109,25 @@ def logs(state: Metered, user_id: str, cursor: Cursor, records: Records) -> Iter
     version, position = cursor.after
     last_name, revision = position[:-_SUFFIX_BYTES], int.from_bytes(position[-8:])
     own = [each for found in records.values() for each in found if each.kind == journal.REACTIONS]
-    names = [conversation_rows.name_of("", each) for each in group_rows.of_user(state, user_id)]
-    for name in names + sorted(each for each in records if each.startswith(DIRECT)):
+    direct = sorted(each for each in records if each.startswith(DIRECT))
+
+    @cache  # the groups share a few positions
+    def recorded_after(after: int) -> tuple[set[bytes], list[str]]:
+        names = {each.name for each in own if each.revision > after}
+        return names, sorted(each[1:].decode() for each in names if each.startswith(DIRECT))
+
+    for name in chain(sync_snapshot.joined(state, user_id, last_name), direct):
         if name > last_name or (name == last_name and version):
             group_id = conversation_rows.ids_of(name)[1]
             since = cursor.of_reactions(shard_of(group_id)) if group_id else cursor.since
-            recorded = {each.name for each in own if each.revision > since.revision}
+            recorded, blocked_ids = recorded_after(since.revision)
             yield Log(
                 state,
                 Place(keys.user_key(user_id), name),
                 # A user who has joined a group again needs all of its reactions.
                 Position() if group_id and name in recorded else since,
                 (version, revision) if name == last_name else None,
-                sorted(each[1:].decode() for each in recorded if each.startswith(DIRECT)),
+                blocked_ids,
             )
 
 

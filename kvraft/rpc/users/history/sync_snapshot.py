@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from heapq import merge
 from itertools import groupby
 
-from kvraft.machine.users.core import group_rows, keys
+from kvraft.machine.users.core import keys
 from kvraft.machine.users.history import conversation_rows, conversations, history_rows
 from kvraft.machine.users.history.history_rows import Place
 from kvraft.storage.interfaces import StateReader
@@ -24,8 +24,7 @@ def names(state: StateReader, user_id: str, after: bytes) -> Iterator[tuple[byte
         after = _OTHER
     last = after[1:]
     with_settings = (name for name, _ in conversation_rows.scan(state, user_id, last))
-    joined = (name for name in _joined(state, user_id) if name > last)
-    for name, _ in groupby(merge(joined, with_settings)):
+    for name, _ in groupby(merge(joined(state, user_id, last + b"\0"), with_settings)):
         has_view = state.get(Place(keys.user_key(user_id), name).thread()) is not None
         yield _OTHER + name, None if has_view else name
 
@@ -34,8 +33,11 @@ def group_names(state: StateReader, user_id: str) -> set[bytes]:
     """Returns the names of the groups in a snapshot."""
     start, _ = keys.of_user_range(user_id, history_rows.THREAD)
     views = state.scan(start + history_rows.GROUP, start + history_rows.DIRECT)
-    return {*_joined(state, user_id), *(row_key[len(start) :] for row_key, _ in views)}
+    return {*joined(state, user_id), *(row_key[len(start) :] for row_key, _ in views)}
 
 
-def _joined(state: StateReader, user_id: str) -> Iterator[bytes]:
-    return (conversation_rows.name_of("", each) for each in group_rows.of_user(state, user_id))
+def joined(state: StateReader, user_id: str, first: bytes = b"") -> Iterator[bytes]:
+    """Yields the names of a user's groups, from `first` on. A membership's key is the user's and the name."""
+    owner, (start, end) = keys.user_key(user_id), keys.of_user_range(user_id, history_rows.GROUP)
+    for row_key, _ in state.scan(min(max(start, owner + first), end), end):
+        yield row_key[len(owner) :]

@@ -50,6 +50,8 @@ _ENTRY_BYTES_MAX = 1 << 20
 """The size of the entries in one conversation's change."""
 _RECENT_ENTRIES_MAX = 1_000
 """Examined to find where the changes of a conversation begin."""
+_LOOKUPS_MAX = history_reads.WORK_MAX // 2
+"""The rows that one conversation's change reads to hide the reactions of blocked users."""
 
 
 @dataclass
@@ -363,21 +365,29 @@ def _change(
             _prefetch(state, place, since, journal.MARKERS in kinds)
         return change
     revised = {each.entry_revision for each in records if each.kind == journal.ENTRY}
-    if journal.RESET in kinds or not _add_changed_entries(change, conversation, since, revised):
+    is_complete = journal.RESET not in kinds and _add_changed_entries(change, conversation, since, revised)
+    changed = change.entries[:] + change.updated_entries[:]
+    if not is_complete or len(_with_reactions(state, place, changed)) < len(changed):
         change.reset_timeline = True
-        change.entries.extend(
-            map(conversations.to_proto, reversed(_fitting(conversation.entries(reverse=True))[0]))
-        )
+        del change.entries[:], change.updated_entries[:]
+        newest = list(map(conversations.to_proto, _fitting(conversation.entries(reverse=True))[0]))
+        change.entries.extend(reversed(_with_reactions(state, place, newest)))
         if journal.RESET not in kinds:
             appended_after = _appended_after(state, conversation, since)
             change.unchanged_through_revision = min(revised | {appended_after + 1}) - 1
-    if change.entries or change.updated_entries:
-        reactions = reaction_reads.Viewer(state, place)
-        for entry in chain(change.entries, change.updated_entries) if reactions.last_change else ():
-            reactions.add_to(entry)
     if change.peer_id or journal.MARKERS in kinds or change.reset_timeline:
         _add_markers(change, conversation, keys.owner_of_row(place.owner))
     return change
+
+
+def _with_reactions(state: StateReader, place: Place, entries: list[HistoryEntry]) -> list[HistoryEntry]:
+    """Sets the reactions of the first entries, up to `_LOOKUPS_MAX`, and returns those entries."""
+    if entries and (reactions := reaction_reads.Viewer(state, place)).last_change:
+        for count, entry in enumerate(entries):
+            if reactions.lookups > _LOOKUPS_MAX:
+                return entries[:count]
+            reactions.add_to(entry)
+    return entries
 
 
 def _prefetch(state: StateReader, place: Place, since: Position, has_markers: bool) -> None:
