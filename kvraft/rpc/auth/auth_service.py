@@ -48,6 +48,7 @@ class AuthServicer:
 
     async def GetAuth(self, request: auth_pb2.GetAuthRequest, _context: Context) -> auth_pb2.GetAuthResponse:
         await self._node.fresh()
+        await self._node.cells.read_turns.take()
         state = self._node.state
         # Refreshes `is_enabled` from the state that was just awaited.
         self._authority.permissions_of(credentials_of(_context))

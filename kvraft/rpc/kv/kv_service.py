@@ -49,6 +49,7 @@ class KvServicer:
         kv_requests.check_key("key", key)
         await until_fresh(self._node, request.consistency, request.min_revision)
         node = self._node
+        await node.cells.read_turns.take()  # a BatchCall can have 128 of the largest value
         return kv_pb2.GetResponse(
             header=self._headers.at(node.revision),
             kv=kv_responses.found(key, kv.get(node.state, key)),

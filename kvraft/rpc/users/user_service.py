@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Set
+from collections.abc import Awaitable, Callable, Set
 from typing import TypeVar
 
 from kvraft.api.errors import RequestError
@@ -18,6 +18,8 @@ from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import common_pb2
 
 T = TypeVar("T")
+NextSlice = Callable[[], Awaitable[None]]
+"""`UserService._next_slice`."""
 _PENDING_POLL_S, _PENDING_POLLS_MAX = 0.1, 30
 
 
@@ -36,6 +38,12 @@ class UserService:
         # The shard may have moved away while the read waited for its turn.
         check_served(self._node)
         return self._node.state
+
+    async def _next_slice(self) -> None:
+        """Yields to the event loop between two slices of a long read. Without a read turn, the slices of all
+        such reads would add up in each iteration."""
+        await asyncio.sleep(0)
+        await self._node.cells.read_turns.take()
 
     async def _await_few_pending(self, user_id: str) -> None:
         """Waits up to 3 s while a backup holds back many of a user's effects. A read applies them all in

@@ -80,7 +80,9 @@ async def _look_up(store: MessageStore, requests: list[LookupMessageRequest]) ->
     for request in requests:
         if find_user(store.state, request.user_id) is not None:
             sent = message_lookup.read_destination(request, 0, store.now_ms, store.state)
-            response = await message_lookup.Lookup(store.state, request, store.now_ms).explain(*sent)
+            response = await message_lookup.Lookup(
+                store.state, request, store.now_ms, lambda: asyncio.sleep(0)
+            ).explain(*sent)
             found.update(MessageOutcome.of(each.outcome).value for each in response.devices)
             if found["acknowledged"]:
                 raise Violation(f"a lost message is reported as acknowledged: {request}")

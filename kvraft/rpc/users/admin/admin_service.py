@@ -8,7 +8,6 @@ node's turns.
 
 from __future__ import annotations
 
-import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing, closing
@@ -85,16 +84,18 @@ class AdminServicer(UserService):
         user = user_of(view, user_id)
 
         async def read(part: Part) -> Step:
-            await asyncio.sleep(0)  # many parts in a row may have no lines
+            await self._next_slice()  # many parts in a row may have no lines
             return await self._read(part) if self._node.cells.is_sharded else part(view)
 
         taken, rows = bytearray(), 0
+        await self._next_slice()
         async for line in export_across_cells(view, user_id, user, read, self._node.time_ms()):
             taken += line
             rows += 1
             if rows >= SLICE_ROWS or len(taken) >= SLICE_BYTES:
                 yield bytes(taken)
                 taken, rows = bytearray(), 0
+                await self._next_slice()
         if taken:
             yield bytes(taken)
 
@@ -147,7 +148,7 @@ class AdminServicer(UserService):
                 if is_own:
                     return True
                 if number % SLICE_ROWS == 0:
-                    await asyncio.sleep(0)
+                    await self._next_slice()
         return False
 
     async def _remote_erasure(self, request: admin_pb2.GetErasureRequest) -> admin_pb2.GetErasureResponse:
@@ -182,7 +183,7 @@ class AdminServicer(UserService):
             found := rewrites.skip_unrelated(self._node.state, revision, erase_ms, SLICE_ROWS)
         ) != revision:
             revision = found
-            await asyncio.sleep(0)
+            await self._next_slice()
         return revision
 
     async def ForceRewrite(
@@ -219,7 +220,8 @@ class AdminServicer(UserService):
             await self._fresh(_LINEARIZABLE, 0)
             header = self._header()
             with closing(take_view()) as view:
-                response = await message_lookup.Lookup(view, request, node.time_ms()).explain(*sent)
+                lookup = message_lookup.Lookup(view, request, node.time_ms(), self._next_slice)
+                response = await lookup.explain(*sent)
         response.header.CopyFrom(header)
         return response
 
@@ -230,7 +232,9 @@ class AdminServicer(UserService):
         await self._fresh(_LINEARIZABLE, 0)
         header = self._header()
         with self._node.views.open() as view:
-            found = [each async for each in message_lookup.undelivered(view, request.user_id)]
+            found = [
+                each async for each in message_lookup.undelivered(view, request.user_id, self._next_slice)
+            ]
         return admin_pb2.GetUndeliveredMessagesResponse(header=header, outcomes=found)
 
     async def GetQuotas(
@@ -256,11 +260,11 @@ class AdminServicer(UserService):
     async def PreviewLifetimePolicy(
         self, request: admin_pb2.PreviewLifetimePolicyRequest, _context: Context
     ) -> admin_pb2.PreviewLifetimePolicyResponse:
-        await self._node.fresh()
+        await self._fresh(_LINEARIZABLE, 0)
         header = self._header()
         with self._node.views.open() as view:
             page = await policy_preview.read_page(
-                shards.served(view), request.page_token, self._node.time_ms()
+                shards.served(view), request.page_token, self._node.time_ms(), self._next_slice
             )
         page.header.CopyFrom(header)
         return page
@@ -275,6 +279,7 @@ class AdminServicer(UserService):
                 said_s = time.monotonic()
                 done = False
                 while not done:
+                    await self._next_slice()
                     has_more = check.step(SLICE_ROWS)
                     if not has_more and (found := await anext(comparison, None)) is not None:
                         check.findings.extend(found)
@@ -290,8 +295,6 @@ class AdminServicer(UserService):
                         )
                         findings_left -= len(check.findings)
                         check.findings.clear()
-                    else:
-                        await asyncio.sleep(0)
 
     async def ListAuditEntries(
         self, request: admin_pb2.ListAuditEntriesRequest, _context: Context

@@ -7,7 +7,6 @@ that is complete since then. Whatever cannot be established is reported as unkno
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from heapq import nlargest
@@ -26,7 +25,7 @@ from kvraft.machine.users.history import conversation_rows
 from kvraft.machine.users.messages import deduplication
 from kvraft.machine.users.queues import outcomes, queue_quotas, queue_rows, queues
 from kvraft.machine.users.queues.queue_rows import EntryRow
-from kvraft.rpc.users.user_service import user_of
+from kvraft.rpc.users.user_service import NextSlice, user_of
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import admin_pb2, message_pb2, session_pb2
 from kvraft.v1.admin_pb2 import DeviceOutcome, LookupMessageRequest, LookupMessageResponse, MessageOutcome
@@ -142,8 +141,10 @@ def _in_group(
 class Lookup:
     """One lookup in a read snapshot of the user's cell."""
 
-    def __init__(self, view: StateReader, request: LookupMessageRequest, clock_ms: int) -> None:
-        self._view, self._request, self._clock_ms = view, request, clock_ms
+    def __init__(
+        self, view: StateReader, request: LookupMessageRequest, clock_ms: int, next_slice: NextSlice
+    ) -> None:
+        self._view, self._request, self._clock_ms, self._next_slice = view, request, clock_ms, next_slice
         self._rows = self._bytes = 0
         self._restore_ms = _restore_ms(view, request.user_id)
         self._may_be_late = bool(request.group_id) and placement.table(view) is not None
@@ -191,7 +192,7 @@ class Lookup:
         self._rows, self._bytes = self._rows + 1, self._bytes + size_bytes
         if self._rows >= SLICE_ROWS or self._bytes >= SLICE_BYTES:
             self._rows = self._bytes = 0
-            await asyncio.sleep(0)
+            await self._next_slice()
 
     async def _evidence(self, device: Device, send: Send | None) -> list[_Evidence]:
         """Returns the copies, and then the records from the newest. An ID can have been used repeatedly."""
@@ -307,7 +308,7 @@ class Lookup:
         )
 
 
-async def undelivered(view: StateReader, user_id: str) -> AsyncIterator[DeviceOutcome]:
+async def undelivered(view: StateReader, user_id: str, next_slice: NextSlice) -> AsyncIterator[DeviceOutcome]:
     """Yields the latest cases in which a device of a user did not get a message, newest first, for support
     staff who have no message ID. `view` must be a read snapshot. Raises RequestError (USER_NOT_FOUND)."""
     found = []
@@ -318,7 +319,7 @@ async def undelivered(view: StateReader, user_id: str) -> AsyncIterator[DeviceOu
             if record.outcome not in (outcomes.QUEUED, outcomes.REPLACED):
                 found.append((device.device_id, record))
             if count % SLICE_ROWS == 0:
-                await asyncio.sleep(0)
+                await next_slice()
     # A record has only a digest of its message, so the result names neither that nor its sender.
     for device_id, record in nlargest(UNDELIVERED_MAX, found, key=lambda each: each[1].time_ms):
         described = DeviceOutcome(device_id=device_id, outcome=record.outcome)

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterator
 
 from kvraft.machine.users.core.rows import devices_of, users_after
 from kvraft.machine.users.media import media_rows
 from kvraft.machine.users.queues import queues
+from kvraft.rpc.users.user_service import NextSlice
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1.admin_pb2 import PreviewLifetimePolicyResponse
 
@@ -16,14 +16,16 @@ PAGE_ROWS = 10_000
 _SLICE_ROWS = 100
 
 
-async def read_page(view: StateReader, after: str, now_ms: int) -> PreviewLifetimePolicyResponse:
+async def read_page(
+    view: StateReader, after: str, now_ms: int, next_slice: NextSlice
+) -> PreviewLifetimePolicyResponse:
     """Counts the data of the users after `after`, and yields to the event loop between slices."""
     page, rows = PreviewLifetimePolicyResponse(), 0
     for user_id in users_after(view, after):
         for _ in _count(view, user_id, now_ms, page):
             rows += 1
             if rows % _SLICE_ROWS == 0:
-                await asyncio.sleep(0)
+                await next_slice()
         if rows >= PAGE_ROWS:
             page.next_page_token = user_id
             break

@@ -26,7 +26,7 @@ from kvraft.rpc.users.feeds.change_requests import check_delete, check_lease, ch
 from kvraft.rpc.users.user_service import UserService
 from kvraft.storage.interfaces import StateReader
 from kvraft.v1 import change_pb2, message_pb2
-from kvraft.v1.common_pb2 import ResponseHeader
+from kvraft.v1.common_pb2 import CONSISTENCY_LINEARIZABLE, ResponseHeader
 
 COPY_WAIT_S = 3.0
 """How long a change of subscriptions waits for the other cells to copy it."""
@@ -60,8 +60,7 @@ class ChangeServicer(UserService):
         self, _request: change_pb2.ListSubscriptionsRequest, _context: Context
     ) -> change_pb2.ListSubscriptionsResponse:
         """Lists the subscriptions, with backlogs summed over the available cells."""
-        await self._node.fresh()
-        state, cells = self._node.state, self._node.cells
+        state, cells = await self._fresh(CONSISTENCY_LINEARIZABLE, 0), self._node.cells
         items, response = subscriptions.stored(state).items, change_pb2.ListSubscriptionsResponse()
         rows = [backlog.first_rows(state, item.id) for item in items]
         if cells.is_sharded and items:

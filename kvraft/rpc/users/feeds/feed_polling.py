@@ -39,6 +39,7 @@ async def poll(
     ends_at_s = loop.time() + wait_s
     await node.fresh()
     for turn in itertools.count():
+        await node.cells.read_turns.take()
         is_over, index = loop.time() >= ends_at_s, ready(node.state)
         is_ready = next(shards.served(node.state).scan(*index), None) is not None
         if not is_ready and node.cells.is_sharded and (is_over or turn % OTHER_CELLS_TURNS == 0):

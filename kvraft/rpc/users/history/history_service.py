@@ -177,8 +177,7 @@ class HistoryServicer(UserService):
             partial(_add_unread, request.user_id, self._including_pending(request.user_id), None)
         )
         while total.next_name:
-            await asyncio.sleep(0)
-            await self._node.cells.read_turns.take()
+            await self._next_slice()
             total = await self._read_available(
                 partial(_add_unread, request.user_id, self._including_pending(request.user_id), total)
             )

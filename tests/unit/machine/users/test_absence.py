@@ -266,7 +266,11 @@ def test_a_lookup_never_reports_an_omitted_message_as_acknowledged(store, to) ->
             sender_id="ada", message_id=message_id, **{"user_id": "bob"} | to
         )
         found = message_lookup.read_destination(request, 0, store.now_ms, store.state)
-        response = asyncio.run(message_lookup.Lookup(store.state, request, store.now_ms).explain(*found))
+        response = asyncio.run(
+            message_lookup.Lookup(store.state, request, store.now_ms, lambda: asyncio.sleep(0)).explain(
+                *found
+            )
+        )
         web = MessageLookup.of(response).devices[1]
         return web.outcome.value, "absent" in web.description
 

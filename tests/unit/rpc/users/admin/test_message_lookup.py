@@ -59,7 +59,9 @@ class Support(MessageStore):
             user_id="bob", sender_id="ada", message_id=message_id, group_id=self.group_id
         )
         sent = message_lookup.read_destination(request, 0, self.now_ms, self.state)
-        return await message_lookup.Lookup(self.state, request, self.now_ms).explain(*sent)
+        return await message_lookup.Lookup(
+            self.state, request, self.now_ms, lambda: asyncio.sleep(0)
+        ).explain(*sent)
 
     def lookup(self, message_id: str = "m") -> admin_pb2.LookupMessageResponse:
         assert findings(self) == []
@@ -172,7 +174,9 @@ def test_a_lifted_block_is_remembered(store: Support, is_scheduled: bool) -> Non
         store.pass_time(3 * DAY_MS)
 
     async def listed() -> list[admin_pb2.DeviceOutcome]:
-        return [each async for each in message_lookup.undelivered(store.state, "bob")]
+        return [
+            each async for each in message_lookup.undelivered(store.state, "bob", lambda: asyncio.sleep(0))
+        ]
 
     assert [(each.device_id, each.outcome) for each in asyncio.run(listed())] == [
         ("phone", outcomes.BLOCKED),
