@@ -496,10 +496,10 @@ $(PEERS)/overload: $(GENERATOR)/go.mod $(wildcard $(GENERATOR)/overload/*.go cli
 bench-overload: install $(PEERS)/overload ## Measure the goodput at 6 times the capacity, and the recovery (needs Go; OPTIONS=--help)
 	$(BIN)/python -m bench.overload --generator=$(PEERS_PATH)/overload $(BEFORE:%=--before=%) $(OPTIONS)
 
-BENCHMARKS := $(addprefix bench-,expiry failover history_import push restore year)
+BENCHMARKS := $(addprefix bench-,expiry failover history_import limits push restore year)
 
 .PHONY: $(BENCHMARKS)
-bench-NAME: ## Run bench/NAME.py: expiry, failover, history_import, push, restore or year
+bench-NAME: ## Run a module of bench/: expiry, failover, history_import, limits, push, restore or year
 $(BENCHMARKS): bench-%: install
 	$(BIN)/python -m bench.$* $(OPTIONS)
 

@@ -7,6 +7,7 @@ replay          `make bench-replay`: the state machine's instructions per chat m
 overload        `make bench-overload`: goodput at several times the capacity
 cpu_share       limits the CPU of each node for it
 generator       the load of these five, in Go
+limits          `make bench-limits`: the worst case of every method, on nodes with a memory cap
 failover        `make bench-failover`: from the death of a leader to the next write
 push            `make bench-push`: throughput, memory and latency of `kvraft push`
 http2_server    serves the mocks of its providers

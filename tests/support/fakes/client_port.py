@@ -8,6 +8,7 @@ import grpc.aio
 
 from kvraft.api.addresses import MemberAddresses
 from kvraft.local.child_nodes import loopback_members
+from kvraft.media.settings import MediaSettings
 from kvraft.node.membership.initial_members import AddressBook
 from kvraft.raft.configuration import Configuration
 from kvraft.rpc.admission.sending import READER_TIMEOUT_S
@@ -30,6 +31,7 @@ def client_port(
     *,
     members: Mapping[int, MemberAddresses] = MEMBERS,
     log: LogStorage | None = None,
+    media: MediaSettings | None = None,
     reader_timeout_s: float = READER_TIMEOUT_S,
 ) -> ClientPort:
     """Adds everything that clients are served. `members`: what the node tells of the addresses of all."""
@@ -41,6 +43,7 @@ def client_port(
         node=node,
         headers=headers,
         cluster=cluster,
+        media=media,
         reader_timeout_s=reader_timeout_s,
     )
     port.authority.is_current = True  # it has missed nothing

@@ -1,0 +1,85 @@
+"""The worst case of every method stays within the bounds on counted work (`bench.limits`, `meter`).
+
+`python -m tests.unit.rpc.worst_cases 'full-queues/*'` prints the counts of some cases.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bench.limits import catalog
+from bench.limits.catalog import PAGES, State
+from bench.limits.cell import METHODS
+from tests.unit.rpc.worst_cases import runs
+from tests.unit.rpc.worst_cases.meter import Counted, Meter
+from tests.unit.rpc.worst_cases.runs import Result
+
+STATES = catalog.states()
+GROWTH_MAX = 1.2
+"""Ten times the state may cost 12 times the work."""
+
+OVER_BOUNDS: set[str] = {
+    "full-auth/GetAuth",
+    "large-changes/EraseUser",
+    "large-changes/UpdateSubscription",
+    "large-group/BatchSendMessages-to-group",
+    "large-history/UpdateQuotas-eviction",
+    "large-history/UpdateUserSettings-retention",
+    "large-queues/Pipeline-purges",
+    "large-values/BatchWrite-deletes",
+    "large-values/BatchWrite-puts",
+    "large-values/DeleteRange-everything",
+    "large-values/Txn-replace-all",
+}
+"""The cases that exceed a bound today, at the gate's size or the full one."""
+
+pytestmark = pytest.mark.acceptance
+each_state = pytest.mark.parametrize("state", STATES, ids=lambda state: state.name)
+
+
+def excesses(results: list[Result]) -> dict[str, list[str]]:
+    found = {each.case.name: each.excesses() for each in results if each.case.name not in OVER_BOUNDS}
+    return {name: texts for name, texts in found.items() if texts}
+
+
+def test_every_method_has_a_case() -> None:
+    """A request past a limit does not count, because it reaches no handler."""
+    cases = [case for state in STATES for case in state.cases if catalog.PAST_LIMIT not in case.traits]
+    assert sorted(set(METHODS) - {case.method for case in cases}) == [], "add it to bench/limits/cases"
+
+
+def test_the_exempt_cases_exist() -> None:
+    assert OVER_BOUNDS - {case.name for state in STATES for case in state.cases} == set()
+
+
+@each_state
+def test_work_is_bounded_and_grows_linearly(state: State, tmp_path: Path) -> None:
+    results = list(runs.run(state, state.gate_scale, tmp_path))
+    assert excesses(results) == {}
+    if paged := [case for case in state.cases if PAGES in case.traits]:
+        totals = {each.case.name: each.total.units for each in results}
+        tenth = runs.run(replace(state, cases=paged), state.gate_scale / 10, tmp_path)
+        growths = {each.case.name: totals[each.case.name] / each.total.units for each in tenth}
+        assert {name: each for name, each in growths.items() if each > 10 * GROWTH_MAX} == {}
+
+
+@pytest.mark.release(covered_by="test_work_is_bounded_and_grows_linearly")
+@pytest.mark.parametrize(
+    "state", [each for each in STATES if each.gate_scale < 1], ids=lambda state: state.name
+)
+def test_work_is_bounded_at_the_full_size(state: State, tmp_path: Path) -> None:
+    assert excesses(list(runs.run(state, 1, tmp_path))) == {}
+
+
+def test_the_meter_counts_only_the_rows_that_are_still_held() -> None:
+    meter = Meter()
+    store = Counted({b"k": bytes(1 << 20)}, meter)
+    for _ in range(50):
+        store.get(b"k")
+    assert meter.held_bytes == 1 << 20
+    held = [store.get(b"k") for _ in range(50)]
+    meter.end_command(meter.now())
+    assert meter.held_bytes == len(held) << 20
