@@ -67,7 +67,7 @@ any time, so the recent peak of waiting requests is the best estimate."""
 BUSY_SHARE, BUSY_WINDOW_S = 0.3, 0.5
 """A node is busy if turns have taken this share of the recent time. They are about half of its work. A node
 that mostly waits, as for distant followers, is better off with several entries in flight."""
-CATCH_UP_FACTOR, CATCH_UP_S_MAX = 3, 0.2
+CATCH_UP_FACTOR, CATCH_UP_S_MAX = 3, 0.08
 """A follower with unapplied entries works on them for this multiple of the time that its sockets have taken.
 Otherwise refusing a flood of calls would leave it ever further behind the leader."""
 CHANGE_TIMEOUT_S = 10.0

@@ -4,7 +4,7 @@ revision even if its keys have not changed since before the history's start."""
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
 from weakref import WeakValueDictionary
 
@@ -12,12 +12,12 @@ import grpc.aio
 from google.protobuf.message import Message
 
 from kvraft.client.kv.keys import KeyRange
-from kvraft.client.kv.watch import Event, EventKind, KeyFeed, Watch
+from kvraft.client.kv.watch import Event, KeyFeed, Watch
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.following import responses
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.routing import WAIT_SHARE
-from kvraft.v1 import common_pb2, kv_pb2
+from kvraft.v1 import kv_pb2
 
 Update = tuple[int, tuple[Event, ...]]
 """The revision up to which all events were delivered, and the latest of them, if any."""
@@ -36,7 +36,6 @@ class Changes:
         *,
         start_revision: int = 0,
         previous: bool = False,
-        exclude: Sequence[EventKind] = (),
     ) -> None:
         self._caller = caller
         watch = Watch(
@@ -44,14 +43,9 @@ class Changes:
             keys=KeyRange(keys.start, keys.end),
             start_revision=start_revision,
             previous=previous,
-            exclude=tuple(exclude),
+            exclude=(),
         )
         self._feed = _Feed(watch)
-
-    @property
-    def header(self) -> common_pb2.ResponseHeader:
-        """The header of the node's latest response."""
-        return self._feed.header
 
     @property
     def begun_revision(self) -> int:
@@ -91,21 +85,19 @@ async def _take_turn() -> None:
 
 
 class _Feed(KeyFeed):
-    __slots__ = ("begun_revision", "header", "progress_wanted")
+    __slots__ = ("begun_revision", "progress_wanted")
 
     def __init__(self, watch: Watch) -> None:
         super().__init__(watch)
         self.progress_wanted = asyncio.Event()
-        self.header = common_pb2.ResponseHeader()
         self.begun_revision = 0
 
     def begin(self, response: kv_pb2.WatchResponse) -> None:
         super().begin(response)
-        self.header, self.begun_revision = response.header, response.header.revision
+        self.begun_revision = response.header.revision
 
     def take(self, response: kv_pb2.WatchResponse) -> Iterator[Update]:
         """Yields the events of a response as one update."""
-        self.header = response.header
         revisions = list(super().take(response))
         if revisions:
             yield revisions[-1][0], tuple(event for _, events in revisions for event in events)

@@ -185,7 +185,7 @@ def erase(settings: Settings, *, user_id: str, wait: bool, now: bool, yes: bool,
             return
         erased = client.admin.erase_user(user_id, note=note)
         if erased.existed:
-            show(settings, erased, f"erased {erased.removed_rows} rows; erasure {erased.erasure_id}")
+            show(settings, erased, f"erased the user; erasure {erased.erasure_id}")
         else:
             show(settings, erased, "there is no such user; nothing was changed")
         if (wait or now) and erased.erasure_id:
@@ -204,7 +204,7 @@ def _erase_in_cell(
     erased = client.admin.erase_user(user_id, note=note)
     cell_id = before.cell_of(user_id) if _stayed(client, user_id, before.cell_of(user_id)) else None
     where = "in an unknown cell (see 'kvctl audit list')" if cell_id is None else f"in cell {cell_id}"
-    text = f"erased {erased.removed_rows} rows; erasure {erased.erasure_id} {where}"
+    text = f"erased the user; erasure {erased.erasure_id} {where}"
     answer = {**fields_of(erased), "cell_id": cell_id}
     show(settings, answer, text if erased.existed else "there is no such user; nothing was changed")
     if not wait or not erased.erasure_id:

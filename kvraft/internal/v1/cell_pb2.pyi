@@ -1,5 +1,6 @@
 from kvraft.internal.v1 import media_row_pb2 as _media_row_pb2
 from kvraft.v1 import cell_pb2 as _cell_pb2
+from kvraft.v1 import contact_pb2 as _contact_pb2
 from kvraft.v1 import message_pb2 as _message_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
@@ -291,7 +292,7 @@ class ErasedUser(_message.Message):
     def __init__(self, digest: _Optional[bytes] = ..., create_ms: _Optional[int] = ..., erase_ms: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class QueueRemovalRow(_message.Message):
-    __slots__ = ("due_ms", "ranges", "through_revision", "clearing", "blocker_id", "departure")
+    __slots__ = ("due_ms", "ranges", "through_revision", "clearing", "blocking", "departure")
     class Range(_message.Message):
         __slots__ = ("device_id", "start", "end")
         DEVICE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -305,15 +306,15 @@ class QueueRemovalRow(_message.Message):
     RANGES_FIELD_NUMBER: _ClassVar[int]
     THROUGH_REVISION_FIELD_NUMBER: _ClassVar[int]
     CLEARING_FIELD_NUMBER: _ClassVar[int]
-    BLOCKER_ID_FIELD_NUMBER: _ClassVar[int]
+    BLOCKING_FIELD_NUMBER: _ClassVar[int]
     DEPARTURE_FIELD_NUMBER: _ClassVar[int]
     due_ms: int
     ranges: _containers.RepeatedCompositeFieldContainer[QueueRemovalRow.Range]
     through_revision: int
     clearing: _message_pb2.ClearConversationRequest
-    blocker_id: str
+    blocking: _contact_pb2.BlockUserRequest
     departure: Effect.Cancellation
-    def __init__(self, due_ms: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[QueueRemovalRow.Range, _Mapping]]] = ..., through_revision: _Optional[int] = ..., clearing: _Optional[_Union[_message_pb2.ClearConversationRequest, _Mapping]] = ..., blocker_id: _Optional[str] = ..., departure: _Optional[_Union[Effect.Cancellation, _Mapping]] = ...) -> None: ...
+    def __init__(self, due_ms: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[QueueRemovalRow.Range, _Mapping]]] = ..., through_revision: _Optional[int] = ..., clearing: _Optional[_Union[_message_pb2.ClearConversationRequest, _Mapping]] = ..., blocking: _Optional[_Union[_contact_pb2.BlockUserRequest, _Mapping]] = ..., departure: _Optional[_Union[Effect.Cancellation, _Mapping]] = ...) -> None: ...
 
 class RowsCommand(_message.Message):
     __slots__ = ("rows",)

@@ -107,13 +107,14 @@ def proceed(space: UserSpace) -> Iterator[int]:
 
 
 def _count(space: UserSpace, user_id: str) -> Generator[int, None, int]:
-    """Returns the number of a user's rows, as far as the budget allows to count them."""
+    """Returns the number of a user's rows, as far as half of the budget allows to count them. Deleting a row
+    costs at least twice as much, so the number is exact if one command completes the erasure."""
     count = 0
     for _, row in queues.rows_in_steps(space.state, *keys.user_range(user_id)):
         count += 1
         space.looked_at += 1
         space.charge(len(row) // work.PAGE_BYTES)
-        if space.is_spent:
+        if space.level >= features.BUDGETS and 2 * space.work > space.work_max:
             break
         yield 0
     return count
@@ -123,6 +124,8 @@ def _delete(space: UserSpace, user_id: str, progress: Progress) -> Generator[int
     """Runs the remaining parts of the deletion. Returns where to continue, or None if nothing is left."""
     passes = [each for kind in row_kinds.of_users() for each in kind.on_erase]
     parts: dict[int, _Part] = {each.rank: partial(_run_pass, each) for each in passes} | _PARTS
+    if space.level >= features.BUDGETS:  # first, because a group accepts the user's messages until then
+        parts[0] = parts.pop(memberships.ERASURE_RANK)
     for rank in sorted(parts):
         if rank >= progress.rank:
             start = yield from parts[rank](space, user_id, progress.start if rank == progress.rank else b"")

@@ -561,7 +561,8 @@ class WatchStream:
             return watch.work
         self._count(batch, 1)
         last = self._queue[-1] if self._queue else None
-        if isinstance(last, Events) and last.watch is watch:
+        # The first live batch of a watch can overlap the last one of its pass.
+        if isinstance(last, Events) and last.watch is watch and watch.position <= batch.revisions[0]:
             last.batches.append(batch)
         else:
             self.queue(Events(watch, watch.position, [batch]))

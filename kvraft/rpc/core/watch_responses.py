@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from contextlib import ExitStack, nullcontext
 from itertools import takewhile
 from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 from kvraft.node.reads.read_turns import ReadTurns
 from kvraft.node.watches.watching import Canceled, Created, Events, Progress, WatchStream
@@ -25,9 +26,12 @@ CACHED_BYTES_MAX = 1 << 10
 """A larger event is encoded for each watch, which costs little more than copying it."""
 SMALL_BYTES_MAX = 16 << 10
 LARGE_RESPONSES_MAX = 16
-"""Large responses in transit. One for each stream could exceed the node's limit on unread responses."""
+"""Large responses in transit, on one connection and in total. One for each stream could exceed the node's
+limit on unread responses."""
 READ_BYTES_PER_S = 512 << 10
-"""A response that is read more slowly stops counting, so that its reader does not hold up the others."""
+"""A response that is read more slowly stops counting for its connection, whose other streams continue."""
+SHARED_SLOT_S = 0.02
+"""After this long, it stops counting for the total, so that stalled clients do not hold up the others."""
 _NO_SLOT = nullcontext()
 
 Encode = Callable[[int, Change, bool], bytes]
@@ -61,7 +65,9 @@ class WatchResponses:
         self._encode = encode
         self._progress_interval_s = progress_interval_s
         self.turns = turns
-        self._slots = asyncio.Semaphore(LARGE_RESPONSES_MAX)
+        self._shared_slots = asyncio.Semaphore(LARGE_RESPONSES_MAX)
+        self._own_slots = WeakValueDictionary[str, asyncio.Semaphore]()
+        """By connection."""
 
     async def of(
         self, stream: WatchStream, ready: Wakeup, is_over: Callable[[], bool]
@@ -76,6 +82,7 @@ class WatchResponses:
             is_due = True
             ready.set()
 
+        own_slots = self._own_slots.setdefault(stream.connection, asyncio.Semaphore(LARGE_RESPONSES_MAX))
         timer = loop.call_later(self._progress_interval_s, on_timer)
         try:
             while True:
@@ -89,12 +96,16 @@ class WatchResponses:
                     is_large = sum(batch.size_bytes for batch in delivery.batches) > SMALL_BYTES_MAX
                     pages, has_more = self._pages(delivery), True
                     while has_more:
-                        with await self._slot() if is_large else _NO_SLOT as slot:
+                        with (
+                            await _take(own_slots) if is_large else _NO_SLOT as own,
+                            await _take(self._shared_slots) if is_large else _NO_SLOT as shared,
+                        ):
                             await self.turns.take()
                             page, has_more = next(pages)
-                            if slot is not None:
+                            if own is not None and shared is not None:
                                 read_s = sum(map(len, page.events)) / READ_BYTES_PER_S
-                                slot.callback(loop.call_later(read_s, slot.close).cancel)
+                                own.callback(loop.call_later(read_s, own.close).cancel)
+                                shared.callback(loop.call_later(SHARED_SLOT_S, shared.close).cancel)
                             if page.events:
                                 yield page
                 elif delivery is not None:
@@ -106,13 +117,6 @@ class WatchResponses:
                     await ready.wait()
         finally:
             timer.cancel()
-
-    async def _slot(self) -> ExitStack:
-        """Waits until a large response may be built. Closing the result lets the next one be."""
-        await self._slots.acquire()
-        slot = ExitStack()
-        slot.callback(self._slots.release)
-        return slot
 
     def _pages(self, delivery: Events) -> Iterator[tuple[Page, bool]]:
         """Yields each page, and whether another follows. The last may be empty."""
@@ -140,3 +144,11 @@ class WatchResponses:
                 last = revisions[positions[at - 1]]
                 del added  # a large event would stay in memory while the page is sent
         yield Page(delivery.watch_id, last, False, events), False
+
+
+async def _take(slots: asyncio.Semaphore) -> ExitStack:
+    """Waits for a slot. Closing the result releases it, once."""
+    await slots.acquire()
+    slot = ExitStack()
+    slot.callback(slots.release)
+    return slot

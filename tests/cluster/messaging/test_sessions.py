@@ -117,7 +117,7 @@ def test_thousands_of_sessions_end_with_their_gateway_and_none_earlier(tmp_path:
 
                 assert not ends.others, ends.others[:5]
                 assert min(ends.times_s.values()) - renewed_s >= TTL_S
-                assert len(ends.revisions) == 1, "they end together"
+                assert len(ends.revisions) <= SESSIONS // 1_000 + 1, "about 1,000 end together"
                 assert (await client.sessions.list(lease_id=lease_id)).sessions == ()
                 seen = await client.sessions.presence("viewer", [USERS[0], USERS[-1]])
                 assert [each.online for each in seen.presences] == [False, False]

@@ -50,7 +50,7 @@ def test_user_erase_asks_for_confirmation(served: Served) -> None:
     assert served.run("device", "list", "alice").exit_code == 0
     result = served.run("user", "erase", "alice", "--yes")
     assert result.exit_code == 0
-    assert re.fullmatch(r"erased 1 rows; erasure [1-9][0-9]*\n", result.stdout)
+    assert re.fullmatch(r"erased the user; erasure [1-9][0-9]*\n", result.stdout)
     again = served.run("user", "erase", "alice", "--yes", "--wait")
     assert (again.exit_code, again.stdout) == (0, "there is no such user; nothing was changed\n")
 

@@ -18,6 +18,7 @@ from kvraft.api.shards import SHARDS
 from kvraft.internal.v1.command_pb2 import Command
 from kvraft.machine.users.core.space import Touched
 from kvraft.node import pacing
+from kvraft.node.connection_limits import CONNECTION
 from kvraft.node.deliveries import delivery
 from kvraft.node.reads.read_turns import TURN_S, ReadTurns
 from kvraft.node.settings import NodeSettings
@@ -233,6 +234,19 @@ def test_stalled_readers_do_not_hold_up_the_others(monkeypatch: pytest.MonkeyPat
         it.may_read.clear()
         await it.measure(publish)
         await until(lambda: len(it.responses) == 100)
+
+    run(story)
+
+
+def test_a_stalled_client_does_not_hold_up_another() -> None:
+    async def story(it: Clients) -> None:
+        for connection in ("stalled", "other"):
+            CONNECTION.set(connection)
+            it.watch(watch_responses.LARGE_RESPONSES_MAX, 1)
+        publish = await it.apply_unseen(put={"key": b"key", "value": bytes(100_000)})
+        it.may_read.clear()
+        await it.measure(publish)
+        await until(lambda: len(it.responses) == 2 * watch_responses.LARGE_RESPONSES_MAX)
 
     run(story)
 

@@ -38,10 +38,12 @@ def scope(state: StateReader, user_id: str, blocked: int, other: str) -> contact
 def rejects(state: StateReader, user_id: str, message: Outgoing | message_pb2.Message) -> bool:
     """Returns whether a user's block of the sender covers a message. No block covers a system message."""
     found = scope(state, user_id, 1, message.sender_id)
-    if found is None or message.system:
-        return False
+    return found is not None and _covers(found, message)
+
+
+def _covers(found: contact_pb2.BlockScope, message: Outgoing | message_pb2.Message) -> bool:
     is_of_group = bool(message.group_id or message.scope_group_id)
-    return not is_of_group or found == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS
+    return not message.system and (not is_of_group or found == contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS)
 
 
 def is_between(state: StateReader, one: str, other: str) -> bool:
@@ -95,16 +97,20 @@ def block(space: UserSpace, request: contact_pb2.BlockUserRequest) -> Steps:
         origin = (
             locators.origin(request.blocked_id, "") if is_direct else locators.of_sender(request.blocked_id)
         )
-        cause = QueueRemovalRow(blocker_id=request.user_id)
+        cause = QueueRemovalRow(blocking=request)
         yield from purges.cancel_scheduled(space, request.user_id, cause, [origin], space.revision)
     return contact_pb2.BlockUserResponse()
 
 
-def _match_blocked(space: UserSpace, user_id: str, entry: EntryRow, message: message_pb2.Message) -> int:
-    return entry.revision if rejects(space.state, user_id, message) else 0
+def _match_blocked(
+    space: UserSpace, request: contact_pb2.BlockUserRequest, entry: EntryRow, message: message_pb2.Message
+) -> int:
+    """The request counts even if the block has been lifted since."""
+    is_requested = message.sender_id == request.blocked_id and _covers(request.scope, message)
+    return entry.revision if is_requested or rejects(space.state, request.user_id, message) else 0
 
 
-queue_removals.declare("blocker_id", _match_blocked, outcomes.BLOCKED)
+queue_removals.declare("blocking", _match_blocked, outcomes.BLOCKED)
 
 
 @command("unblock_user")

@@ -46,7 +46,7 @@ _HEAD = struct.Struct("<12Q")
 _ENTRY = struct.Struct("<5Q2B")
 _ENTRY_BYTES = _ENTRY.size
 _TOTALS_ROW = struct.Struct("<4Q")
-_ERASURE = struct.Struct("<2Q")
+_ERASURE, _TIMED_ERASURE = struct.Struct("<2Q"), struct.Struct("<3Q")
 
 
 @dataclass
@@ -157,15 +157,18 @@ class Erasure(NamedTuple):
 
     first: int
     last: int
+    time_ms: int = 0
+    """When the user's cell began or ended the erasure. It is stored from level 9."""
 
     def encode(self) -> bytes:
         """Returns the row."""
-        return _ERASURE.pack(*self)
+        return _TIMED_ERASURE.pack(*self) if self.time_ms else _ERASURE.pack(self.first, self.last)
 
 
 def decode_erasure(row_key: bytes, row: bytes) -> tuple[bytes, Erasure]:
     """Returns the digest of the user's ID, and the range. Raises struct.error."""
-    return row_key[HEAD_KEY_BYTES + len(ERASURE) + _U64.size :], Erasure(*_ERASURE.unpack(row))
+    layout = _ERASURE if len(row) == _ERASURE.size else _TIMED_ERASURE
+    return row_key[HEAD_KEY_BYTES + len(ERASURE) + _U64.size :], Erasure(*layout.unpack(row))
 
 
 @dataclass

@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import islice
 
-from kvraft.machine import work
+from kvraft.machine import features, sweeps, work
 from kvraft.machine.keys import prefix_end
 from kvraft.machine.users.changes import change_export, change_rows, contents, subscriptions
 from kvraft.machine.users.changes.change_rows import (
@@ -41,6 +41,7 @@ from kvraft.v1.message_pb2 import CHANGE_KIND_EDIT, CHANGE_KIND_REACTION
 CHECK_MS = 60_000
 """A timer fires at least this often, because its subscription may have been changed or deleted."""
 ENTRIES_AT_ONCE = 200
+_WORK_AT_ONCE = 1_000
 _ERASURES_AT_ONCE = 200
 EDITS_WITH_CONTENT_MAX = 50
 
@@ -103,6 +104,8 @@ class Partition:
             self._remove_first(row_key, row)
             head.gap_ms = time_ms
             self.count_lost()
+            if self._space.is_spent:
+                break
         self.wake_at(clock_ms)
 
     def acknowledge(self) -> None:
@@ -199,7 +202,7 @@ class Partition:
         have reached these entries share the pass, so that many erasures do not read the backlog once each."""
         space, oldest = self._space, erasures[0][2]
         first = max(oldest.first, self.head.first)
-        end = first + entries_max
+        end = first + self._within_budget(first, entries_max)
         due = [each for each in erasures if first <= max(each[2].first, self.head.first) <= end]
         erased = {user: left.last for _, user, left in due}
         for key, row in list(self.entries(first, min(max(erased.values()), end - 1))):
@@ -210,14 +213,15 @@ class Partition:
         for row_key, user, left in due:
             previous = space.get(row_key)
             if end <= left.last:
-                space.put(row_key, Erasure(end, left.last).encode(), previous)
+                space.put(row_key, left._replace(first=end).encode(), previous)
                 self.head.erasures += previous is None
                 self.wake_at(space.clock_ms)
             elif previous is not None:
                 space.delete(row_key, previous)
                 self.head.erasures -= 1
                 if len(user) == contents.USER_DIGEST_BYTES:
-                    rewrites.note_user(space, user)  # the files may have been rewritten since the erasure
+                    # The files may have been rewritten since the erasure.
+                    rewrites.note_user(space, user, left.time_ms)
 
     def wake_at(self, due_ms: int) -> None:
         """Makes the timer fire by this time."""
@@ -237,7 +241,9 @@ class Partition:
         if (subscription := subscriptions.with_id(space.state, subscription_id)) is not None:
             self.trim(subscription)
         elif subscriptions.is_deleted(space.state, subscription_id):
-            head.leased_through = min(head.last, head.first + ENTRIES_AT_ONCE - 1)
+            head.leased_through = min(
+                head.last, head.first + self._within_budget(head.first, ENTRIES_AT_ONCE) - 1
+            )
             self.acknowledge()
             self._read_totals().dropped = 0
             if head.count():
@@ -270,6 +276,14 @@ class Partition:
             totals.events += events
             totals.size_bytes += size_bytes
             store_totals(space, totals_key_of(self.key), totals, self._totals_row)
+
+    def _within_budget(self, first: int, entries_max: int) -> int:
+        """Returns how many entries from `first` on one step may take. It is `entries_max` unless they are
+        large."""
+        if not entries_max or self._space.level < features.BUDGETS:
+            return entries_max
+        rows, taken = sweeps.take(self.entries(first, first + entries_max - 1), _WORK_AT_ONCE)
+        return entries_max if taken < _WORK_AT_ONCE else len(rows)
 
     def _update_index(self) -> None:
         """Moves the partition's row in the index from which leases choose."""

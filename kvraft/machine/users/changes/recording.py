@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX
 from kvraft.internal.v1 import cell_pb2
+from kvraft.machine import features
 from kvraft.machine.plain import Outgoing
 from kvraft.machine.users.accounts import blocks
 from kvraft.machine.users.auth import revocations
@@ -40,7 +41,8 @@ from kvraft.v1.message_pb2 import (
 )
 
 ERASURE_WORK_MAX = 20_000
-"""Once an erasure has read this much, it leaves the remaining entries to the timers."""
+"""Once an erasure has read this much, it leaves the remaining entries to the timers. From level 9 it stops at
+half as much, and writing counts too."""
 
 
 def anchor(sender_id: str, user_id: str) -> str:
@@ -309,13 +311,15 @@ def erase_again(space: UserSpace, user: bytes, shards: Sequence[int]) -> Iterato
 def _erase(space: UserSpace, _: object, effect: Effect) -> None:
     """Starts to remove a user from one shard's partitions. Beyond `ERASURE_WORK_MAX`, it leaves all entries
     to the timers."""
-    user = effect.body.user
+    user, has_budget = effect.body.user, space.level >= features.BUDGETS
+    time_ms = effect.clock_ms if has_budget else 0
     for subscription in subscriptions.of(space.state):
         key = head_key(subscription.id, effect.body.shard)
         if space.get(key) is not None:
             partition = Partition(space, key)
-            stored = change_rows.Erasure(partition.head.first, partition.head.last)
-            at_once = partitions.ENTRIES_AT_ONCE if space.looked_at < ERASURE_WORK_MAX else 0
+            stored = change_rows.Erasure(partition.head.first, partition.head.last, time_ms)
+            spent = 2 * space.work if has_budget else space.looked_at
+            at_once = partitions.ENTRIES_AT_ONCE if spent < ERASURE_WORK_MAX else 0
             row_key = change_rows.erasure_key(key, space.revision, user)
             partition.erase([(row_key, user, stored)], at_once)
             partition.close()

@@ -70,9 +70,10 @@ def record_end(space: UserSpace, erasure_id: int) -> None:
 
 
 def end_of(state: StateReader, erasure_id: int) -> Stamp | None:
-    """Returns the last command of an erasure: zeros while it is in progress, and None if it took only one."""
+    """Returns the last command of an erasure: zeros while it is in progress, and None if it took only one, or
+    if a restore has left its user in another cell."""
     row = state.get(_ENDED + erasure_id.to_bytes(8))
-    return None if row is None else Stamp(*_STAMP.unpack(row))
+    return Stamp(*_STAMP.unpack(row)) if row and (any(row) or any(users(state))) else None
 
 
 def users(state: StateReader) -> Iterator[str]:

@@ -89,12 +89,12 @@ def _cause(state: StateReader, revision: int) -> _Cause | None:
     return None if row is None else _Cause(*_CAUSE_ROW.unpack(row))
 
 
-def note_user(space: UserSpace, user: bytes) -> None:
+def note_user(space: UserSpace, user: bytes, end_ms: int) -> None:
     """Like `note`, if the files may hold bytes of the erased user with this digest. An erasure of several
-    commands counts as made with the last, at any time since its record."""
+    commands counts as made with the last, at `end_ms`."""
     if not fingerprints.is_enabled(space) or fingerprints.may_hold(space.state, user, 0):
         erase_ms = RevocationRow.FromString(space.get(keys.REVOCATION + user) or b"").erase_time_ms
-        note(space, erase_ms, max(erase_ms, space.clock_ms) if erase_ms else NEVER_MS)
+        note(space, erase_ms, max(erase_ms, end_ms) if erase_ms else NEVER_MS)
 
 
 def latest(state: StateReader) -> Stamp:

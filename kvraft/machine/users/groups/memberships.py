@@ -347,7 +347,8 @@ def _export_group(group_id: str, subject: exports.Subject) -> exports.Items:
 
 
 _TIMER = Timer(departures.TAG, departures.deadline, _forget_departure)
-Kind(USER, b"g", "groups", on_erase=[Pass(20, b"g", _end_listed)], export=_export).declare()
+ERASURE_RANK = 20
+Kind(USER, b"g", "groups", on_erase=[Pass(ERASURE_RANK, b"g", _end_listed)], export=_export).declare()
 _ERASURE = Pass(40, departures.TAG, _forget_departure)
 Kind(USER, departures.TAG, "groups", [_TIMER], on_erase=[_ERASURE], export=_export).declare()
 _NOTICE_TIMER = Timer(departures.NOTICE, lambda row: int.from_bytes(row[:8]), _continue_notices)

@@ -41,7 +41,7 @@ def enforce(space: UserSpace, place: Place, has_grown: bool, is_delivered: bool 
     quota, work_max = sizes.quota_of(space.state, space.level, place), space.work + WORK_MAX
     while quota and (victim := _victim(space, place, quota, has_grown)) is not None:
         log, previous = threads.load(space, victim)
-        if space.work >= work_max:
+        if space.work >= work_max or space.is_spent:
             threads.wake(space, victim, log, previous)
             return
         if log.sized_from != COUNTED:  # it may turn out to be a contact conversation

@@ -67,8 +67,8 @@ def queue_expiry(expire_ms: int, accept_ms: int, age_ms: int) -> int:
 
 
 def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_max: int) -> int:
-    """Deletes up to `entries_max` entries that exceed the limits. Returns when the next one does, or 0 if the
-    log is empty."""
+    """Deletes up to `entries_max` entries that exceed the limits, within the command's budget. Returns when
+    the next one does, or 0 if the log is empty."""
     age_ms, count = limits
     while (entry := removals.oldest(space, place, log)) is not None:
         # The entries from this one on, counted from their numbers to avoid a scan. Gaps are not entries.
@@ -82,7 +82,7 @@ def trim(space: UserSpace, place: Place, log: Thread, limits: Limits, entries_ma
         if remaining > count:  # every further message will displace one
             entries.unpack(space, place, entry.revision)
         removals.remove_oldest(space, place, log, entry)
-        entries_max -= 1
+        entries_max = 0 if space.is_spent else entries_max - 1
     return 0
 
 

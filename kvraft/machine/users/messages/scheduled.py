@@ -25,6 +25,4 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
         joined = state.get(keys.user_group_key(user_id, message.group_id))
         if joined is None or int.from_bytes(joined) > entry.revision:
             return True
-        if queue_removals.is_cancelled(space, user_id, entry):
-            return True
-    return blocks.rejects(state, user_id, message)
+    return queue_removals.is_cancelled(space, user_id, entry) or blocks.rejects(state, user_id, message)

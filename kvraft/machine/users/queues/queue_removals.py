@@ -53,7 +53,11 @@ class Removal:
         """Removes the matching messages in these ranges of a queue, in steps. `rows`: the only candidates in
         a single range, in any order."""
         space, queue, is_changed = self._space, OpenQueue(self._space, self._user_id, device_id), False
+        deferred = len(self._row.ranges)
         for start, end in ranges:
+            if len(self._row.ranges) > deferred:  # a remaining message can move here, even if it is empty
+                self._row.ranges.add(device_id=device_id, start=start, end=end)
+                continue
             for row_key, row in queues.rows_in_steps(space.state, start, end) if rows is None else rows:
                 if space.is_spent:
                     self._row.ranges.add(device_id=device_id, start=start if rows else row_key, end=end)
@@ -93,7 +97,7 @@ def is_cancelled(space: UserSpace, user_id: str, entry: EntryRow) -> bool:
     """Returns whether a removal in progress cancels a scheduled message."""
     found = space.state.scan(*keys.of_user_range(user_id, TAG)) if space.level >= features.BUDGETS else ()
     rows = (QueueRemovalRow.FromString(row) for _, row in found)
-    return any(row.HasField("departure") and _match(space, row, entry)[0] for row in rows)
+    return any(not row.HasField("clearing") and _match(space, row, entry)[0] for row in rows)
 
 
 def _continue(space: UserSpace, row_key: bytes) -> None:

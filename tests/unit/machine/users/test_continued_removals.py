@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kvraft.machine.users.core import timers
+from kvraft.api.reasons import Reason
+from kvraft.machine import work
+from kvraft.machine.users.changes import partitions
+from kvraft.machine.users.core import erasing, rewrites, timers
 from kvraft.machine.users.history import history_rows
-from kvraft.v1 import group_pb2
+from kvraft.v1 import admin_pb2, group_pb2, message_pb2
 from tests.unit.machine.users.history_store import GROUP, HistoryStore
 
 COUNT = 40
@@ -69,6 +72,52 @@ def test_a_block_cancels_many_scheduled_messages(store: HistoryStore) -> None:
     assert sum(scheduled(store)) > COUNT
     store.settle()
     assert (scheduled(store), store.findings()) == ([1, 1], [])
+
+
+@pytest.mark.parametrize("wait_ms", [0, 61_000])
+def test_unblocking_revives_no_scheduled_message(store: HistoryStore, wait_ms: int) -> None:
+    schedule(store, COUNT)
+    store.block("bob", "ada")
+    store.unblock("bob", "ada")
+    schedule(store, 1, message_id="after the block")
+    store.settle(wait_ms)
+    store.settle(61_000)
+    assert [texts(store, each) for each in DEVICES] == [["after the block"]] * 2
+
+
+def test_a_cleared_message_does_not_survive_as_a_dead_letter(store: HistoryStore) -> None:
+    for number in range(COUNT):
+        store.post("ada", "bob", f"old{number}")
+    store.clear("bob", "ada")
+    seq = store.seqs()[-3]
+    for _ in range(20):
+        store.acknowledge(nacks=(seq,))
+    assert store.dead_seqs() == [seq]
+    store.settle()
+    assert store.dead_seqs() == []
+
+
+def test_a_group_refuses_an_erased_member_from_the_first_command(store: HistoryStore) -> None:
+    for number in range(COUNT):
+        store.post("ada", "bob", f"old{number}")
+    store.do("erase_user", admin_pb2.EraseUserRequest(user_id="bob"))
+    assert list(erasing.users(store.state)) == ["bob"]
+    assert store.send(sender_id="bob", group_id=GROUP) is Reason.NOT_MEMBER
+
+
+def test_a_late_redaction_concerns_no_later_erasure(store: HistoryStore, monkeypatch) -> None:
+    monkeypatch.setattr(partitions, "ENTRIES_AT_ONCE", 2)
+    store.machine.work_max = work.COMMAND_WORK_MAX
+    subscription = {"name": "all", "kinds": [message_pb2.CHANGE_KIND_SEND]}
+    store.do("update_subscription", message_pb2.UpdateSubscriptionCommand(subscription=subscription))
+    for _ in range(COUNT):
+        store.send()
+    erasure_id = store.do("erase_user", admin_pb2.EraseUserRequest(user_id="bob")).erasure_id
+    erase_ms = store.machine.clock_ms
+    store.settle(100)
+    last = rewrites.latest(store.state).revision
+    assert rewrites.skip_unrelated(store.state, last, erase_ms, 99) == last > erasure_id
+    assert rewrites.skip_unrelated(store.state, last, erase_ms + 50, 99) == 0
 
 
 @pytest.mark.parametrize("wait_ms", [0, 61_000])

@@ -515,3 +515,17 @@ def test_only_a_watch_that_needs_a_dropped_value_ends(*, is_live: bool) -> None:
     ended = [(each.watch_id, each.reason) for each in deliveries if isinstance(each, Canceled)]
     assert ended == [(1, Reason.COMPACTED)]
     assert {each.watch_id for each in deliveries if isinstance(each, Events)} == {2, 3}
+
+
+def test_watches_that_catch_up_during_writes_get_each_revision_once() -> None:
+    world = World()
+    live = watch(world)
+    for _ in range(3):
+        world.write({b"k": b"v"})
+    streams = [watch(world, start_revision=1) for _ in range(400)]
+    for _ in range(12):
+        world.write({b"k": b"v"})
+        world.iterate()
+        list(drain(live))
+    world.settle()
+    assert {tuple(revision for revision, _ in events(each)) for each in streams} == {tuple(range(1, 16))}

@@ -36,12 +36,12 @@ class Result:
     step_cpu_s: float
     refusal: str
 
-    def excesses(self) -> list[str]:
-        """Describes each bound that the case exceeds."""
+    def excesses(self, factor: float = 1) -> list[str]:
+        """Describes each bound that the case exceeds by more than a factor."""
         checks = (
-            (self.step.units > STEP_UNITS_MAX, f"a step has {self.step}"),
-            (self.command.units > COMMAND_UNITS_MAX, f"a command has {self.command}"),
-            (self.held_bytes > HELD_BYTES_MAX, f"it holds {self.held_bytes >> 20} MiB"),
+            (self.step.units > factor * STEP_UNITS_MAX, f"a step has {self.step}"),
+            (self.command.units > factor * COMMAND_UNITS_MAX, f"a command has {self.command}"),
+            (self.held_bytes > factor * HELD_BYTES_MAX, f"it holds {self.held_bytes >> 20} MiB"),
             (self.refusal, f"it fails with {self.refusal}"),
         )
         return [text for is_exceeded, text in checks if is_exceeded]

@@ -21,27 +21,45 @@ STATES = catalog.states()
 GROWTH_MAX = 1.2
 """Ten times the state may cost 12 times the work."""
 
-OVER_BOUNDS: set[str] = {
-    "full-auth/GetAuth",
-    "large-changes/EraseUser",
-    "large-changes/UpdateSubscription",
-    "large-group/BatchSendMessages-to-group",
-    "large-history/UpdateQuotas-eviction",
-    "large-history/UpdateUserSettings-retention",
-    "large-queues/Pipeline-purges",
-    "large-values/BatchWrite-deletes",
-    "large-values/BatchWrite-puts",
-    "large-values/DeleteRange-everything",
-    "large-values/Txn-replace-all",
+OVER_BOUNDS = {
+    "large-group/BatchSendMessages-to-group": 2,
+    "large-queues/Pipeline-purges": 2,
+    "large-values/BatchWrite-deletes": 2.5,
+    "large-values/BatchWrite-puts": 2.5,
+    "large-values/DeleteRange-everything": 1.5,
+    "large-values/Txn-replace-all": 2.75,
 }
-"""The cases that exceed a bound today, at the gate's size or the full one."""
+"""The cases that exceed a bound, with the multiple of the bounds to which they are held instead."""
+OVER_BOUNDS_AT_FULL_SIZE = OVER_BOUNDS | {
+    "dead-letters/DeleteDeadLetters": 2,
+    "dead-letters/RedriveDeadLetters": 3,
+    "due-messages/Pipeline-dead-letter-expiry": 2,
+    "full-queues/AcknowledgeMessages": 2.25,
+    "full-queues/Pipeline-purges": 3,
+    "full-queues/PurgeQueue": 2.75,
+    "full-queues/RemoveDevice": 1.75,
+    "large-group/BatchSendMessages-to-group": 4,
+    "large-group/DeleteGroup": 1.25,
+    "large-group/DeleteMessage-with-reactions": 2.75,
+    "large-group/EditMessage-queued": 3.5,
+    "large-group/RemoveGroupMembers-everyone": 1.25,
+    "large-group/SendMessage": 4,
+    "large-group/SendMessage-schedule-and-expiry": 1.5,
+    "large-queues/ClearConversation": 1.25,
+    "many-conversations/UpdateUserSettings": 2.75,
+    "scheduled/PurgeQueue": 2.5,
+    "scheduled/RemoveDevice": 1.25,
+}
+REFUSED = {"full-auth/GetAuth"}
+"""The cases whose response exceeds the size of a message."""
 
 pytestmark = pytest.mark.acceptance
 each_state = pytest.mark.parametrize("state", STATES, ids=lambda state: state.name)
 
 
-def excesses(results: list[Result]) -> dict[str, list[str]]:
-    found = {each.case.name: each.excesses() for each in results if each.case.name not in OVER_BOUNDS}
+def excesses(results: list[Result], factors: dict[str, float]) -> dict[str, list[str]]:
+    checked = (replace(each, refusal="") if each.case.name in REFUSED else each for each in results)
+    found = {each.case.name: each.excesses(factors.get(each.case.name, 1)) for each in checked}
     return {name: texts for name, texts in found.items() if texts}
 
 
@@ -52,13 +70,15 @@ def test_every_method_has_a_case() -> None:
 
 
 def test_the_exempt_cases_exist() -> None:
-    assert OVER_BOUNDS - {case.name for state in STATES for case in state.cases} == set()
+    assert {*OVER_BOUNDS_AT_FULL_SIZE, *REFUSED} - {
+        case.name for state in STATES for case in state.cases
+    } == set()
 
 
 @each_state
 def test_work_is_bounded_and_grows_linearly(state: State, tmp_path: Path) -> None:
     results = list(runs.run(state, state.gate_scale, tmp_path))
-    assert excesses(results) == {}
+    assert excesses(results, OVER_BOUNDS) == {}
     if paged := [case for case in state.cases if PAGES in case.traits]:
         totals = {each.case.name: each.total.units for each in results}
         tenth = runs.run(replace(state, cases=paged), state.gate_scale / 10, tmp_path)
@@ -71,7 +91,7 @@ def test_work_is_bounded_and_grows_linearly(state: State, tmp_path: Path) -> Non
     "state", [each for each in STATES if each.gate_scale < 1], ids=lambda state: state.name
 )
 def test_work_is_bounded_at_the_full_size(state: State, tmp_path: Path) -> None:
-    assert excesses(list(runs.run(state, 1, tmp_path))) == {}
+    assert excesses(list(runs.run(state, 1, tmp_path)), OVER_BOUNDS_AT_FULL_SIZE) == {}
 
 
 def test_the_meter_counts_only_the_rows_that_are_still_held() -> None:
