@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -31,6 +32,7 @@ class _ObservedCell(Cell):
 
     async def begin(self) -> None:
         await self.settle()
+        await asyncio.to_thread(os.sync)
         self.observer.begin()
 
     async def sleep_until(self, time_ms: int) -> None:

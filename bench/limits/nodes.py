@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import subprocess
 import sys
@@ -67,6 +68,7 @@ class Nodes:
         """Replaces the data of the stopped nodes with a copy of the saved data."""
         shutil.rmtree(self._data, ignore_errors=True)
         subprocess.run(["cp", "-a", "--reflink=auto", self._saved, self._data], check=True)
+        os.sync()  # otherwise the copy would delay the nodes' writes
 
     def exits(self) -> list[str]:
         """Returns the last line of the log of each node that has exited."""

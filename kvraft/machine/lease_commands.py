@@ -98,7 +98,7 @@ def expire(space: UserSpace, lease_ids: Iterable[int]) -> Generator[int, None, b
     yield (announced := work.ahead_for_queues(KEYS_AT_ONCE_MAX - left))
     for each in due.values():
         yield from _end(space, *each, announced=announced)
-        if _is_spent(space, 0, 0):
+        if _is_spent(space, each[0], 0, 0):
             break
     return bool(due)
 
@@ -153,12 +153,14 @@ def _next_batch(space: UserSpace, lease: Lease) -> Generator[int, None, tuple[li
     return doomed[:KEYS_AT_ONCE_MAX], len(doomed) > KEYS_AT_ONCE_MAX
 
 
-def _is_spent(space: UserSpace, work_before: int, bytes_before: int) -> bool:
+def _is_spent(space: UserSpace, lease: Lease, work_before: int, bytes_before: int) -> bool:
     """Returns whether the sessions or the values that have ended since these counts are enough for one
-    command. Each lease is counted by itself, so that a small one ends in one revision."""
+    command. Each lease is counted by itself, so that a small one ends in one revision. A large one continues
+    in smaller steps, because other writes may wait for the flush of each."""
+    bytes_max = REMOVED_BYTES_MAX // 8 if lease.is_ending else REMOVED_BYTES_MAX
     return space.level >= features.BUDGETS and (
         space.work - work_before >= work.COMMAND_WORK_MAX
-        or space.space.removed_bytes - bytes_before >= REMOVED_BYTES_MAX
+        or space.space.removed_bytes - bytes_before >= bytes_max
     )
 
 
@@ -169,7 +171,7 @@ def _end(
     Returns the number of keys."""
     deleted, before = 0, (space.work, space.space.removed_bytes)
     for each in doomed:
-        if _is_spent(space, *before):
+        if _is_spent(space, lease, *before):
             has_more = True
             break
         if isinstance(each, bytes):

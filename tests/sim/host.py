@@ -22,6 +22,7 @@ from kvraft.node.protocols.levels import FeatureLevelError
 from kvraft.node.replica.replica import Replica
 from kvraft.node.replica.turn_timer import TURN_S, TurnTimer
 from kvraft.node.settings import NodeSettings
+from kvraft.node.watches import watched_keys
 from kvraft.raft.configuration import NOBODY, Configuration
 from kvraft.raft.events import Unreachable
 from kvraft.raft.messages import Message, RequestVote, RequestVoteResponse
@@ -118,6 +119,7 @@ class World:
         self.new_build = NEW
         """The version that an upgrade installs."""
         self.command_work_max = COMMAND_WORK_MAX
+        watched_keys.PRIORITIES.seed(0)
         self.work_us = 0
         """What a unit of work takes a node."""
         self.machines: dict[NodeId, Host] = {}

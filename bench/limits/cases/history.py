@@ -10,6 +10,7 @@ from bench.limits.catalog import DESTROYS, State
 from bench.limits.cell import Cell, Fields, user_data
 from kvraft.api import limits
 from kvraft.machine.users.core.quotas import DEFAULTS
+from kvraft.machine.users.history.sizes import STRANGERS_DIVISOR
 
 GROUP = "group"
 WITH_BOB, IN_GROUP = {"user_id": ANN, "peer_id": BOB}, {"user_id": ANN, "group_id": GROUP}
@@ -181,10 +182,11 @@ users.add_whole_user(many_memberships)
 
 @State.of(gate_scale=0.02)
 async def full_quota(cell: Cell) -> None:
-    """Ann's history fills the default quota. Bob is not registered, so he has no copy."""
+    """Ann's history fills the default quota, as far as an import can. Bob is not registered, so he has no copy."""
     await users.register(cell, [ANN])
     payload = PAYLOAD[:2_000]
-    count = cell.scaled(DEFAULTS.user_history_bytes) // (len(payload) + _OVERHEAD_BYTES)
+    size_bytes = DEFAULTS.user_history_bytes - DEFAULTS.user_history_bytes // STRANGERS_DIVISOR
+    count = cell.scaled(size_bytes) // (len(payload) + _OVERHEAD_BYTES)
     await cell.write(_imports(count, payload, WITH_BOB))
 
 

@@ -2,18 +2,21 @@
 
 Watches of single keys are in a dictionary, so an unwatched write costs one lookup however many there are.
 Ranges are in a treap (Seidel and Aragon, 1996), ordered by their bounds. Each node stores the greatest end in
-its subtree, so the k ranges that contain a key are found among n in O(k log n). Priorities are Python's hash
-of the bounds, whose key is secret, so no client can make the tree deep on purpose. The order of the results
-does not depend on them, which keeps the simulator deterministic.
+its subtree, so the k ranges that contain a key are found among n in O(k log n). Priorities are random,
+so no client can make the tree deep on purpose.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterator, Sequence
+from random import Random
 from typing import Generic, TypeVar
 
 WatchT = TypeVar("WatchT")
+
+PRIORITIES = Random()
+"""The simulator seeds it, because the shape of the tree decides when a fan-out pauses."""
 
 RowRange = tuple[bytes, bytes]
 """The row keys from `start` up to but excluding `end`. The end is never empty: an open range ends with its
@@ -98,7 +101,7 @@ class _Node(Generic[WatchT]):
 
     def __init__(self, bounds: RowRange) -> None:
         self.bounds = bounds
-        self.priority = hash(bounds)
+        self.priority = PRIORITIES.random()
         self.end_max = bounds[1]
         self.left: _Node[WatchT] | None = None
         self.right: _Node[WatchT] | None = None

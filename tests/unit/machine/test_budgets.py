@@ -68,8 +68,9 @@ def test_a_lease_with_large_values_ends_in_steps(large: Large) -> None:
     (revoked,) = large.apply(Command(revoke_lease={"lease_id": LEASE}))
     assert revoked.deleted == large.held_mib == 32
     assert leases.get(large.state, LEASE) is None
-    for left_mib in (56, 24, 0):
-        large.apply(*[Command(expire={"term": 1, "lease_ids": [LEASE]})] * (1 if not left_mib else 3))
+    step = Command(expire={"term": 1, "lease_ids": [LEASE]})
+    for commands, left_mib in ((1, 84), (20, 52), (20, 20), (20, 0)):
+        large.apply(*[step] * commands)
         assert large.size_mib == left_mib
     assert leases.find(large.state, LEASE) is None
 

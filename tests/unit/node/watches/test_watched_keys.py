@@ -82,7 +82,7 @@ def test_interval_tree_finds_a_long_range_below_a_shorter_one(monkeypatch: pytes
     """Although one that ends before the key is under it again."""
     longest, inside, above = (b"k0", b"l"), (b"k1", b"k4"), (b"k2", b"k3")
     priorities = {above: 3, longest: 2, inside: 1}
-    monkeypatch.setattr(watched_keys, "hash", priorities.__getitem__, raising=False)
+    monkeypatch.setattr(watched_keys.PRIORITIES, "random", iter(priorities.values()).__next__)
     index = WatchedKeys[RowRange]()
     for bounds in priorities:
         index.add(bounds, bounds)
