@@ -63,8 +63,8 @@ LIST_WORK_MAX = 50_000
 """Work budget of a batch, roughly in rows read or written. Once it is spent, the remaining commands need
 another log entry."""
 REMOVED_BYTES_MAX = 32 << 20
-"""Values that a batch may delete or replace before its remaining commands need another log entry. The end
-of a lease deletes at most this much in each revision."""
+"""Values that one transaction, batch or range deletion may delete or replace. The end of a lease deletes at
+most this much in each revision."""
 LIST_ANSWER_BYTES_MAX = 512 << 10
 """Stored data that a batch may return before its remaining commands need another log entry. The last command
 executed may add up to 3 MiB."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import operator
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Any
 
 from kvraft.internal.v1 import command_pb2
@@ -32,21 +32,28 @@ class TooManyKeysError(Exception):
 
 
 def holds(space: KvSpace, compare: command_pb2.TxnCommand.Compare) -> bool:
-    """Returns whether a comparison is true for its key, or for every key of its range. An empty range
-    satisfies any. Raises TooManyKeysError, TooMuchWorkError, UnknownCommandError."""
-    if not compare.is_range:
-        record = kv.get(space.state, compare.start)
-        space.spend(of_row(None if record is None else record.value))
-        return _condition(compare)(record)
-    every, condition = True, None
+    """Returns whether a comparison is true for its key. Raises TooMuchWorkError, UnknownCommandError."""
+    record = kv.get(space.state, compare.start)
+    space.spend(of_row(None if record is None else record.value))
+    return _condition(compare)(record)
+
+
+def holds_in_range(space: KvSpace, compare: command_pb2.TxnCommand.Compare) -> Generator[int, None, bool]:
+    """Like `holds` for every key of a range, in steps. An empty range satisfies any comparison. It also
+    raises TooManyKeysError."""
+    every, condition, count = True, None, 0
     # Counted to the end even when one does not hold: whether a range is too large must depend on its keys
     # alone.
-    for count, (_, record) in enumerate(kv.scan(space.state, compare.start, compare.end), 1):
-        if count > COMPARED_KEYS_MAX:
-            raise TooManyKeysError
-        space.spend(of_row(record.value))
-        condition = condition or _condition(compare)
-        every = every and condition(record)
+    for found in kv.scan_in_steps(space.state, compare.start, compare.end, COMPARED_KEYS_MAX + 1):
+        before = space.work
+        for _, record in found:
+            count += 1
+            if count > COMPARED_KEYS_MAX:
+                raise TooManyKeysError
+            space.spend(of_row(record.value))
+            condition = condition or _condition(compare)
+            every = every and condition(record)
+        yield space.work - before
     return every
 
 

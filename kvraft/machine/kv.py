@@ -7,7 +7,7 @@ from itertools import islice, repeat
 
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
-from kvraft.machine import features, keys, sweeps
+from kvraft.machine import keys, sweeps
 from kvraft.machine.records import KvRecord, mod_revision
 from kvraft.machine.results import (
     PLAIN_PUT,
@@ -23,6 +23,8 @@ from kvraft.machine.space import KvSpace
 from kvraft.machine.undo import undo
 from kvraft.machine.work import COMMAND_WORK_MAX, PAGE_BYTES, UNPAUSED_WORK_MAX, of_row
 from kvraft.storage.interfaces import StateReader
+
+_SCAN_STEP_WORK = 1_000
 
 
 def put(space: KvSpace, command: command_pb2.PutCommand) -> PutResult | Failed:
@@ -46,10 +48,11 @@ def delete(space: KvSpace, command: command_pb2.DeleteCommand) -> DeleteResult:
 
 
 def delete_range(
-    space: KvSpace, command: command_pb2.DeleteRangeCommand
+    space: KvSpace, command: command_pb2.DeleteRangeCommand, removed_max: int
 ) -> Generator[int, None, DeleteRangeResult]:
     """Deletes the first `limit` keys of the range, or fewer if that would be more work than a command may
-    take. It works in steps (`users.core.registry.Steps`), each with its own scan."""
+    take, or once it has removed `removed_max` bytes. It works in steps (`users.core.registry.Steps`), each
+    with its own scan."""
     start, end = keys.kv_range(command.start, command.end)
     deleted = 0
     while True:
@@ -59,7 +62,8 @@ def delete_range(
         if taken >= UNPAUSED_WORK_MAX:
             yield taken if deleted else COMMAND_WORK_MAX
         for row_key, row in rows:
-            if deleted == command.limit or space.work + of_row(row) > COMMAND_WORK_MAX:
+            is_spent = space.work + of_row(row) > COMMAND_WORK_MAX or space.removed_bytes >= removed_max
+            if deleted == command.limit or is_spent:
                 return DeleteRangeResult(deleted, True)
             space.delete(keys.kv_user_key(row_key), row)
             deleted += 1
@@ -85,10 +89,10 @@ def compare_and_set(
 
 
 def batch_write(
-    space: KvSpace, command: command_pb2.BatchWriteCommand, level: int
+    space: KvSpace, command: command_pb2.BatchWriteCommand, removed_max: int
 ) -> Generator[int, None, BatchWriteResult | Failed]:
     """Applies puts and deletes in order, in steps. It changes nothing if a lease does not exist, or if it
-    would remove more than a command may."""
+    would remove more than `removed_max` bytes."""
     for lease_id in command.lease_ids:
         if lease_id and not space.has_lease(lease_id):
             return Failed(Reason.LEASE_NOT_FOUND, lease_id)
@@ -103,9 +107,9 @@ def batch_write(
             space.delete(key, previous)
         existed.append(previous is not None)
         if previous is not None and len(previous) > PAGE_BYTES:
-            if space.work > COMMAND_WORK_MAX and level >= features.BUDGETS:
+            if space.removed_bytes > removed_max:
                 undo(space)
-                return Failed(Reason.RANGE_TOO_LARGE, COMMAND_WORK_MAX)
+                return Failed(Reason.RANGE_TOO_LARGE, removed_max)
             yield of_row(previous)
     return BatchWriteResult(tuple(existed))
 
@@ -136,3 +140,19 @@ def scan(
     """Yields the keys of [start, end) with their records. An empty `end` is the end of the key space."""
     for row_key, row in reader.scan(*keys.kv_range(start, end), reverse=reverse):
         yield keys.kv_user_key(row_key), KvRecord.decode(row)
+
+
+def scan_in_steps(
+    reader: StateReader, start: bytes, end: bytes, count_max: int, *, reverse: bool = False
+) -> Iterator[list[tuple[bytes, KvRecord]]]:
+    """Like `scan`, for up to `count_max` keys. Each list has its own scan, so the caller may pause between
+    two."""
+    first, after = keys.kv_range(start, end)
+    while True:
+        found = islice(reader.scan(first, after, reverse=reverse), count_max)
+        rows, taken = sweeps.take(found, _SCAN_STEP_WORK)
+        yield [(keys.kv_user_key(row_key), KvRecord.decode(row)) for row_key, row in rows]
+        count_max -= len(rows)
+        if taken < _SCAN_STEP_WORK:
+            return
+        first, after = (first, rows[-1][0]) if reverse else (rows[-1][0] + b"\0", after)

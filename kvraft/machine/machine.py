@@ -377,9 +377,7 @@ class Machine:
         reached."""
         answers: list[Answer] = []
         left, answer_bytes_left = LIST_WORK_MAX, LIST_ANSWER_BYTES_MAX
-        removed_max = self._removed_bytes + (
-            REMOVED_BYTES_MAX if self._level >= features.BUDGETS else ENDLESS
-        )
+        removed_max = self._removed_bytes + self._removed_max()
         for position, scanned in enumerate(all_scanned):
             if left <= 0 or answer_bytes_left <= 0 or self._removed_bytes >= removed_max:
                 answers.append(Answer(self.revision, Failed(Reason.TOO_MUCH_WORK, LIST_WORK_MAX)))
@@ -500,7 +498,7 @@ class Machine:
                 result = kv.delete(space, command.delete)
             case "delete_range":
                 return self._execute_in_steps(
-                    self._users(space), kv.delete_range(space, command.delete_range)
+                    self._users(space), kv.delete_range(space, command.delete_range, self._removed_max())
                 )
             case "compact_revision":
                 result = kv.compact(space, command.compact_revision)
@@ -508,10 +506,10 @@ class Machine:
                 result = kv.compare_and_set(space, command.compare_and_set)
             case "batch_write":
                 return self._execute_atomic(
-                    space, partial(kv.batch_write, space, command.batch_write, self._level)
+                    space, partial(kv.batch_write, space, command.batch_write, self._removed_max())
                 )
             case "txn":
-                steps = partial(txn.steps, space, command.txn)
+                steps = partial(txn.steps, space, command.txn, self._removed_max())
                 return self._execute_atomic(space, steps, is_long=txn.is_long(command.txn))
             case "register_client":
                 self._clients.register(space.revision, self.clock_ms, self._caller.name)
@@ -539,6 +537,10 @@ class Machine:
             case kind:
                 raise UnknownCommandError(f"unknown command kind {kind}")
         return self._finish(space, result, changed=changed)
+
+    def _removed_max(self) -> int:
+        """Returns the size of the values that one command or list may delete or replace."""
+        return REMOVED_BYTES_MAX if self._level >= features.BUDGETS else ENDLESS
 
     def _execute_atomic(
         self, space: KvSpace, steps: Callable[[], Generator[int, None, Result]], *, is_long: bool = False

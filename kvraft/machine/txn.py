@@ -11,13 +11,12 @@ wait, and again during recovery.
 from __future__ import annotations
 
 from collections.abc import Generator
-from itertools import islice
 
 from kvraft.api.copyable import Copyable
 from kvraft.api.reasons import Reason
 from kvraft.internal.v1 import command_pb2
 from kvraft.machine import kv
-from kvraft.machine.compares import COMPARED_KEYS_MAX, TooManyKeysError, holds
+from kvraft.machine.compares import COMPARED_KEYS_MAX, TooManyKeysError, holds, holds_in_range
 from kvraft.machine.errors import UnknownCommandError
 from kvraft.machine.records import KvRecord
 from kvraft.machine.results import (
@@ -59,10 +58,13 @@ def _count_ranges(command: command_pb2.TxnCommand) -> int:
     return count
 
 
-def steps(space: KvSpace, command: command_pb2.TxnCommand) -> Generator[int, None, TxnResult | Failed]:
-    """Runs a transaction in steps, each of which yields its work. If it fails, nothing has changed."""
+def steps(
+    space: KvSpace, command: command_pb2.TxnCommand, removed_max: int
+) -> Generator[int, None, TxnResult | Failed]:
+    """Runs a transaction in steps, each of which yields its work. It may remove `removed_max` bytes. If it
+    fails, nothing has changed."""
     try:
-        return (yield from _Transaction(space).run(command))
+        return (yield from _Transaction(space, removed_max).run(command))
     except _RefusedError as refused:
         failed = refused.failed
     except TooManyKeysError:
@@ -84,10 +86,10 @@ class _RefusedError(Copyable):
 class _Transaction:
     """A running transaction. Nested ones share its limits on deletions and response size."""
 
-    __slots__ = ("_answer_bytes_left", "_deletions_left", "_space")
+    __slots__ = ("_answer_bytes_left", "_deletions_left", "_removed_max", "_space")
 
-    def __init__(self, space: KvSpace) -> None:
-        self._space = space
+    def __init__(self, space: KvSpace, removed_max: int) -> None:
+        self._space, self._removed_max = space, removed_max
         self._deletions_left = DELETED_KEYS_MAX
         self._answer_bytes_left = ANSWER_BYTES_MAX
 
@@ -96,9 +98,12 @@ class _Transaction:
         space, succeeded = self._space, True
         results: list[TxnOperationResult] = []
         for compare in command.compares[:]:
-            before = space.work
-            succeeded = holds(space, compare)
-            yield space.work - before
+            if compare.is_range:
+                succeeded = yield from holds_in_range(space, compare)
+            else:
+                before = space.work
+                succeeded = holds(space, compare)
+                yield space.work - before
             if not succeeded:
                 break
         for operation in (command.success if succeeded else command.failure)[:]:
@@ -109,8 +114,12 @@ class _Transaction:
             elif kind == "delete_range":
                 results.append((yield from self._delete_range(operation.delete_range)))
                 yield 1
+            elif kind == "range":
+                results.append((yield from self._range(operation.range)))
             else:
                 results.append(self._execute(kind, operation))
+                if space.removed_bytes > self._removed_max:
+                    raise _too_large(self._removed_max)
                 yield space.work - before
         return TxnResult(succeeded, tuple(results))
 
@@ -122,8 +131,6 @@ class _Transaction:
                 return self._delete(operation.delete)
             case "get":
                 return self._get(operation.get.key)
-            case "range":
-                return self._range(operation.range)
             case _:
                 raise UnknownCommandError(f"unknown transaction operation kind {kind}")
 
@@ -144,7 +151,7 @@ class _Transaction:
     def _delete_range(
         self, command: command_pb2.DeleteRangeCommand
     ) -> Generator[int, None, DeleteRangeResult]:
-        result = yield from kv.delete_range(self._space, command)
+        result = yield from kv.delete_range(self._space, command, self._removed_max)
         self._deletions_left -= result.deleted
         if self._deletions_left < 0:
             raise _too_large(DELETED_KEYS_MAX)
@@ -159,20 +166,22 @@ class _Transaction:
         self._charge_response(key, record)
         return GetResult(record)
 
-    def _range(self, command: command_pb2.TxnCommand.Range) -> RangeResult:
+    def _range(self, command: command_pb2.TxnCommand.Range) -> Generator[int, None, RangeResult]:
         found: list[tuple[bytes, KvRecord]] = []
-        count = 0
-        rows = kv.scan(self._space.state, command.start, command.end, reverse=command.reverse)
+        space, count = self._space, 0
         returned_max, keys_only = 0 if command.count_only else command.limit, command.keys_only
         # One key beyond the limit shows whether more remain.
-        for key, record in islice(rows, command.limit + 1):
-            count += 1
-            self._space.spend(of_row(record.value))
-            if count > returned_max:
-                continue
-            returned = _without_value(record) if keys_only else record
-            self._charge_response(key, returned)
-            found.append((key, returned))
+        bounds = command.start, command.end, command.limit + 1
+        for rows in kv.scan_in_steps(space.state, *bounds, reverse=command.reverse):
+            before = space.work
+            for key, record in rows:
+                count += 1
+                space.spend(of_row(record.value))
+                if count <= returned_max:
+                    returned = _without_value(record) if keys_only else record
+                    self._charge_response(key, returned)
+                    found.append((key, returned))
+            yield space.work - before
         return RangeResult(tuple(found), count)
 
     def _charge_response(self, key: bytes, record: KvRecord | None) -> None:

@@ -130,7 +130,7 @@ class KvServiceServicer:
 
     def BatchWrite(self, request, context):
         """Applies many puts and deletes atomically, in order, as one revision. If the values that they delete
-        or replace exceed about 80 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
+        or replace exceed 32 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

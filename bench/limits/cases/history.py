@@ -182,7 +182,8 @@ users.add_whole_user(many_memberships)
 
 @State.of(gate_scale=0.02)
 async def full_quota(cell: Cell) -> None:
-    """Ann's history fills the default quota, as far as an import can. Bob is not registered, so he has no copy."""
+    """Ann's history fills the default quota, as far as an import can. Bob is not registered, so he has no
+    copy."""
     await users.register(cell, [ANN])
     payload = PAYLOAD[:2_000]
     size_bytes = DEFAULTS.user_history_bytes - DEFAULTS.user_history_bytes // STRANGERS_DIVISOR

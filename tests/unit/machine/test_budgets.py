@@ -12,6 +12,7 @@ from kvraft.machine import features, leases
 from kvraft.machine.machine import Machine
 from kvraft.machine.results import Failed
 from kvraft.storage.interfaces import NOT_KEPT
+from kvraft.v1.kv_pb2 import Compare
 from tests.unit.machine.plain_state import PlainState
 from tests.unit.machine.test_work import entry
 
@@ -19,11 +20,11 @@ MIB = 1 << 20
 KEYS = [b"%03d" % number for number in range(120)]
 LEASE, OLD_LEVEL = 7, features.BUDGETS - 1
 DELETIONS = {
-    "batch": Command(batch_write={"keys": KEYS[:70], "values": [b""] * 70, "deletes": range(70)}),
-    "replacing batch": Command(batch_write={"keys": KEYS[:70], "values": [b""] * 70}),
-    "range": Command(delete_range={"limit": 70}),
-    "transaction": Command(txn={"success": [{"delete": {"key": key}} for key in KEYS[:70]]}),
-    "range in a transaction": Command(txn={"success": [{"delete_range": {"limit": 70}}]}),
+    "batch": Command(batch_write={"keys": KEYS[:30], "values": [b""] * 30, "deletes": range(30)}),
+    "replacing batch": Command(batch_write={"keys": KEYS[:30], "values": [b""] * 30}),
+    "range": Command(delete_range={"limit": 30}),
+    "transaction": Command(txn={"success": [{"delete": {"key": key}} for key in KEYS[:30]]}),
+    "range in a transaction": Command(txn={"success": [{"delete_range": {"limit": 30}}]}),
 }
 
 
@@ -105,6 +106,31 @@ def test_a_batch_beyond_the_budget_changes_nothing(large: Large, deletes: list[i
     assert large.apply(batch, level=OLD_LEVEL)[0].existed == (True,) * 120
 
 
+def test_a_transaction_and_a_range_remove_at_most_32_mib(large: Large) -> None:
+    puts = Command(txn={"success": [{"put": {"key": key}} for key in KEYS[:40]]})
+    deletion = Command(txn={"success": [{"delete_range": {"limit": 40}}]})
+    assert {each.reason for each in large.apply(puts, deletion)} == {Reason.RANGE_TOO_LARGE}
+    (result,) = large.apply(Command(delete_range={"limit": 40}))
+    assert (result.deleted, result.more, large.size_mib) == (32, True, 88)
+    assert large.apply(deletion, level=OLD_LEVEL)[0].succeeded
+    assert large.size_mib == 48
+
+
+@pytest.mark.parametrize("reverse", [False, True])
+def test_a_transaction_reads_large_values_in_steps(large: Large, reverse: bool) -> None:
+    compare = {"is_range": True, "end": KEYS[30], "relation": Compare.RELATION_GREATER, "version": 0}
+    read = {"range": {"end": KEYS[30], "limit": 100, "keys_only": True, "reverse": reverse}}
+    machine, pauses = large.machine, 0
+    machine.allowance = 1_000
+    for group in machine.apply(entry(Command(txn={"compares": [compare], "success": [read]})), 1):
+        if group is None:
+            machine.allowance, pauses = 1_000, pauses + 1
+        else:
+            result = group.answers[0].result
+    assert [key for key, _ in result.results[0].rows] == sorted(KEYS[:30], reverse=reverse)
+    assert pauses >= 12
+
+
 @pytest.mark.parametrize("name", DELETIONS)
 def test_a_command_over_large_values_pauses_and_stays_atomic(large: Large, name: str) -> None:
     machine, revision, sizes = large.machine, large.machine.revision, []
@@ -115,4 +141,4 @@ def test_a_command_over_large_values_pauses_and_stays_atomic(large: Large, name:
             machine.allowance = 3_000
     assert sizes[0] == 120, "the read snapshot precedes every change"
     assert max(before - after for before, after in pairwise(sizes)) <= 24
-    assert (large.size_mib, machine.revision) == (50, revision + 1)
+    assert (large.size_mib, machine.revision) == (90, revision + 1)

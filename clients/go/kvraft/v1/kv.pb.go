@@ -756,7 +756,7 @@ type DeleteRangeResponse struct {
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
 	// Number of keys deleted.
 	Deleted uint32 `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
-	// Whether keys remain because `limit` or about 80 MiB was reached. Call again to delete them.
+	// Whether keys remain because `limit` or 32 MiB was reached. Call again to delete them.
 	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1760,9 +1760,10 @@ func (x *BatchWriteResponse) GetExisted() []bool {
 // levels of nesting and 4 MiB.
 //
 // It fails without changes if an executed put references an unknown lease (LEASE_NOT_FOUND), or if
-// it compares a range of more than 1,000 keys, deletes more than 10,000 keys by range or returns
-// more than 3 MiB (RANGE_TOO_LARGE). These conditions are checked as each operation runs, against
-// the state left by earlier operations. Branches that are not taken do not count.
+// it compares a range of more than 1,000 keys, deletes more than 10,000 keys by range, removes
+// more than 32 MiB of values or returns more than 3 MiB (RANGE_TOO_LARGE). These conditions are
+// checked as each operation runs, against the state left by earlier operations. Branches that are
+// not taken do not count.
 //
 // RANGE_TOO_LARGE also limits the keys accessed to 20,000, where each additional 4 KiB of a value
 // counts as a key. Each returned key adds 64 bytes to the 3 MiB. A nearly full node rejects a put in

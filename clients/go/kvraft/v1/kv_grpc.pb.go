@@ -64,7 +64,7 @@ type KvServiceClient interface {
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(ctx context.Context, in *CompareAndSetRequest, opts ...grpc.CallOption) (*CompareAndSetResponse, error)
 	// Applies many puts and deletes atomically, in order, as one revision. If the values that they delete
-	// or replace exceed about 80 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
+	// or replace exceed 32 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
 	BatchWrite(ctx context.Context, in *BatchWriteRequest, opts ...grpc.CallOption) (*BatchWriteResponse, error)
 	// Evaluates comparisons and runs one of two lists of operations, atomically and in one revision.
 	Txn(ctx context.Context, in *TxnRequest, opts ...grpc.CallOption) (*TxnResponse, error)
@@ -234,7 +234,7 @@ type KvServiceServer interface {
 	// Writes or deletes a key if its modification revision is the expected one.
 	CompareAndSet(context.Context, *CompareAndSetRequest) (*CompareAndSetResponse, error)
 	// Applies many puts and deletes atomically, in order, as one revision. If the values that they delete
-	// or replace exceed about 80 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
+	// or replace exceed 32 MiB, it changes nothing, and fails with reason RANGE_TOO_LARGE.
 	BatchWrite(context.Context, *BatchWriteRequest) (*BatchWriteResponse, error)
 	// Evaluates comparisons and runs one of two lists of operations, atomically and in one revision.
 	Txn(context.Context, *TxnRequest) (*TxnResponse, error)
