@@ -69,7 +69,7 @@ class Feed(Source[ResponseT], Generic[ResponseT, ChangeT]):
     __slots__ = ("_changes", "position")
 
     def __init__(self, response_type: type[ResponseT], position: int) -> None:
-        super().__init__(response_type)
+        Source.__init__(self, response_type)  # mypy cannot bind a constrained type through super()
         self.position = position
         """The first revision that is still wanted; 0: the next one of the node."""
         self._changes: list[ChangeT] = []

@@ -120,14 +120,14 @@ def test_a_transaction_and_a_range_remove_at_most_32_mib(large: Large) -> None:
 def test_a_transaction_reads_large_values_in_steps(large: Large, reverse: bool) -> None:
     compare = {"is_range": True, "end": KEYS[30], "relation": Compare.RELATION_GREATER, "version": 0}
     read = {"range": {"end": KEYS[30], "limit": 100, "keys_only": True, "reverse": reverse}}
-    machine, pauses = large.machine, 0
+    machine, pauses, answers = large.machine, 0, []
     machine.allowance = 1_000
     for group in machine.apply(entry(Command(txn={"compares": [compare], "success": [read]})), 1):
         if group is None:
             machine.allowance, pauses = 1_000, pauses + 1
         else:
-            result = group.answers[0].result
-    assert [key for key, _ in result.results[0].rows] == sorted(KEYS[:30], reverse=reverse)
+            answers += group.answers
+    assert [key for key, _ in answers[0].result.results[0].rows] == sorted(KEYS[:30], reverse=reverse)
     assert pauses >= 12
 
 
