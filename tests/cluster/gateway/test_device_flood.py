@@ -68,7 +68,9 @@ class Sender:
                 self.pongs_s.append(now_s - self.sent_s[frame.pong])
 
 
-@pytest.mark.nightly(covered_by="test_a_flood_is_refused_and_the_next_call_runs")
+@pytest.mark.nightly(
+    covered_by="unit/gateway/test_device_timeouts.py::test_a_flood_is_refused_and_the_next_call_runs"
+)
 def test_a_device_recovers_from_its_flood(tmp_path: Path) -> None:
     async def story() -> None:
         cluster = Cluster(tmp_path, flags=["--election-timeout-ms=2000"])

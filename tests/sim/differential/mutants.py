@@ -73,8 +73,8 @@ MUTANTS = (
         "a delivery counts the messages of a deleted group",
         _edit(conversations, "_without_log", "view.last_revision < int.from_bytes(joined)", "False"),
     ),
-    _mutant("a direct block stops a key", _edit(blocks, "rejects", " or message.scope_group_id", "")),
-    _mutant("a block stops a system message", _edit(blocks, "rejects", " or message.system", "")),
+    _mutant("a direct block stops a key", _edit(blocks, "_covers", " or message.scope_group_id", "")),
+    _mutant("a block stops a system message", _edit(blocks, "_covers", "not message.system and ", "")),
     _mutant("a scope is not checked", _edit(sends, "send", "if message.scope_group_id and", "if False and")),
     _mutant("a deletion is not silent", _edit(edits, "delete", "_set_role(event, target.role)", "pass")),
     _mutant(
