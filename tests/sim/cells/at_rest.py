@@ -15,7 +15,7 @@ from kvraft.machine.users.auth import revocations
 from kvraft.machine.users.check import StateCheck
 from kvraft.machine.users.core import erasing, group_rows, keys, outbox
 from kvraft.machine.users.history import conversations, history_rows
-from kvraft.machine.users.queues import queues
+from kvraft.machine.users.queues import due_index, queues
 from kvraft.node.cells import frames
 from kvraft.v1 import cell_pb2
 from tests.sim.cells.cluster import OTHER_NODE, Cell, Rows, World
@@ -49,6 +49,8 @@ def unfinished(world: World) -> str:
             return f"cell {cell.cell_id} has the move {row}"
         if user_id := next(erasing.users(state), None):
             return f"cell {cell.cell_id} is erasing {user_id}"
+        if device := next(due_index.until(state, cell.time_ms() - 2_000), None):
+            return f"the queue of {device} is overdue"  # with a small budget, a command processes only one
         if channel := next(outbox.waiting(state), None):
             return f"cell {cell.cell_id} has entries in channel {channel}"
         if any(queues.find(state, *each).scheduled for each in DEVICES):

@@ -162,5 +162,5 @@ def _outcomes(answer: Answer | RequestError, count: int) -> list[Answer | str]:
 
 
 def _is_transient(answer: Answer) -> bool:
-    names = "NO_LEADER", "NO_SPACE", "OUTCOME_UNKNOWN", "SHARD_MOVED", "SHARD_MOVING"
+    names = "ERASURE_IN_PROGRESS", "NO_LEADER", "NO_SPACE", "OUTCOME_UNKNOWN", "SHARD_MOVED", "SHARD_MOVING"
     return isinstance(answer.result, Failed) and answer.result.reason.name in names

@@ -25,7 +25,7 @@ from tests.sim.cells.workload import DEVICES, STEADY, TEAM, request_of
 from tests.sim.history import Violation
 
 _QUEUES = {keys.entry_key(keys.queue_key(*device), 0)[:-8]: device for device in DEVICES}
-_NOT_FINAL = (Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
+_NOT_FINAL = (Reason.ERASURE_IN_PROGRESS, Reason.SHARD_MOVED, Reason.SHARD_MOVING, Reason.TOO_MUCH_WORK)
 _SKEW_MS = 1_000
 """An erasure in a sharded cluster also covers the messages that are dated this much later."""
 _OF_EACH_CELL = ("lease_push_entries", "acknowledge_push_entries", "renew_gateway_lease")
