@@ -130,7 +130,8 @@ class Watcher:
         """Notes what came."""
         events = self._world.report.events
         if self._world.report.is_traced:
-            self._world.report.say(f"w{self.number}", f"is told {delivery}")
+            told = list(revisions_of(delivery)) if isinstance(delivery, Events) else delivery
+            self._world.report.say(f"w{self.number}", f"is told {told}")
         story = self._story
         match delivery:
             case Created(revision=revision):

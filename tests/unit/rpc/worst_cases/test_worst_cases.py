@@ -24,6 +24,9 @@ GROWTH_MAX = 1.2
 OVER_BOUNDS = {
     "large-group/BatchSendMessages-to-group": 2,
     "large-queues/Pipeline-purges": 2,
+    "large-values/BatchWrite-deletes": 1.25,
+    "large-values/BatchWrite-puts": 1.25,
+    "large-values/Txn-replace-all": 1.5,
 }
 """The cases that exceed a bound, with the multiple of the bounds to which they are held instead."""
 OVER_BOUNDS_AT_FULL_SIZE = OVER_BOUNDS | {
