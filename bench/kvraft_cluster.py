@@ -142,7 +142,7 @@ def gateway(
 def archive_flags(directory: Path) -> list[str]:
     """Creates a key, and returns the flags with which nodes archive their log."""
     (key := directory / "backup.key").write_bytes(bytes(range(32)))
-    return [f"--backup-key-file={key}", f"--backup-archive-store={directory}"]
+    return [f"--backup-key-file={key}", f"--backup-archive-store={directory}", "--backup-volume=test"]
 
 
 async def leader_address(addresses: Sequence[str]) -> str:

@@ -106,7 +106,7 @@ TOPICS: Mapping[str, Mapping[str, str]] = {
         "backup_directory": "Enable scheduled backups to this directory. Set it on every node, "
         "preferably to storage that they share.",
         "backup_volume": "Name of the volume that holds the backups and the log archive. After it changes, "
-        "the node accepts an empty directory at the same path. The Helm chart sets it to the claim's name.",
+        "the node marks the directory once. The Helm chart sets it to the claim's name.",
         "backup_interval_ms": "Interval between scheduled backups, in milliseconds.",
         "backup_keep": "Number of most recent, daily and weekly scheduled backups to retain.",
         "backup_key_file": "Encrypt scheduled backups with the key in this file (at least 32 random bytes).",

@@ -11,15 +11,12 @@ import secrets
 import shutil
 from pathlib import Path
 
-from kvraft.process import mounts
 from kvraft.process.directories import fsync_directory
 from kvraft.process.shared_files import create, create_folder
 
 
 def check_writable(directory: Path) -> None:
     """The first upload creates a missing directory, so its nearest existing parent decides."""
-    if (point := mounts.missing_mount(directory)) is not None:
-        raise OSError(f"cannot store files in {directory}: {point} is not mounted")
     existing = next(filter(_has_entry, (directory, *directory.parents)))
     if not existing.is_dir() or not os.access(existing, os.W_OK | os.X_OK):
         raise OSError(f"cannot store files in {directory}: {existing} is not a writable directory")

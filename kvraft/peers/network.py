@@ -55,7 +55,6 @@ ForwardStream = OutboundStream[raft_pb2.ForwardRequest, raft_pb2.ForwardResponse
 RECONNECT_TIMEOUT_S = 5.0
 """A peer that does not answer for so long is down, and its connection is given up."""
 SNAPSHOT_BACKOFF_S_MAX = 60.0
-LOCATION_TIMEOUT_S = 2.0
 
 
 class _Link:
@@ -318,24 +317,6 @@ class PeerNetwork:
         self._role = change
         for link in self._links.values():
             link.play(change)
-
-    async def locations(self, path: bytes) -> dict[int, raft_pb2.GetLocationResponse]:
-        """Returns the storage for backups that each responding peer has at a path."""
-        responses: dict[int, raft_pb2.GetLocationResponse] = {}
-        calls = [self._ask_location(link, path, responses) for link in self._links.values()]
-        # A link that is closed meanwhile cancels its call.
-        await asyncio.gather(*calls, return_exceptions=True)
-        return responses
-
-    async def _ask_location(
-        self, link: _Link, path: bytes, responses: dict[int, raft_pb2.GetLocationResponse]
-    ) -> None:
-        request = raft_pb2.GetLocationRequest(envelope=self.envelope(link.peer), path=path)
-        try:
-            responses[int(link.peer)] = await link.stub.GetLocation(request, timeout=LOCATION_TIMEOUT_S)
-        except grpc.aio.AioRpcError as error:
-            if error.code() is grpc.StatusCode.UNIMPLEMENTED:  # before 0.9.0; it may have the backups
-                responses[link.peer] = raft_pb2.GetLocationResponse(is_elsewhere=True)
 
     # --- what comes back ----------------------------------------------------------------------
 

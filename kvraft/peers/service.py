@@ -51,13 +51,11 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
         new_receiver: Callable[[], SnapshotReceiver],
         check_commands: Callable[[Sequence[bytes], Term], None],
         cell: int = 0,
-        describe_location: Callable[[bytes], raft_pb2.GetLocationResponse] | None = None,
     ) -> None:
         """`new_receiver` begins a state beside the current one; called in a thread. `check_commands`
         validates forwarded commands."""
         self._check_commands = check_commands
         self._cell = cell
-        self._describe_location = describe_location
         self._node = node
         self._network = network
         self._new_receiver = new_receiver
@@ -96,14 +94,6 @@ class RaftServicer(raft_pb2_grpc.RaftServiceServicer):
             envelope.cluster_id = own.cluster_id  # which it cannot know yet
         await self._check(envelope, context)
         return raft_pb2.MeetResponse(joins=joins, cluster_id=own.cluster_id)
-
-    async def GetLocation(  # noqa: N802
-        self, request: raft_pb2.GetLocationRequest, context: Context
-    ) -> raft_pb2.GetLocationResponse:
-        await self._check(request.envelope, context)
-        if self._describe_location is None:
-            return raft_pb2.GetLocationResponse()
-        return self._describe_location(request.path)
 
     async def AppendEntries(self, request_iterator: AsyncIterator[bytes], context: Context) -> None:  # noqa: N802
         """Receives and sends encoded frames; see `kvraft.peers.port`."""

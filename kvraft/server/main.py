@@ -307,7 +307,7 @@ class _Server:
             return None
         from kvraft.backup_writer.location_watch import Locations
 
-        return Locations(self._node, self._config, self._directory.created_s, self._network.locations)
+        return Locations(self._node.jobs, self._config)
 
     def _make_archiver(self) -> Archiver | None:
         if self._locations is None or not self._config.backup_archive_interval_ms:
@@ -356,7 +356,6 @@ class _Server:
             cell=self._config.cell,
             node=self._node,
             network=self._network,
-            describe_location=None if self._locations is None else self._locations.describe,
             new_receiver=lambda: receive_state(self._directory.state_directory),
         )
 

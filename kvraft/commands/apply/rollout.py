@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from kvraft.api import text_files
+from kvraft.api.invitation import Invitation
 from kvraft.commands.apply import readiness
 from kvraft.commands.apply.agent import files, permissions, service, software, storage
 from kvraft.commands.apply.agent.node_status import Status
@@ -164,10 +165,12 @@ class Rollout:
                 self._report.change(target, "update", str(file.source))
 
     def _prepare_backups(self, plan: Plan) -> None:
-        """Only a new directory is created. An earlier one that is missing belongs to an unmounted volume."""
-        directory = plan.new_directory("backup_directory")
-        if directory and (warning := plan.call(storage.prepare_backups, directory, NODE.owner)):
-            self._report.warn(plan.target, warning)
+        """Creates and marks only new directories. An earlier one without a marker is an unmounted volume."""
+        settings = plan.target.settings
+        for directory in filter(None, map(plan.new_directory, ("backup_directory", "backup_archive_store"))):
+            name = settings.get("cluster_name") or Invitation.decode(settings["join"]).cluster_name
+            if warning := plan.call(storage.prepare_backups, directory, NODE.owner, name):
+                self._report.warn(plan.target, warning)
 
     def _switch(self, plan: Plan) -> None:
         if plan.software["build"] != self._build:

@@ -90,24 +90,6 @@ class MeetResponse(_message.Message):
     cluster_id: int
     def __init__(self, joins: _Optional[bool] = ..., cluster_id: _Optional[int] = ...) -> None: ...
 
-class GetLocationRequest(_message.Message):
-    __slots__ = ("envelope", "path")
-    ENVELOPE_FIELD_NUMBER: _ClassVar[int]
-    PATH_FIELD_NUMBER: _ClassVar[int]
-    envelope: Envelope
-    path: bytes
-    def __init__(self, envelope: _Optional[_Union[Envelope, _Mapping]] = ..., path: _Optional[bytes] = ...) -> None: ...
-
-class GetLocationResponse(_message.Message):
-    __slots__ = ("marker", "mount_point", "is_elsewhere")
-    MARKER_FIELD_NUMBER: _ClassVar[int]
-    MOUNT_POINT_FIELD_NUMBER: _ClassVar[int]
-    IS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
-    marker: str
-    mount_point: bytes
-    is_elsewhere: bool
-    def __init__(self, marker: _Optional[str] = ..., mount_point: _Optional[bytes] = ..., is_elsewhere: _Optional[bool] = ...) -> None: ...
-
 class RequestVoteRequest(_message.Message):
     __slots__ = ("envelope", "term", "last_log_index", "last_log_term", "pre_vote", "leadership_transfer", "log_base_index", "log_base_term")
     ENVELOPE_FIELD_NUMBER: _ClassVar[int]

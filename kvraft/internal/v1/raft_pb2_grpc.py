@@ -41,11 +41,6 @@ class RaftServiceStub:
                 request_serializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetRequest.SerializeToString,
                 response_deserializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetResponse.FromString,
                 _registered_method=True)
-        self.GetLocation = channel.unary_unary(
-                '/kvraft.internal.v1.RaftService/GetLocation',
-                request_serializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationRequest.SerializeToString,
-                response_deserializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationResponse.FromString,
-                _registered_method=True)
 
 
 class RaftServiceServicer:
@@ -89,13 +84,6 @@ class RaftServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def GetLocation(self, request, context):
-        """Returns which storage for backups a node has at a path, so that a peer can notice that its own is not mounted.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
 
 def add_RaftServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -123,11 +111,6 @@ def add_RaftServiceServicer_to_server(servicer, server):
                     servicer.Meet,
                     request_deserializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetRequest.FromString,
                     response_serializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetResponse.SerializeToString,
-            ),
-            'GetLocation': grpc.unary_unary_rpc_method_handler(
-                    servicer.GetLocation,
-                    request_deserializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationRequest.FromString,
-                    response_serializer=kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -266,33 +249,6 @@ class RaftService:
             '/kvraft.internal.v1.RaftService/Meet',
             kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetRequest.SerializeToString,
             kvraft_dot_internal_dot_v1_dot_raft__pb2.MeetResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def GetLocation(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/kvraft.internal.v1.RaftService/GetLocation',
-            kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationRequest.SerializeToString,
-            kvraft_dot_internal_dot_v1_dot_raft__pb2.GetLocationResponse.FromString,
             options,
             channel_credentials,
             insecure,

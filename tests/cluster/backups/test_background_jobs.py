@@ -50,7 +50,11 @@ def test_erasure_is_incomplete_while_a_restore_test_holds_a_copy(tmp_path: Path,
 
             await client.sessions.register_device("eve", "phone")
             await cluster.kill(1)
-            cluster.own_flags[1] = [f"--backup-directory={tmp_path}", "--backup-interval-ms=5000"]
+            cluster.own_flags[1] = [
+                f"--backup-directory={tmp_path}",
+                "--backup-volume=test",
+                "--backup-interval-ms=5000",
+            ]
             cluster.start(1)
             test_id, scratch = await pause_restore_test(cluster), cluster.data_directory(1) / "rehearsal"
             try:
@@ -148,7 +152,11 @@ def test_a_follower_supplies_the_backup_of_another_cell(tmp_path: Path) -> None:
             other = await cells.start(1, nodes=3)
             await cells.add(1)
             await cells[0].kill(1)
-            cells[0].own_flags[1] = [f"--backup-directory={tmp_path}", "--backup-interval-ms=5000"]
+            cells[0].own_flags[1] = [
+                f"--backup-directory={tmp_path}",
+                "--backup-volume=test",
+                "--backup-interval-ms=5000",
+            ]
             cells[0].start(1)
 
             async def is_from_a_follower() -> bool:
@@ -167,7 +175,7 @@ def test_a_follower_supplies_the_backup_of_another_cell(tmp_path: Path) -> None:
 
 def test_a_follower_writes_the_next_base_of_a_shared_archive(tmp_path: Path) -> None:
     (key := tmp_path / "key").write_bytes(bytes(32))
-    flags = [f"--backup-archive-store={tmp_path}", f"--backup-key-file={key}"]
+    flags = [f"--backup-archive-store={tmp_path}", "--backup-volume=test", f"--backup-key-file={key}"]
     flags += ["--backup-archive-interval-ms=200", "--backup-archive-keep-ms=12000"]
 
     async def story() -> None:

@@ -138,6 +138,7 @@ def test_scheduled_backups_cover_every_cell_and_can_be_restored(tmp_path: Path) 
     (key := tmp_path / "key").write_bytes(bytes(range(32)))
     flags = [
         f"--backup-directory={shelf}",
+        "--backup-volume=test",
         "--backup-interval-ms=5000",
         "--backup-keep=last=1",
         f"--backup-key-file={key}",

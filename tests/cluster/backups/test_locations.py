@@ -14,6 +14,7 @@ ALARMS = {AlarmKind.ARCHIVE_STALLED, AlarmKind.JOB_FAILED}
 
 def flags_for(folder: Path) -> list[str]:
     folder.mkdir()
+    (folder / ".test.location").touch()
     (key := folder.with_name("key")).write_bytes(bytes(32))
     return [f"--backup-directory={folder}", f"--backup-key-file={key}", "--backup-archive-interval-ms=200"]
 
@@ -48,7 +49,7 @@ def test_a_directory_in_place_of_the_volume_raises_the_alarms(tmp_path: Path) ->
             async with cluster.client() as client:
                 await client.kv.put(b"key", b"value")
             await has_alarms(cluster, ALARMS)
-            await cluster.said(1, f"{folder} is not the expected storage")
+            await cluster.said(1, f"{folder} is not marked for backups")
             assert os.listdir(folder) == []
 
             (folder / ".test.location").touch()

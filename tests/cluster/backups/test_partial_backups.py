@@ -52,6 +52,7 @@ def test_scheduled_backups_continue_and_keep_the_last_one_of_the_lost_cell(tmp_p
         each.mkdir()
     flags = [
         f"--backup-directory={shelf}",
+        "--backup-volume=test",
         "--backup-interval-ms=5000",
         "--backup-keep=last=1",
         f"--backup-command=cp -r -t {copies}",

@@ -52,7 +52,12 @@ KEY = bytes(range(32))
 def archiving(directory: Path, store: object) -> list[str]:
     (directory / "key").write_bytes(KEY)
     key = f"--backup-key-file={directory / 'key'}"
-    return [key, f"--backup-archive-store={store}", "--backup-archive-interval-ms=200"]
+    return [
+        key,
+        f"--backup-archive-store={store}",
+        "--backup-volume=test",
+        "--backup-archive-interval-ms=200",
+    ]
 
 
 async def archived(store: Store, cluster: Cluster, cell_id: int = 0) -> File:

@@ -23,6 +23,7 @@ def test_scheduled_backups_survive_node_failures_and_are_restorable(tmp_path: Pa
     key.write_bytes(bytes(range(32)))
     flags = (
         f"--backup-directory={folder}",
+        "--backup-volume=test",
         "--backup-interval-ms=5000",
         "--backup-keep=last=2",
         f"--backup-key-file={key}",

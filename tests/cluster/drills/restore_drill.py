@@ -286,7 +286,11 @@ def archive_drill(directory: Path, *, is_long: bool) -> str:
     """Raises AssertionError, or returns a summary."""
     (archive := directory / "backups").mkdir()
     (archive / "key").write_bytes(bytes(range(32)))
-    flags = [f"--backup-key-file={archive / 'key'}", f"--backup-archive-store={archive}"]
+    flags = [
+        f"--backup-key-file={archive / 'key'}",
+        f"--backup-archive-store={archive}",
+        "--backup-volume=test",
+    ]
     flags.append(f"--backup-archive-interval-ms={'10s' if is_long else '1s'}")
     with running(Cells(directory / "cells", cells=1, nodes=3, auth=True, flags=flags)) as site:
         _add_cells(site, *((3, 3) if is_long else (1, 1)))

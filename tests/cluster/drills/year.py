@@ -145,7 +145,11 @@ def test_chat_continues_through_all_background_work(tmp_path: Path) -> None:
         async with Cluster(tmp_path / "nodes", auth=True) as cluster:
             state_bytes = await install_aged_state(cluster, VILLAGES)
             cluster.flags = ["--erasure-delay-ms=1000"]
-            cluster.flags += [f"--backup-directory={backups}", f"--backup-key-file={key}"]
+            cluster.flags += [
+                f"--backup-directory={backups}",
+                "--backup-volume=test",
+                f"--backup-key-file={key}",
+            ]
             cluster.flags += ["--backup-archive-interval-ms=10000"]
             for node_id in cluster.node_ids:
                 disks.enter_context(own_disk(cluster.data_directory(node_id), 3 * state_bytes + (1 << 30)))

@@ -148,6 +148,7 @@ def test_a_scheduled_backup_fences_the_damaged_node_of_another_cell(tmp_path: Pa
             await cells[0].kill(1)
             cells[0].own_flags[1] = [
                 f"--backup-directory={tmp_path / 'backups'}",
+                "--backup-volume=test",
                 "--backup-interval-ms=5000",
             ]
             cells[0].start(1)

@@ -19,24 +19,25 @@ from pathlib import Path
 
 from kvraft.backup import audit_files, erasures
 from kvraft.backup_writer.location import ARCHIVE_RECORD_FILE, BACKUP_RECORD_FILE, Location
+from kvraft.config.settings import load_config
 from kvraft.raft.types import Index
 from kvraft.storage.state.mismatch_file import Mismatch, read_mismatch, write_mismatch
 from tests.unit.backup.test_erasures import digest, erasure
 
 _MISMATCH = Mismatch(Index(8), 2**64 - 1, is_suspended=True)
-_BACKUPS, _MOUNT_POINT, _INODE = Path("backups"), Path("/mnt"), 7
-"""The record names no directory of the recording machine."""
+_BACKUPS = Path("backups")
 _ERASED = ("dora", "eve")
 
 
 def _location(record_name: str) -> Location:
     """Its paths are relative to the working directory."""
-    return Location(_BACKUPS, cluster_name="test", cell_id=0, volume="first", record_file=Path(record_name))
+    flags = {"node_id": "1", "cluster_name": "test", "initial_members": "1=[::1]:1,[::1]:2", "data_dir": "/"}
+    config, _ = load_config(file=None, environment={}, flags=flags)
+    return Location(_BACKUPS, replace(config, data_dir=Path(), backup_volume="first"), record_name)
 
 
 def _accept(location: Location) -> None:
-    found = location.look()
-    location.accept(replace(found, real_path=_MOUNT_POINT / _BACKUPS, mount_point=_MOUNT_POINT, inode=_INODE))
+    location.accept(location.check())
 
 
 def write(folder: Path) -> None:
@@ -64,13 +65,8 @@ def check(folder: Path) -> None:
 
     with chdir(folder):
         location = _location(BACKUP_RECORD_FILE)
-        record, found = location.record, location.look()
-        archive_record = _location(ARCHIVE_RECORD_FILE).record
-    assert record is not None
-    assert archive_record is not None
-    assert archive_record.marker == found.marker
-    assert (record.marker, record.mount_point, record.inode) == (found.marker, str(_MOUNT_POINT), _INODE)
-    assert (found.is_adopted, found.has_files, len(record.former_markers)) == (True, True, 1)
+        assert location.markers[1:] == [location.check()]
+        assert _location(ARCHIVE_RECORD_FILE).markers == [location.check()]
 
     lists = erasures.lists_in([folder / _BACKUPS], "test")
     erased = {

@@ -145,7 +145,11 @@ async def _record(kind: str, directory: Path, folder: Path) -> None:
     kept = directory / "kept"
     (kept / STORE).mkdir(parents=True)
     (kept / KEY).write_bytes(os.urandom(32))
-    flags = [f"--backup-archive-store={kept / STORE}", f"--backup-key-file={kept / KEY}"]
+    flags = [
+        f"--backup-archive-store={kept / STORE}",
+        "--backup-volume=test",
+        f"--backup-key-file={kept / KEY}",
+    ]
     m = archives.messenger(directory / "nodes", kind, *flags, "--backup-archive-interval-ms=1s")
     use_own_host(m)
     story = Story(m, kept)

@@ -4,53 +4,52 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import json
 import os
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from kvraft.api.invitation import Invitation
 from kvraft.backup_writer import blocking, location_watch
-from kvraft.backup_writer.location import Evidence, LocationError
+from kvraft.backup_writer.location import LocationError
 from kvraft.backup_writer.location_watch import Locations
 from kvraft.backup_writer.scheduled_backups import BackupSettings, ScheduledBackups
 from kvraft.config.settings import load_config
-from kvraft.internal.v1.raft_pb2 import GetLocationResponse
 from kvraft.process import mounts
-from tests.unit.backup_writer.test_scheduled_backups import IDENTITY, NOW, Story
+from tests.unit.backup_writer.test_scheduled_backups import IDENTITY, Story
 
 MARKER, JOB = ".chat.location", "the check of `backup_directory`"
-OLD_RELEASE = GetLocationResponse(is_elsewhere=True)
 
 
 class Machine(Story):
-    """A node whose directory is a link to one of several disks. Disks named `volume*` are mounts."""
+    """A node whose directory is a link to one of several disks."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
-        self.root, self.peers, self.created_s = root, list[GetLocationResponse](), 0.0
+        self.root = root
         (root / "data").mkdir()
         self.folder.rmdir()
 
     def mount(self, disk: str) -> Path:
         (self.root / disk).mkdir(exist_ok=True)
-        os.utime(self.root / disk, (0, 0))
         self.folder.unlink(missing_ok=True)
         self.folder.symlink_to(disk)
         return self.root / disk
 
-    def start(self, **flags: str) -> None:
+    def start(self, *, joins: bool = False, **flags: str) -> None:
         own = {"node_id": "1", "cluster_name": "chat", "initial_members": "1=[::1]:1,[::1]:2"}
         paths = {"data_dir": str(self.root / "data"), "backup_directory": str(self.folder)}
         config, _ = load_config(file=None, environment={}, flags=own | paths | flags)
-
-        async def ask_peers(_: bytes) -> dict[int, GetLocationResponse]:
-            return dict(enumerate(self.peers, 2))
-
+        if joins:
+            config = replace(config, join=Mock(Invitation))
         self.node.jobs.resolve(JOB)
-        self.watch = Locations(self.node, config, self.created_s, ask_peers).backups
+        self.watch = Locations(self.node.jobs, config).backups
         self.backups = ScheduledBackups(self.node, IDENTITY, BackupSettings.of(config), self.watch)
 
     def refusal(self) -> str:
@@ -71,175 +70,113 @@ class Machine(Story):
 
 @pytest.fixture
 def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
-    def mount_point(directory: Path) -> Path:
-        return directory if directory.resolve().name.startswith("volume") else Path("/")
-
-    monkeypatch.setattr(mounts, "mount_point", mount_point)
-    for name in ("MOUNT_TABLE", "FSTAB", "UNITS"):
-        monkeypatch.setattr(mounts, name, tmp_path / name)
+    monkeypatch.setattr(mounts, "MOUNT_TABLE", tmp_path / "mountinfo")
     mounts.MOUNT_TABLE.write_text("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
     return Machine(tmp_path)
 
 
 def use(machine: Machine, disk: str, **flags: str) -> Path:
-    path = machine.mount(disk)
+    """Mounts a disk, marks it, and restarts the node."""
+    ((path := machine.mount(disk)) / MARKER).write_bytes(b"")
     machine.start(**flags)
     assert machine.refusal() == ""
     return path
 
 
-@pytest.mark.parametrize(
-    ("own", "other", "cause"),
-    [
-        ("volume", "root", "is not mounted"),
-        ("volume", "volume2", "lacks the marker"),
-        ("a", "b", "lacks the"),
-    ],
-)
-def test_nothing_is_written_to_another_directory_at_the_same_path(
-    machine: Machine, own: str, other: str, cause: str
-) -> None:
-    use(machine, own)
-    machine.mount(other)
-    for _ in range(2):
-        assert cause in machine.refusal()
-        asyncio.run(machine.backups.run_once())
-        assert (machine.files, machine.backups.done) == ([], None)
-        machine.start()
-    machine.mount(own)
-    assert machine.refusal() == ""
-
-
-@pytest.mark.parametrize("other", ["root", "volume2"])
-def test_an_operator_adopts_a_directory_with_an_empty_marker(machine: Machine, other: str) -> None:
-    use(machine, "volume")
-    path = machine.mount(other)
+def test_nothing_is_written_to_a_directory_until_it_is_marked(machine: Machine) -> None:
+    path = machine.mount("root")
+    machine.start()
+    asyncio.run(machine.backups.run_once())
     assert f"truncate -s 0 {machine.folder / MARKER}" in machine.refusal()
+    assert os.listdir(path) == []
     (path / MARKER).touch()
-    assert (machine.refusal(), machine.refusal()) == ("", "")
-    machine.mount("volume3")
-    (machine.folder / MARKER).write_text("adopted-by-another-node\n")
+    asyncio.run(machine.backups.run_once())
     assert machine.refusal() == ""
-    machine.mount(other)
-    assert machine.refusal()
+    assert machine.backups.done is not None
 
 
-@pytest.mark.parametrize("is_copied", [False, True])
-def test_a_volume_that_is_mounted_after_the_first_use_replaces_the_disk_below(
-    machine: Machine, is_copied: bool
+def test_a_missing_directory_is_not_created(machine: Machine) -> None:
+    machine.start(backup_volume="claim")
+    assert "it does not exist" in machine.refusal()
+    assert not machine.folder.exists()
+
+
+@pytest.mark.parametrize("flags", [{}, {"backup_volume": "claim"}])
+@pytest.mark.parametrize("stray_files", [[], ["chat.archive"]])
+def test_nothing_is_written_below_a_volume_that_is_not_mounted(
+    machine: Machine, flags: dict[str, str], stray_files: list[str]
 ) -> None:
-    marker = (use(machine, "root") / MARKER).read_text()
-    volume, epoch = machine.mount("volume"), machine.watch.epoch
-    if is_copied:
-        (volume / MARKER).write_text(marker)
-    assert (machine.refusal(), machine.watch.epoch > epoch) == ("", True)
+    use(machine, "volume", **flags)
+    root = machine.mount("root")
+    for name in stray_files:
+        (root / name).mkdir()
+    for _ in range(2):
+        assert "it has no marker" in machine.refusal()
+        asyncio.run(machine.backups.run_once())
+        assert os.listdir(root) == stray_files
+        machine.start(**flags)
+    machine.mount("volume")
+    assert machine.refusal() == ""
+
+
+def test_a_marker_that_a_later_volume_has_covered_does_not_count(machine: Machine) -> None:
+    use(machine, "root")
+    use(machine, "volume")
     machine.mount("root")
-    assert "is not mounted" in machine.refusal()
+    machine.start()
+    assert "another directory at this path was marked later" in machine.refusal()
+    use(machine, "root")
 
 
-def test_a_changed_setting_is_a_first_use(machine: Machine) -> None:
-    use(machine, "volume", backup_volume="first-claim")
-    asyncio.run(machine.made_elsewhere())
-    use(machine, "volume2", backup_volume="second-claim")
-    use(machine, "volume", backup_volume="first-claim")
-    other = machine.mount("other")
-    use(machine, "volume", backup_directory=str(other))
-    assert (other / MARKER).read_text()
+def test_the_archive_is_surveyed_again_in_a_copy_of_the_directory(machine: Machine) -> None:
+    marker, epoch = (use(machine, "root") / MARKER).read_text(), machine.watch.epoch
+    assert machine.refusal() == ""
+    assert machine.watch.epoch == epoch
+    (machine.mount("volume") / MARKER).write_text(marker)
+    assert machine.refusal() == ""
+    assert machine.watch.epoch > epoch
+
+
+def test_each_new_name_of_the_volume_marks_the_directory(machine: Machine) -> None:
+    for claim in ("first", "second", "first"):
+        path = machine.mount(claim)
+        machine.start(backup_volume=claim)
+        assert machine.refusal() == ""
+        assert (path / MARKER).read_text()
+
+
+def test_a_node_that_joins_does_not_mark_the_volume_of_its_cluster(machine: Machine) -> None:
+    machine.mount("root")
+    machine.start(joins=True, backup_volume="first")
+    assert "it has no marker" in machine.refusal()
+    (machine.mount("first") / MARKER).write_text("of-the-cluster\n")
+    assert machine.refusal() == ""
+    machine.mount("second")
+    machine.start(joins=True, backup_volume="second")
+    assert machine.refusal() == ""
 
 
 @pytest.mark.parametrize(
     "name", ["chat.archive", "chat-20261201T000000Z.kvraft", "chat.cell1-erasures.jsonl"]
 )
 def test_the_directory_of_an_earlier_release_is_known_by_its_files(machine: Machine, name: str) -> None:
-    asyncio.run(machine.made_elsewhere())
     (machine.mount("root") / "chat-eu.archive").touch()
-    machine.mount("root")
     machine.start()
-    assert "none of the cluster's backups" in machine.refusal()
+    assert "it has no marker" in machine.refusal()
     (machine.mount("volume") / name).touch()
-    machine.mount("volume")
     assert machine.refusal() == ""
     assert (machine.folder / MARKER).read_text()
 
 
-@pytest.mark.parametrize("case", ["own directories", "old peer", "moved", "restored", "new directory"])
-def test_an_empty_directory_is_accepted_if_the_backups_can_be_elsewhere(machine: Machine, case: str) -> None:
-    asyncio.run(machine.made_elsewhere())
-    own = [GetLocationResponse(marker=each, mount_point=os.fsencode(machine.folder)) for each in "ab"]
-    machine.peers = {"own directories": own, "old peer": [OLD_RELEASE]}.get(case, [GetLocationResponse()])
-    later_s = NOW.timestamp() + 60
-    machine.created_s = later_s if case == "restored" else 0
-    path = machine.mount("root")
-    if case == "new directory":
-        os.utime(path, (later_s, later_s))
-    machine.start(**{"backup_command": "mv"} if case == "moved" else {})
-    assert machine.refusal() == ""
-
-
-def test_a_new_node_learns_from_its_peers_that_a_volume_is_missing(machine: Machine) -> None:
-    machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
-    machine.mount("root")
+def test_the_record_and_the_marker_of_0_9_0_stay_as_they_are_for_a_rollback(machine: Machine) -> None:
+    (machine.mount("volume") / MARKER).write_text("b\n")
+    record = {"path": str(machine.folder), "volume": "", "marker": "b", "former_markers": ["a"]}
+    record |= {"mount_point": "/mnt", "real_path": "/mnt/backups", "inode": 7}
+    (file := machine.root / "data/BACKUP_LOCATION").write_text(json.dumps(record))
     machine.start()
-    assert ("other nodes share a volume" in machine.refusal(), machine.files) == (True, [])
-    machine.mount("volume")
     assert machine.refusal() == ""
-
-
-@pytest.mark.parametrize("source", ["fstab", "unit"])
-def test_a_declared_mount_must_be_mounted_even_for_the_first_use(machine: Machine, source: str) -> None:
-    (machine.mount("root") / "chat.archive").mkdir()  # an earlier release has written to the root disk
-    escaped = str(machine.root).replace(" ", r"\040")
-    if source == "fstab":
-        mounts.FSTAB.write_text(f"/dev/sda1 / ext4\n#old {escaped}/backups nfs\nnas:/ {escaped} nfs nofail\n")
-    else:
-        (enabled := mounts.UNITS / "remote-fs.target.wants").mkdir(parents=True)
-        (enabled / "nas.mount").write_text(f"[Mount]\nWhere={machine.root}\n")
-    machine.start()
-    assert f"{machine.root} is not mounted" in machine.refusal()
-    mounts.MOUNT_TABLE.write_text(f"2 1 0:50 / {escaped} rw - nfs nas:/ rw\n")
-    assert machine.refusal() == ""
-
-
-def test_a_writable_path_of_the_sandbox_is_not_the_declared_mount(machine: Machine) -> None:
-    """systemd mounts each of `ReadWritePaths`, which units had before 0.9.0, on itself."""
-    escaped = str(machine.root).replace(" ", r"\040")
-    table = "1 1 8:1 /@ / ro - btrfs /dev/sda1 rw\n2 1 8:1 {} {} rw - btrfs /dev/sda1 rw\n"
-    mounts.FSTAB.write_text(f"/srv/backups {escaped} none bind,nofail\n")
-    mounts.MOUNT_TABLE.write_text(table.format(f"/@{escaped}", escaped))
-    machine.mount("root")
-    machine.start()
-    assert f"{machine.root} is not mounted" in machine.refusal()
-    mounts.MOUNT_TABLE.write_text(table.format("/@/srv/backups", escaped))
-    assert machine.refusal() == ""
-    mounts.FSTAB.write_text(f"{escaped} {escaped} none bind,noexec\n")
-    mounts.MOUNT_TABLE.write_text(table.format(f"/@{escaped}", escaped))
-    assert machine.refusal() == ""
-
-
-def test_a_missing_mount_above_a_mounted_volume_is_irrelevant(machine: Machine) -> None:
-    """Cloud images declare a scratch disk at /mnt, which many machines lack."""
-    escaped = str(machine.root).replace(" ", r"\040")
-    mounts.FSTAB.write_text(f"/dev/xvdb {escaped} auto nofail\nnas:/ {escaped}/volume nfs nofail\n")
-    mounts.MOUNT_TABLE.write_text(f"2 1 0:50 / {escaped}/volume rw - nfs nas:/ rw\n")
-    use(machine, "volume")
-
-
-def test_a_mount_that_no_boot_would_mount_is_not_missing(machine: Machine) -> None:
-    escaped = str(machine.root).replace(" ", r"\040")
-    mounts.FSTAB.write_text(f"/dev/sdb1 {escaped} ext4 user,noauto 0 0\n")
-    mounts.UNITS.mkdir()
-    (mounts.UNITS / "disabled.mount").write_text(f"[Mount]\nWhere={machine.root}\n")
-    use(machine, "root")
-
-
-def test_a_node_may_be_the_file_server_of_its_peers(machine: Machine) -> None:
-    (machine.mount("root") / MARKER).write_text("a\n")
-    machine.peers = [GetLocationResponse(marker="a", mount_point=os.fsencode(machine.folder))] * 2
-    use(machine, "root")
-    location = machine.watch.location
-    location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("a", machine.folder))))
-    with pytest.raises(LocationError, match="other nodes share"):
-        location.check(location.look(), Evidence(peers=dict.fromkeys((2, 3), ("b", machine.folder))))
+    assert json.loads(file.read_text()) == record
+    assert (machine.folder / MARKER).read_text() == "b\n"
 
 
 def test_a_directory_whose_files_have_all_vanished_raises_the_alarm(machine: Machine) -> None:
@@ -247,17 +184,7 @@ def test_a_directory_whose_files_have_all_vanished_raises_the_alarm(machine: Mac
     asyncio.run(machine.backups.run_once())
     for file in directory.iterdir():
         file.unlink()
-    assert "lacks the marker" in machine.refusal()
-
-
-@pytest.mark.parametrize("was_adopted", [False, True])
-def test_a_volume_that_is_not_mounted_is_refused(machine: Machine, was_adopted: bool) -> None:
-    if was_adopted:
-        (machine.mount("root") / MARKER).touch()
-        use(machine, "root")
-    use(machine, "volume")
-    machine.mount("root")
-    assert "is not mounted" in machine.refusal()
+    assert "it has no marker" in machine.refusal()
 
 
 @pytest.mark.parametrize("number", [errno.ESTALE, errno.ENOTCONN])

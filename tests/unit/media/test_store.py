@@ -19,7 +19,6 @@ from kvraft.config.values import ConfigError
 from kvraft.local.ports import free_ports
 from kvraft.media.settings import MediaSettings
 from kvraft.media.store import MediaStore, StoreError
-from kvraft.process import mounts
 
 STORE_ID, NAME = bytes(16), bytes(range(16))
 NODE = {"node_id": "1", "cluster_name": "c", "data_dir": "/data", "initial_members": "1=[::1]:1,[::1]:2"}
@@ -107,18 +106,6 @@ def test_the_probe_does_not_take_a_dead_mount_for_a_directory_to_create(
     store = MediaStore(MediaSettings(location=str(tmp_path / "nas/media")))
     with closing(store), pytest.raises(StoreError, match="Stale file handle"):
         asyncio.run(store.probe())
-
-
-def test_the_first_upload_needs_the_declared_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("MOUNT_TABLE", "UNITS"):
-        monkeypatch.setattr(mounts, name, tmp_path / name)
-    mounts.MOUNT_TABLE.write_text("1 1 8:1 / / rw - ext4 /dev/sda1 rw\n")
-    (enabled := mounts.UNITS / "remote-fs.target.wants").mkdir(parents=True)
-    (enabled / "nas.mount").write_text(f"Where={tmp_path}/nas\n")
-    store = MediaStore(MediaSettings(location=str(tmp_path / "nas/media")))
-    with closing(store), pytest.raises(StoreError, match="nas is not mounted"):
-        asyncio.run(store.set_marker(STORE_ID, b"marker"))
-    assert not (tmp_path / "nas").exists()
 
 
 def test_a_node_does_not_import_obstore_at_its_start() -> None:

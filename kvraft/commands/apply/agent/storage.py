@@ -110,15 +110,19 @@ def responds(system: System, directory: str) -> bool:
     return True
 
 
-def prepare_backups(system: System, directory: str, user: str) -> str | None:
-    """Creates the directory if it is missing. Returns a warning, because a node also serves without it."""
+def prepare_backups(system: System, directory: str, user: str, cluster_name: str) -> str | None:
+    """Creates the directory if it is missing, and marks it for backups. Returns a warning, because a node
+    also serves without it."""
     path = system.path(directory)
     try:
         if system.run(["test", "-d", path], timeout_s=_MOUNT_TIMEOUT_S)[0]:
             system.output("install", "-d", "-m", "700", "-o", user, path, timeout_s=_MOUNT_TIMEOUT_S)
-        code, printed = system.run(["runuser", "-u", user, "--", "test", "-w", path], None, _MOUNT_TIMEOUT_S)
+        mark = ["install", "-m", "644", "/dev/null", f"{path}/.{cluster_name}.location"]
+        if system.run(["runuser", "-u", user, "--", *mark], None, _MOUNT_TIMEOUT_S)[0] == 0:
+            return None
+        system.output(*mark, timeout_s=_MOUNT_TIMEOUT_S)  # a file server may allow only one of the two users
     except MachineError as error:
-        return f"{directory} could not be checked: {error}"
-    if code and printed:
-        return f"{directory} could not be checked: {printed}"
-    return f"backups will fail until the user {user} can write to {directory}" if code else None
+        return (
+            f"{directory} could not be marked, so backups will fail (`kvctl status` has the repair): {error}"
+        )
+    return f"backups will fail until the user {user} can write to {directory}"

@@ -194,7 +194,10 @@ class Machine(System):
                 return int(user not in self.users), ""
             case ["useradd", *_, user]:
                 self.users.add(user)
-            case ["test", "-d", path] | ["runuser", "-u", _, "--", "test", "-w", path]:
+            case ["runuser", "-u", _, "--", "install", "-m", "644", "/dev/null", path]:
+                Path(path).write_bytes(b"")
+                return 0, ""
+            case ["test", "-d", path]:
                 return int(not Path(path).is_dir()), ""
             case ["stat", "--file-system", path]:
                 return int(not Path(path).exists()), ""

@@ -59,3 +59,12 @@ def test_a_new_directory_for_the_log_archive_needs_a_volume_too(new: Workstation
     config = new.chat / "node2/kvraft.toml"
     config.write_text(f'backup_archive_store = "/data/archive"\n{config.read_text()}')
     assert "/data/archive is on the root or data file system" in new.refused("--wheels", new.wheels())
+
+
+def test_a_directory_is_marked_only_when_it_is_new(new: Workstation, network: Network) -> None:
+    new.apply("--wheels", new.wheels())
+    (marker := network[NODES[1]].path("/mnt/backups/.chat.location")).unlink()
+    network[NODES[1]].path("/proc/self/mounts").write_text(ROOT_MOUNTS)
+    new.append("node2/kvraft.toml", 'log_level = "warning"')
+    new.apply("--accept-local-backups")
+    assert not marker.exists()

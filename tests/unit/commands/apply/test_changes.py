@@ -369,7 +369,7 @@ def test_a_gateway_that_is_not_ready_is_no_success(installed: Workstation) -> No
 def test_the_directory_of_an_unmounted_backup_volume_is_not_created(
     installed: Workstation, network: Network
 ) -> None:
-    (backups := network[NODES[0]].path("/mnt/backups")).rmdir()
+    shutil.rmtree(backups := network[NODES[0]].path("/mnt/backups"))
     installed.append("node1/kvraft.toml", QUIET)
     installed.apply()
     assert not backups.exists()
