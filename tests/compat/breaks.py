@@ -30,6 +30,7 @@ BREAKS: Breaks = {
         "python": r"(Auth.update_(issuer|principal)|Changes.subscribe): PARAMETER_CHANGED_DEFAULT "
     },
     "`keep_removed_out`": {"go": r"MultiplexRequest_Open\)?\.(Get)?AdmitsLaterTokens: removed"},
+    "`.chat.location`": {"protos": r"^kvraft/internal/.*GetLocation"},
     "`removed_rows`": {"transcripts": r"\n- erased \d+ rows; erasure"},
     "`ttl_s`": {"transcripts": r"\n- 1 keys were attached to leases"},
     "`kvctl user audit`": {"surface": r"^removed: command kvctl user audit\b"},
