@@ -27,21 +27,20 @@ from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Message
 
 from kvraft.api import addresses
-from kvraft.api.limits import REQUEST_BYTES_MAX
 from kvraft.process import descriptors, exit_codes, reload_socket, signals
 from kvraft.process.heap import collect_rarely
 from kvraft.process.supervisor import Supervisor
 from kvraft.process.usage import refuse
-from kvraft.proxy.h2corn_workarounds.http2_fragments import FRAME_BYTES_MAX, STREAMS_PER_CONNECTION
 from kvraft.proxy.h2corn_workarounds.relay import FIRST_BYTE_S, HEAD_BYTES_MAX, Connection, Connections
 from kvraft.proxy.h2corn_workarounds.startup import Config, Server
 from kvraft.proxy.h2corn_workarounds.tls import context_of
-from kvraft.proxy.h2corn_workarounds.websocket import PING_INTERVAL_S
 from kvraft.proxy.web import STOP_GRACE_S, WebSettings
 from kvraft.tls.files import TlsError, WatchedFiles
 from kvraft.tls.renewal import until_renewed
 
 _BACKLOG = 1_024
+_STREAMS_PER_CONNECTION = 1_024
+"""The same limit as a node's."""
 _FLUSH_S = 1.0
 """For the last bytes of responses, after the HTTP server has stopped."""
 _FULL = PlainTextResponse("too many connections\n", 503, {"Retry-After": "5"})
@@ -143,7 +142,7 @@ def _config(settings: WebSettings, private: socket.socket) -> Config:
         access_log=False,
         log_format=settings.log_format,
         lifespan="off",
-        max_concurrent_streams=STREAMS_PER_CONNECTION,
+        max_concurrent_streams=_STREAMS_PER_CONNECTION,
         # h2corn buffers this much for each caller before the application can refuse it.
         h2_initial_stream_window_size=256 << 10,
         h2_initial_connection_window_size=1 << 20,
@@ -151,11 +150,6 @@ def _config(settings: WebSettings, private: socket.socket) -> Config:
         limit_request_head_size=HEAD_BYTES_MAX,
         h2_max_header_list_size=HEAD_BYTES_MAX,
         h2_max_header_block_size=HEAD_BYTES_MAX,
-        h2_max_inbound_frame_size=FRAME_BYTES_MAX,
-        # For WebSockets over HTTP/2 (RFC 8441):
-        websocket_max_message_size=REQUEST_BYTES_MAX,
-        websocket_per_message_deflate=False,
-        websocket_ping_interval=PING_INTERVAL_S,
     )
 
 

@@ -16,7 +16,6 @@ from kvraft.gateway import grpc_frames
 from kvraft.gateway.calls import Shared, token_of
 from kvraft.gateway.devices import json_frames
 from kvraft.gateway.devices.connection import Connection, Devices
-from kvraft.gateway.devices.outbox import BEHIND_BYTES
 from kvraft.gateway.multiplexing.methods import Method
 from kvraft.proxy.budget import Upload, too_large
 from kvraft.proxy.h2corn_workarounds.websocket import EXTENSION, WebSocket
@@ -30,22 +29,18 @@ PROTOBUF, JSON = "kvraft.v1.proto", "kvraft.v1.json"
 _CLEAN_CODES = (1_000, 1_001, 1_005)
 _ERROR_CODE = 4_000
 """A WebSocket's close code is this plus the error's HTTP status."""
-_SMALL_BYTES = 16 << 10
-_SERVER_QUEUE_MESSAGES = 33
 
 
 class _Socket:
     """A WebSocket with protobuf frames. Implements `connection.Transport`."""
 
-    __slots__ = ("_queued_bytes", "_receive", "_send", "_shared", "_token", "_websocket")
+    __slots__ = ("_receive", "_send", "_shared", "_token", "_websocket")
     is_binary = True
 
     def __init__(self, shared: Shared, scope: Scope, receive: Receive, send: Send) -> None:
         self._shared = shared
         self._receive = receive
-        self._websocket: WebSocket | None = scope.get("extensions", {}).get(EXTENSION)
-        """None over HTTP/2."""
-        self._queued_bytes = 0
+        self._websocket: WebSocket = scope["extensions"][EXTENSION]
         self._send = send
         self._token = next((value for name, value in scope["headers"] if name == b"authorization"), b"")
 
@@ -68,37 +63,24 @@ class _Socket:
         return data
 
     def offer_to(self, take: Callable[[bytes], bool]) -> None:
-        if self._websocket is not None and self.is_binary:
+        if self.is_binary:
             self._websocket.take_binary = take
 
     def expect(self, call_id: int, method: Method) -> None: ...
 
     def write(self, frame: bytes) -> Awaitable[None]:
-        sent = self._send(self._message(frame))
-        is_queued = self._websocket is None and len(frame) > _SMALL_BYTES
-        return self._after_large(sent, len(frame)) if is_queued else sent
+        return self._send(
+            {"type": "websocket.send", "bytes" if self.is_binary else "text": self._encode(frame)}
+        )
 
     def try_write(self, frame: bytes) -> bool:
-        if self._websocket is None or not self._websocket.is_writable:
+        if not self._websocket.is_writable:
             return False
         self._websocket.write(self._encode(frame))
         return True
 
-    def _message(self, frame: bytes) -> dict[str, object]:
-        return {"type": "websocket.send", "bytes" if self.is_binary else "text": self._encode(frame)}
-
     def _encode(self, frame: bytes) -> bytes | str:
         return frame
-
-    async def _after_large(self, sent: Awaitable[None], size_bytes: int) -> None:
-        """h2corn queues a number of messages of any size, and does not report when one has left. Filling its
-        queue with empty frames waits for that."""
-        await sent
-        self._queued_bytes += size_bytes
-        if self._queued_bytes > BEHIND_BYTES:
-            self._queued_bytes = 0
-            for _ in range(_SERVER_QUEUE_MESSAGES):
-                await self._send(self._message(b""))
 
     async def close(self, error: DeviceError | None) -> None:
         code = 1_000 if error is None else _ERROR_CODE + problem_of(_error_of(error)).status

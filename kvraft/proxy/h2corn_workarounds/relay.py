@@ -16,9 +16,9 @@ from contextlib import suppress
 from ipaddress import IPv6Address, ip_address
 from typing import Any, cast
 
+from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from kvraft.proxy.h2corn_workarounds.http2_fragments import PREFACE, Http2Fragments
 from kvraft.proxy.h2corn_workarounds.tls import TlsSession
 from kvraft.proxy.h2corn_workarounds.websocket import WebSocket
 
@@ -36,8 +36,7 @@ _POLL_S = 0.02
 _SETTINGS = b"\4\0\0\0\0\0"
 """The type, flags and stream ID of the first frame of an HTTP/2 server."""
 _ENABLE_CONNECT_PROTOCOL = b"\0\x08"
-_BROWSER_SETTING = b"\0\1\0\1\0\0"
-"""A header table of 64 KiB. Chrome and Firefox begin with it, and proxies do not."""
+_NEEDS_HTTP1 = PlainTextResponse("a WebSocket needs HTTP/1.1\n", 501)
 _BYTES_PER_TURN = 128 << 10
 """After a larger read, other connections come first. It may have consisted of tiny HTTP/2 frames."""
 
@@ -107,7 +106,7 @@ class Connections:
                 await app(scope, receive, send)
                 return
             if scope["http_version"] != "1.1":
-                await connection.http2.serve(app, scope, receive, send)
+                await _NEEDS_HTTP1(scope, receive, send)
                 return
             if app is self._app:
                 self._websockets.add(connection)
@@ -163,11 +162,6 @@ class Connection(asyncio.Protocol):
         """For requests and for WebSockets. None: as in `X-Forwarded-Proto`, from a proxy on this machine."""
 
     @property
-    def http2(self) -> Http2Fragments:
-        assert isinstance(self._peer, _Relay)
-        return self._peer.http2
-
-    @property
     def is_unused(self) -> bool:
         return self._peer is None and not self._is_closed
 
@@ -190,8 +184,7 @@ class Connection(asyncio.Protocol):
         if data:
             if self._peer is None:
                 self._timer.cancel()
-                is_browser = tls is not None and tls.offers_http1 and _begins_like_a_browser(data)
-                self._peer = _Relay(self, self._all, offers_websockets=not is_browser)
+                self._peer = _Relay(self, self._all)
             self._peer.feed(data)
         if tls is not None and tls.has_ended and not self.eof_received():
             self.close()
@@ -284,24 +277,21 @@ class _Relay(asyncio.Protocol):
         "_all",
         "_caller",
         "_early",
-        "_hides_offer",
+        "_has_output",
         "_is_congested",
         "_source",
         "_transport",
         "has_eof",
-        "http2",
         "unanswered",
     )
 
-    def __init__(self, caller: Connection, connections: Connections, *, offers_websockets: bool) -> None:
+    def __init__(self, caller: Connection, connections: Connections) -> None:
         self._caller: Connection | None = caller
         self._all = connections
         self._transport: asyncio.Transport | None = None
         self._source = str(IPv6Address(0xFD << 120 | secrets.randbits(120)))
         self._early = f"PROXY TCP6 {self._source} ::1 1 1\r\n".encode()
-        self.has_eof = self._is_congested = False
-        self._hides_offer = not offers_websockets
-        self.http2 = Http2Fragments()
+        self.has_eof = self._has_output = self._is_congested = False
         self.unanswered = bytearray()
         """A GET request without a response yet, and what followed it, which may be WebSocket frames."""
         connections.relayed[self._source] = caller
@@ -330,7 +320,6 @@ class _Relay(asyncio.Protocol):
         if len(data) > _BYTES_PER_TURN and self._caller is not None:
             self._caller.set_reading(False)
             asyncio.get_running_loop().call_soon(self._resume_reading)
-        data = self.http2.rewrite(data)
         if (self.unanswered or data.startswith(b"G")) and len(self.unanswered) <= 2 * HEAD_BYTES_MAX:
             self.unanswered += data
         if self._transport is None:
@@ -371,9 +360,8 @@ class _Relay(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._caller is not None:
             self.unanswered.clear()
-            self.http2.note_response(data)
-            self._caller.write(_without_websockets(data) if self._hides_offer else data)
-            self._hides_offer = False
+            self._caller.write(data if self._has_output else _without_websockets(data))
+            self._has_output = True
 
     def pause_writing(self) -> None:
         self._is_congested = True
@@ -399,14 +387,9 @@ class _Relay(asyncio.Protocol):
         self._caller.close()
 
 
-def _begins_like_a_browser(data: bytes) -> bool:
-    return data.startswith(PREFACE) and data.startswith(_SETTINGS + _BROWSER_SETTING, len(PREFACE) + 3)
-
-
 def _without_websockets(output: bytes) -> bytes:
     """Withdraws the offer of WebSockets over HTTP/2 (RFC 8441) from the first output of h2corn, which has no
-    option for that. A browser then uses HTTP/1.1, which takes less memory and CPU time. Other clients keep
-    the offer, because some fail without it."""
+    option for that. A browser then uses HTTP/1.1."""
     if output[3:9] == _SETTINGS:
         for start in range(9, 9 + int.from_bytes(output[:3]), 6):
             if output[start : start + 2] == _ENABLE_CONNECT_PROTOCOL:

@@ -32,7 +32,7 @@ def context_of(pem: Pem) -> ssl.SSLContext | None:
 class TlsSession:
     """The server's side of one connection, without I/O."""
 
-    __slots__ = ("_incoming", "_ssl", "has_ended", "offers_http1", "outgoing")
+    __slots__ = ("_incoming", "_ssl", "has_ended", "outgoing")
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._incoming = ssl.MemoryBIO()
@@ -41,14 +41,10 @@ class TlsSession:
         self._ssl = context.wrap_bio(self._incoming, self.outgoing, server_side=True)
         self.has_ended = False
         """Whether the caller has closed its direction, or the session has failed."""
-        self.offers_http1 = False
-        """Whether the caller has listed HTTP/1.1 in ALPN."""
 
     def decrypt(self, data: bytes) -> bytes:
         """Continues the handshake, and returns the contents of the records that `data` completes."""
         parts: list[bytes] = []
-        if not self.offers_http1 and self._ssl.version() is None:  # `ssl` does not report the list
-            self.offers_http1 = b"\x08http/1.1" in data
         for start in range(0, len(data), _RECORD_BYTES):
             if not self.has_ended:
                 self._incoming.write(data[start : start + _RECORD_BYTES])

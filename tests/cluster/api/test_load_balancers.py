@@ -251,7 +251,7 @@ def test_devices_stay_connected_by_every_protocol(
 
 
 @pytest.mark.needs("haproxy")
-def test_haproxy_forwards_fragmented_websocket_messages_over_http2(
+def test_haproxy_with_an_http2_backend_forwards_websockets_with_ws_h1(
     backends: dict[str, str], tmp_path: Path
 ) -> None:
     grpc_port, port = free_ports(2)
@@ -259,6 +259,7 @@ def test_haproxy_forwards_fragmented_websocket_messages_over_http2(
 
     def only_http2(text: str) -> str:
         assert "default_backend gateways" in text
+        text = text.replace("proto h2", "proto h2 ws h1")
         return text.replace("default_backend gateways", "default_backend grpc_gateways")
 
     async def story() -> None:

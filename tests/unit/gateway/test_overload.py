@@ -7,6 +7,7 @@ import json
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,6 +24,7 @@ from kvraft.machine import features
 from kvraft.process import heap
 from kvraft.proxy import admission
 from kvraft.proxy.admission import Kind
+from kvraft.proxy.h2corn_workarounds import websocket
 from tests.support.fakes.one_node import one_node
 from tests.unit.proxy.test_batch_calls import until
 
@@ -70,7 +72,11 @@ class Exchange:
             "raw_path": path.encode(),
             "query_string": query.encode(),
             "headers": [(name.encode(), value.encode()) for name, value in headers.items()],
-            "extensions": {"http.response.trailers": {}, "websocket.http.response": {}},
+            "extensions": {
+                "http.response.trailers": {},
+                "websocket.http.response": {},
+                websocket.EXTENSION: SimpleNamespace(is_writable=False),  # so that frames arrive at `_send`
+            },
             "scheme": "http",
             "http_version": "2",
         }

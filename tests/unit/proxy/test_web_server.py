@@ -8,7 +8,6 @@ import socket
 import ssl
 import struct
 import sys
-from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from pathlib import Path
@@ -45,6 +44,7 @@ CONNECT = {
     ":authority": "a",
     "sec-websocket-version": "13",
 }
+MAX_CONCURRENT_STREAMS, ENABLE_CONNECT_PROTOCOL = 3, 8
 MASK = b"\x12\x34\x56\x78"
 
 
@@ -105,64 +105,6 @@ class Client:
         return int.from_bytes(data[:2])
 
 
-class Http2Stream(Client):
-    def __init__(self, connection: Http2, stream_id: int) -> None:
-        self.connection, self.stream_id = connection, stream_id
-        self.reader, self.unsent = asyncio.StreamReader(), bytearray()
-
-    def write(self, data: bytes) -> None:
-        self.unsent += data
-        self.connection.flush()
-
-    def write_eof(self) -> None:
-        self.connection.write(http2.DATA, http2.END_STREAM, self.stream_id)
-
-
-class Http2:
-    """A connection that carries WebSockets (RFC 8441)."""
-
-    def __init__(self, client: Client, last_stream_id: int = -1) -> None:
-        self.client, self.last_stream_id, self.encoder = client, last_stream_id, hpack.Encoder()
-        self.streams: dict[int, Http2Stream] = {}
-        self.windows, self.initial_window = Counter({0: 65_535}), 65_535
-        client.write(http2.PREFACE)
-        self.write(http2.SETTINGS, 0, 0, struct.pack("!HI", 4, 1 << 30))
-        self.write(http2.WINDOW_UPDATE, 0, 0, (1 << 30).to_bytes(4))
-        self.close = asyncio.create_task(self.read()).cancel
-
-    def write(self, *head_and_payload: Any) -> None:
-        self.client.write(http2.frame(*head_and_payload))
-
-    def open(self) -> Http2Stream:
-        self.last_stream_id += 2
-        self.write(http2.HEADERS, http2.END_HEADERS, self.last_stream_id, self.encoder.encode(CONNECT))
-        return self.streams.setdefault(self.last_stream_id, Http2Stream(self, self.last_stream_id))
-
-    def flush(self) -> None:
-        for stream_id, stream in self.streams.items():
-            while size := min(
-                len(stream.unsent), 16_384, self.windows[0], self.initial_window + self.windows[stream_id]
-            ):
-                self.write(http2.DATA, 0, stream_id, bytes(stream.unsent[:size]))
-                del stream.unsent[:size]
-                self.windows.subtract({0: size, stream_id: size})
-
-    async def read(self) -> None:
-        while True:
-            first, flags, stream_id = struct.unpack("!IBI", await self.client.reader.readexactly(9))
-            kind, payload = first & 255, await self.client.reader.readexactly(first >> 8)
-            if kind == http2.SETTINGS and not flags:
-                self.initial_window = dict(struct.iter_unpack("!HI", payload))[4]
-                self.write(http2.SETTINGS, http2.ACK, 0)
-            elif kind == http2.WINDOW_UPDATE:
-                self.windows[stream_id] += int.from_bytes(payload)
-            elif kind == http2.DATA and stream_id in self.streams:
-                self.streams[stream_id].reader.feed_data(payload)
-                if flags & http2.END_STREAM:
-                    self.streams.pop(stream_id).reader.feed_eof()
-            self.flush()
-
-
 class Echo:
     """A server whose WebSockets return each message, and whose requests return their scheme."""
 
@@ -187,17 +129,7 @@ class Echo:
             yield client
 
     @asynccontextmanager
-    async def http2(self) -> AsyncIterator[Http2]:
-        async with self.connection() as client:
-            with closing(Http2(client)) as connection:
-                yield connection
-
-    @asynccontextmanager
-    async def socket(self, version: str = "1.1") -> AsyncIterator[Client]:
-        if version == "2":
-            async with self.http2() as connection:
-                yield connection.open()
-            return
+    async def socket(self) -> AsyncIterator[Client]:
         async with self.connection() as client:
             client.write(HANDSHAKE)
             assert b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo=" in await client.head()
@@ -205,7 +137,6 @@ class Echo:
 
 
 Run = Callable[..., None]
-either_version = pytest.mark.parametrize("version", ["1.1", "2"])
 
 
 @pytest.fixture(scope="module", params=["TCP", "TLS"])
@@ -236,12 +167,11 @@ def test_the_http_server_prints_no_banner(run: Run, capfd: pytest.CaptureFixture
     assert "h2corn" not in capfd.readouterr().err
 
 
-@either_version
-def test_a_message_arrives_in_any_fragments(run: Run, version: str) -> None:
+def test_a_message_arrives_in_any_fragments(run: Run) -> None:
     async def story(echo: Echo) -> None:
         rng, text = random.Random(1), "añ€😀".encode() * 600
         cuts = [sorted(rng.choices(range(len(text)), k=count)) for count in (1, 2, 3, 9, 200)]
-        async with echo.socket(version) as client:
+        async with echo.socket() as client:
             for opcode in (TEXT, BINARY):
                 for parts in (
                     [b"a", b"b", b"c"],
@@ -299,66 +229,31 @@ def test_a_message_has_the_shortest_length_field(run: Run) -> None:
     run(story)
 
 
-CHROME, HAPROXY = b"\0\1\0\1\0\0\0\2\0\0\0\0", b"\0\2\0\0\0\0"
-"""The start of their settings."""
+async def http2_frame(client: Client, kind: int) -> bytes:
+    """Returns the payload of the next frame of this type."""
+    while True:
+        head = await client.reader.readexactly(9)
+        payload = await client.reader.readexactly(int.from_bytes(head[:3]))
+        if head[3] == kind:
+            return payload
 
 
-def test_http2_offers_websockets_except_to_browsers(run: Run) -> None:
-    """HAProxy with `proto h2` fails without the offer, whatever its ALPN. Browsers use HTTP/1.1."""
-
-    async def is_offered(echo: Echo, settings: bytes, *alpn: str) -> bool:
-        if echo.tls is not None:
-            echo.tls.set_alpn_protocols(alpn)
-        async with echo.connection() as client:
-            client.write(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0, settings))
-            head = await client.reader.readexactly(9)
-            found = dict(struct.iter_unpack("!HI", await client.reader.readexactly(int.from_bytes(head[:3]))))
-            max_concurrent_streams, enable_connect_protocol = found[3], found.get(8, 0)
-            assert max_concurrent_streams == 1_024
-            return enable_connect_protocol == 1
-
-    async def story(echo: Echo) -> None:
-        assert await is_offered(echo, CHROME, "h2", "http/1.1") == (echo.tls is None)
-        assert await is_offered(echo, CHROME, "h2")
-        assert await is_offered(echo, HAPROXY, "h2", "http/1.1")
-        assert await is_offered(echo, HAPROXY)
-
-    run(story)
-
-
-def test_websockets_share_an_http2_connection(run: Run) -> None:
-    async def story(echo: Echo) -> None:
-        async with echo.http2() as connection:
-            clients = [connection.open() for _ in range(3)]
-            parts = [fragments(TEXT, b"%d" % i, *[b"x"] * 20) for i in range(3)]
-            for client, own in zip(clients, parts, strict=True):
-                client.write(b"".join(own[:10]))  # before the response
-            for i in (2, 0, 1):
-                clients[i].write(b"".join(parts[i][10:]))
-                assert await clients[i].read() == (TEXT, b"%d" % i + b"x" * 20)
-
-    run(story)
-
-
-def test_a_connection_that_was_upgraded_to_http2_has_websockets(run: Run) -> None:
-    upgrade = b"Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAIAAAAA\r\n\r\n"
-
+def test_websockets_are_neither_offered_nor_served_over_http2(run: Run) -> None:
     async def story(echo: Echo) -> None:
         async with echo.connection() as client:
-            client.write(REQUEST[:-2] + upgrade)
-            assert (await client.head()).split()[1] == b"101"
-            with closing(Http2(client, last_stream_id=1)) as connection:
-                websocket = connection.open()
-                websocket.write(frame(TEXT, b"hi"))
-                assert await websocket.read() == (TEXT, b"hi")
-                websocket.write(b"".join(fragments(TEXT, *[b"x"] * 20)))
-                assert await websocket.read() == (TEXT, b"x" * 20)
+            client.write(http2.PREFACE + http2.frame(http2.SETTINGS, 0, 0, b""))
+            settings = dict(struct.iter_unpack("!HI", await http2_frame(client, http2.SETTINGS)))
+            assert settings[MAX_CONCURRENT_STREAMS] == 1_024
+            assert not settings.get(ENABLE_CONNECT_PROTOCOL)
+
+            client.write(http2.frame(http2.HEADERS, http2.END_HEADERS, 1, hpack.Encoder().encode(CONNECT)))
+            assert (":status", "501") in hpack.Decoder().decode(await http2_frame(client, http2.HEADERS))
+            assert b"needs HTTP/1.1" in await http2_frame(client, http2.DATA)
 
     run(story)
 
 
-@either_version
-def test_a_violation_closes_with_its_code(run: Run, version: str) -> None:
+def test_a_violation_closes_with_its_code(run: Run) -> None:
     begun, half = frame(TEXT, b"a", fin=False), bytes(REQUEST_BYTES_MAX // 2)
 
     async def story(echo: Echo) -> None:
@@ -379,18 +274,17 @@ def test_a_violation_closes_with_its_code(run: Run, version: str) -> None:
             (1009, *fragments(BINARY, half, b"", half, b"x")),
             (1009, frame(BINARY, half * 3)),
         ]:
-            async with echo.socket(version) as client:
+            async with echo.socket() as client:
                 client.write(b"".join(frames))
                 assert await client.close_code() == code, frames[-1][:20]
-        async with echo.socket(version) as client:
+        async with echo.socket() as client:
             client.write(b"".join(fragments(BINARY, half, b"", half)))
             assert await client.read() == (BINARY, half * 2)
 
     run(story)
 
 
-@either_version
-def test_the_application_learns_how_a_connection_ended(run: Run, version: str) -> None:
+def test_the_application_learns_how_a_connection_ended(run: Run) -> None:
     async def story(echo: Echo) -> None:
         unfinished = b"".join(fragments(TEXT, b"a", b"b", b"c", b"d")[:3])
         for before, payload, code in [
@@ -398,11 +292,11 @@ def test_the_application_learns_how_a_connection_ended(run: Run, version: str) -
             (b"", b"\x0f\xa0bye", 4000),
             (unfinished, b"\x03\xe8", 1000),
         ]:
-            async with echo.socket(version) as client:
+            async with echo.socket() as client:
                 client.write(before + frame(CLOSE, payload) + frame(TEXT, b"ignored"))
                 assert await client.close_code() == int.from_bytes(payload[:2])
                 assert await echo.disconnects.get() == code
-        async with echo.socket(version) as client:
+        async with echo.socket() as client:
             client.write_eof()
             assert await echo.disconnects.get() == 1005
 
