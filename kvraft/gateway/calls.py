@@ -32,7 +32,7 @@ from kvraft.proxy.admission import Kind
 from kvraft.proxy.backend import Backend, Caller
 from kvraft.proxy.budget import Budget, Upload
 from kvraft.proxy.callers import is_long_poll
-from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid
+from kvraft.proxy.parsing import TRIVIAL_BYTES_MAX, decompress, invalid, is_cheap_json, off_loop
 from kvraft.proxy.problems import Overloaded
 from kvraft.v1 import change_pb2, message_pb2, push_pb2
 from kvraft.v1.lease_pb2 import GetLeaseRequest
@@ -129,13 +129,15 @@ class GatewayCall:
     async def admit(
         self,
         body: bytes,
-        decode: Callable[[bytes], Awaitable[Message]],
+        parse: Callable[[bytes], Message],
         target: bytes = b"",
         *,
+        is_json: bool = False,
         is_stream: bool = False,
     ) -> Message:
         """Applies the policy, the memory budget and admission control, and returns the request with its
-        idempotency key. `target` is the part of the request that is in the URL."""
+        idempotency key. `target` is the part of the request that is in the URL. Expensive JSON is parsed off
+        the event loop."""
         if is_stream and (refusal := self._shared.memory_refusal()) is not None:
             raise refusal
         name = self._method.name
@@ -145,7 +147,7 @@ class GatewayCall:
             self.caller.allowance.check_method(name)
             self.caller.allowance.count(1, is_probe=True)
         if len(body) <= TRIVIAL_BYTES_MAX and self._slot.try_acquire(self.token):
-            request = await decode(body)
+            request = parse(body)
         else:
             with self.caller.busy():
                 retried: Hashable = (name, target, body)
@@ -156,7 +158,8 @@ class GatewayCall:
                     retried = None  # holding its refusal back would tie up the budget
                 kind = Kind.SET_UP if is_stream else kind_of(name)
                 await self._slot.acquire(self.token, retried, kind, self.timeout_s)
-                request = await decode(body)
+                is_expensive = is_json and not is_cheap_json(body)
+                request = await off_loop(parse, body) if is_expensive else parse(body)
         if key := self._headers.get(b"idempotency-key"):
             _set_idempotency_key(request, key)
         return request

@@ -13,7 +13,7 @@ from google.rpc import status_pb2
 from starlette.responses import Response
 
 from kvraft.gateway.calls import GatewayCall
-from kvraft.gateway.reading import read_off_loop
+from kvraft.gateway.reading import read_request
 from kvraft.gateway.transcoding import JSON, json_of
 from kvraft.gateway.unary import Unary
 from kvraft.proxy.parsing import decode
@@ -26,12 +26,13 @@ MEDIA_TYPES = (JSON, "application/proto")
 async def answer(call: GatewayCall, rpc: Unary, media_type: str) -> Response:
     """Answers a call."""
 
-    async def parse(body: bytes) -> Message:
+    def parse(body: bytes) -> Message:
         if media_type == JSON:
-            return await read_off_loop(body or b"{}", rpc.request())
-        return await decode(rpc.request, body)
+            return read_request(body or b"{}", rpc.request())
+        return decode(rpc.request, body)
 
-    response = await call.invoke(await call.admit(await call.read_http(), parse))
+    request = await call.admit(await call.read_http(), parse, is_json=media_type == JSON)
+    response = await call.invoke(request)
     told = json_of(response) if media_type == JSON else response.SerializeToString()
     return Response(told, headers={"Cache-Control": "no-store"}, media_type=media_type)
 

@@ -68,11 +68,15 @@ def parse(data: bytes) -> object:
     return found
 
 
+def read_request(text: bytes, message: MessageT) -> MessageT:
+    """Like `read`, for a whole request, whose limits it checks."""
+    return _within_limits(read(text, message))
+
+
 async def read_off_loop(text: str | bytes, message: MessageT) -> MessageT:
-    """Like `read`, for a whole request, whose limits it checks. An expensive text does not block the event
-    loop."""
+    """Like `read_request`, but an expensive text does not block the event loop."""
     data = text.encode() if isinstance(text, str) else text
-    return _within_limits(read(data, message) if is_cheap_json(data) else await off_loop(read, data, message))
+    return read_request(data, message) if is_cheap_json(data) else await off_loop(read_request, data, message)
 
 
 def fill(message: MessageT, found: object) -> MessageT:

@@ -169,7 +169,7 @@ async def accepts_upload(call: Call) -> bool:
 async def _read_relayed(read: Callable[[], Awaitable[bytes | None]], leader: LeaderRoute) -> bytes | None:
     """Returns the next request of a receive stream that a follower relays."""
     if (request := await read()) is not None:
-        leader.note_request(await decode(ReceiveMessagesRequest, request))
+        leader.note_request(decode(ReceiveMessagesRequest, request))
     return request
 
 

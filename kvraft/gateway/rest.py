@@ -43,7 +43,7 @@ from kvraft.gateway.streaming import reader_sessions, sockets, sse
 from kvraft.gateway.unary import unary_methods
 from kvraft.proxy.backend import Caller
 from kvraft.proxy.budget import Upload
-from kvraft.proxy.parsing import invalid, is_cheap_json, off_loop
+from kvraft.proxy.parsing import invalid
 from kvraft.proxy.problems import TYPE, Overloaded, Problem, problem_of, stopping
 from kvraft.proxy.web import is_foreign
 from kvraft.v1 import kv_pb2, media_pb2, message_pb2, session_pb2
@@ -110,13 +110,10 @@ class Rest:
         if is_event_stream and route.method.name == "PullMessages":
             query, online = _split_online(query)
         transcode = partial(transcoding.request_of, route, variables, query)
-
-        async def parse(body: bytes) -> Message:
-            return transcode(body) if is_opaque or is_cheap_json(body) else await off_loop(transcode, body)
-
         body = b"" if route.method.client_streaming else await call.read_http(is_opaque=is_opaque)
         is_stream = is_event_stream or route.method.name == "WatchPresence"
-        asked = await call.admit(body, parse, request.scope["raw_path"] + query, is_stream=is_stream)
+        target = request.scope["raw_path"] + query
+        asked = await call.admit(body, transcode, target, is_json=not is_opaque, is_stream=is_stream)
         if isinstance(asked, media_pb2.UploadMediaRequest):
             slot.release()  # it proceeds at the client's pace
             return await media_upload.upload(call.caller, asked, request)

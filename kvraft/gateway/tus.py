@@ -105,7 +105,7 @@ async def answer(call: GatewayCall, slot: Slot, found: Match) -> Response:
     if request.headers.get("tus-resumable") != VERSION:
         raise Problem(412, "INVALID_ARGUMENT", f"Tus-Resumable must be {VERSION}", headers=_CAPABILITIES)
 
-    async def parse(body: bytes) -> UploadMediaRequest:
+    def parse(body: bytes) -> UploadMediaRequest:
         first = transcoding.request_of(route(), found.variables, query, body)
         assert isinstance(first, UploadMediaRequest)
         first.action = action

@@ -73,7 +73,7 @@ def _separators(text: bytes) -> int:
 # --- protobuf ---------------------------------------------------------------------------------
 
 
-async def decode(kind: type[MessageT], data: bytes) -> MessageT:
+def decode(kind: type[MessageT], data: bytes) -> MessageT:
     """Checks and parses a binary request. Raises InvalidArgument."""
     return checked(request_limits.parser(kind), data)
 

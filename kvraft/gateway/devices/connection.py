@@ -233,7 +233,7 @@ class Connection(Handle):
     async def _decode(self, data: bytes) -> tuple[ConnectDeviceRequest, Mapping[int, Exception]]:
         """Returns a frame, and the errors of its malformed calls by ID."""
         if self._transport.is_binary:
-            return await decode(ConnectDeviceRequest, data), {}
+            return decode(ConnectDeviceRequest, data), {}
         if is_cheap_json(data):
             return json_frames.read_frame(data)
         return await off_loop(json_frames.read_frame, data)
@@ -410,10 +410,10 @@ class Connection(Handle):
             if self._is_checked(method):
                 while self.is_new and not self.has_ended:  # until a node has verified `user_id`
                     await self._progress()
-                checked = await decode(method.request, call.request)
+                checked = decode(method.request, call.request)
             # Decoding a large request bounds what it will cost the node.
             is_decoded = checked is None and (len(call.request) > TRIVIAL_BYTES_MAX or method.can_wait)
-            if is_decoded and is_long_poll(await decode(method.request, call.request)):
+            if is_decoded and is_long_poll(decode(method.request, call.request)):
                 raise invalid("`wait` is not supported on a device's connection")
         except KvraftError as error:
             self._emit_error(call.call_id, name, failures.device_error(error))

@@ -50,7 +50,7 @@ class PipelineWrites:
         began_s = time.monotonic()
         # The hook reads every command, so the batch has the total of an ordinary request.
         checked(check_encoded, PipelineRequest.DESCRIPTOR, encoded_batch, REQUEST_VALUES_MAX)
-        batch = await decode(PipelineRequest, encoded_batch)
+        batch = decode(PipelineRequest, encoded_batch)
         batch.DiscardUnknownFields()  # a newer node might execute them
         parts = [_request_of(command) for command in batch.writes.commands]
         user_id = await self._hook.user_of(self._caller, self._token)

@@ -60,7 +60,7 @@ def test_the_largest_request_is_parsed(kind: Any) -> None:
     request = kind(**populated(kind.DESCRIPTOR))
     text = json_format.MessageToJson(request, indent=4)
     assert read(text, kind()) == request
-    assert asyncio.run(decode(kind, request.SerializeToString())) == request
+    assert decode(kind, request.SerializeToString()) == request
     assert operations()[kind].changes_state or len(text) <= READ_BYTES_MAX
 
 

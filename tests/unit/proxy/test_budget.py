@@ -72,7 +72,7 @@ CONTACT = {"contact_id": "bob", "display_name": '\\",{[' * 50 + "\\", "data": b"
 )
 def test_the_largest_batches_are_parsed(largest: Message) -> None:
     assert read(json_of(largest), type(largest)()) == largest
-    assert asyncio.run(decode(type(largest), largest.SerializeToString())) == largest
+    assert decode(type(largest), largest.SerializeToString()) == largest
 
 
 @pytest.mark.parametrize(
@@ -87,7 +87,7 @@ def test_values_are_counted_wherever_they_are(excessive: Message) -> None:
     with pytest.raises(InvalidArgument, match="values"):
         read(json_of(excessive), type(excessive)())
     with pytest.raises(InvalidArgument, match="has too many entries"):
-        asyncio.run(decode(type(excessive), excessive.SerializeToString()))
+        decode(type(excessive), excessive.SerializeToString())
 
 
 def test_a_field_mask_cannot_hide_values() -> None:
