@@ -80,6 +80,11 @@ class Reason(ReasonRow):
         "acknowledgements still work, and writes resume automatically",
         retry_after_ms=1_000,
     )
+    DEADLINE_EXCEEDED = _row(
+        "DEADLINE_EXCEEDED",
+        "the call timed out, and no node reported a more specific reason",
+        action="repeat elsewhere",
+    )
     REVISION_NOT_REACHED = _row(
         "DEADLINE_EXCEEDED",
         "this node did not reach `min_revision` in time",

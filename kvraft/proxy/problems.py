@@ -106,7 +106,7 @@ _FALLBACK_REASONS = {
     429: Reason.OVERLOADED,
     500: Reason.INTERNAL,
     503: Reason.CONNECT_FAILED,
-    504: Reason.REVISION_NOT_REACHED,
+    504: Reason.DEADLINE_EXCEEDED,
 }
 """By HTTP status, for errors whose reason is not in the table."""
 _CLUSTER_FAILURES = {

@@ -28,9 +28,6 @@ const LeaseLost Reason = "LEASE_LOST"
 // Closed means that the client has been closed.
 const Closed Reason = "CLOSED"
 
-// DeadlineExceeded means that the call timed out and no node reported a more specific reason.
-const DeadlineExceeded Reason = "DEADLINE_EXCEEDED"
-
 // Error describes a failed call. errors.Is matches its Reason, and the context's error if that ended the
 // call. Error values are comparable.
 type Error struct {

@@ -29,6 +29,9 @@ const Overloaded Reason = "OVERLOADED"
 // NoSpace: a node is nearly full, so writes that grow the state are refused.
 const NoSpace Reason = "NO_SPACE"
 
+// DeadlineExceeded: the call timed out, and no node reported a more specific reason.
+const DeadlineExceeded Reason = "DEADLINE_EXCEEDED"
+
 // RevisionNotReached: this node did not reach `min_revision` in time.
 const RevisionNotReached Reason = "REVISION_NOT_REACHED"
 
@@ -347,7 +350,7 @@ const MessageTooLarge Reason = "MESSAGE_TOO_LARGE"
 // repeats tells whether a call that failed so may succeed if it is made again.
 func (reason Reason) repeats() bool {
 	switch reason {
-	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, ErasureInProgress, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, HookUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
+	case NoLeader, NotLeader, NotApplied, OutcomeUnknown, ShuttingDown, Diverged, DeadlineExceeded, RevisionNotReached, SlowReader, Unimplemented, MembersChanging, AnswerTooLarge, TooMuchWork, Compacted, SlowConsumer, ErasureInProgress, MediaStoreUnavailable, JwksUnavailable, AuthDisabled, HookUnavailable, RightsChanged, CallerChanged, ShardMoved, ShardMoving, ConnectFailed, ConnectionLost:
 		return true
 	}
 	return false

@@ -11,9 +11,8 @@ import { ACTIONS } from "./gen/reasons.js";
  * - `LEASE_LOST`: a required lease has or may have expired.
  * - `CLOSED`: the client is closed.
  * - `CANCELLED`: the caller's signal was aborted.
- * - `DEADLINE_EXCEEDED`: the call timed out and no node reported a more specific reason.
  */
-export type Reason = keyof typeof ACTIONS | "LEASE_LOST" | "CLOSED" | "CANCELLED" | "DEADLINE_EXCEEDED";
+export type Reason = keyof typeof ACTIONS | "LEASE_LOST" | "CLOSED" | "CANCELLED";
 
 /** A failed call, with its reason and outcome. */
 export class KvraftError extends Error {

@@ -69,7 +69,7 @@ def told(error: Exception, body: Sequence[bytes] = (bytes(5),)) -> tuple[str, st
         (OutcomeUnknown("", reason="CONNECTION_LOST"), ("CONNECTION_LOST", "unknown")),
         (OutcomeUnknown("", reason="DEADLINE_EXCEEDED"), ("OUTCOME_UNKNOWN", "unknown")),
         # No node has said why.
-        (DeadlineExceeded("", reason="DEADLINE_EXCEEDED"), ("REVISION_NOT_REACHED", "no")),
+        (DeadlineExceeded("", reason="DEADLINE_EXCEEDED"), ("DEADLINE_EXCEEDED", "no")),
         (Unavailable("", reason="CANCELLED"), ("CONNECT_FAILED", "no")),
         (ResourceExhausted("", reason="RESOURCE_EXHAUSTED", retry_after_s=None), ("OVERLOADED", "no")),
     ],

@@ -107,9 +107,6 @@ public final class Generate {
                     /** A required lease has or may have expired. */
                     public static final String LEASE_LOST = "LEASE_LOST";
 
-                    /** The call timed out and no node reported a more specific reason. */
-                    public static final String DEADLINE_EXCEEDED = "DEADLINE_EXCEEDED";
-
                     /** The client was closed. */
                     public static final String CLOSED = "CLOSED";
 
