@@ -95,8 +95,8 @@ class AddMemberResult:
     invitation: str
     """The argument for `kvraft serve --join`. Valid for one data directory."""
     serve_flags: tuple[str, ...] = ()
-    """Further flags for `kvraft serve`: the responding node's TLS settings or `--insecure`, and its
-    `--require-auth`."""
+    """Further flags for `kvraft serve`: the responding node's settings, except for its addresses and
+    directory."""
 
 
 @dataclass(frozen=True, slots=True)

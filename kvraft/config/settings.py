@@ -176,14 +176,6 @@ class ServerConfig:
         )
 
     @property
-    def join_flags(self) -> list[str]:
-        """The flags that give a new member this node's transport security and `require_auth`."""
-        files = {key: getattr(self, key) for key in KEYS if key.startswith(("tls_", "peer_tls_"))}
-        flags = [f"{flag(key)}={path}" for key, path in files.items() if path is not None]
-        flags += [flag(key) for key in ("insecure", "require_auth") if getattr(self, key)]
-        return [*flags, flag("no_require_auth")] if self.require_auth is False else flags
-
-    @property
     def requires_credentials(self) -> bool:
         """Whether a client needs a certificate or a principal's token even while auth is disabled."""
         return self.require_auth is None and not is_loopback(self.client_address)

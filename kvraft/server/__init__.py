@@ -6,6 +6,7 @@ Modules:
     preflight            checks addresses and the limit on open files
     identity             determines which member a data directory belongs to
     replica_settings     derives the replica's settings from the configuration
+    join_flags           the settings that a new member copies
     admin_socket         the Unix socket that needs no token
     initial_auth         enables auth in a new cluster
     tls                  certificates of the client port and the peer port

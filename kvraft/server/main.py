@@ -49,6 +49,7 @@ from kvraft.rpc.commands.forwarded_commands import check_commands
 from kvraft.rpc.core.header import ResponseHeaders
 from kvraft.server import admin_socket, delays, initial_auth, sharding
 from kvraft.server.identity import DELETE_DATA, create_log, new_identity, open_log
+from kvraft.server.join_flags import join_flags
 from kvraft.server.mismatches import MismatchRecord
 from kvraft.server.ops.readiness import is_serving
 from kvraft.server.preflight import check_addresses, client_limits, is_new, log_start, within_limits
@@ -368,7 +369,7 @@ class _Server:
             self._log,
             address_book=self._address_book,
             cell=self._config.cell,
-            serve_flags=self._config.join_flags,
+            serve_flags=join_flags(self._config),
             open_proxies=open_proxies,
             transport=transports.select(self._config.transport),
             is_compiled=compiled.in_use(),

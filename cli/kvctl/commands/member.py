@@ -143,11 +143,7 @@ def add(
     command = ["kvraft", "serve", "--data-dir", "DIRECTORY", *added.serve_flags, "--join", added.invitation]
     has_tls = any("tls-" in flag for flag in added.serve_flags)
     needs = "an empty data directory and certificates" if has_tls else "an empty data directory"
-    if added.serve_flags:  # the command could pass for a complete configuration
-        needs += " of its own, and add the other nodes' settings, such as those for backups and media"
-    else:
-        needs += " of its own"
-    note = f"node {added.member.id} added; start it with {needs}:"
+    note = f"node {added.member.id} added; start it with {needs} of its own:"
     show(settings, added, shlex.join(command), notes=[note])
 
 

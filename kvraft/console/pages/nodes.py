@@ -219,10 +219,8 @@ async def add_member(request: PageRequest) -> Plan:
             "--join",
             added.invitation,
         ]
-        return (
-            f"Node {added.member.id} was added. Start it with its own empty data directory, and add the "
-            f"other nodes' settings, such as those for backups and media:\n{shlex.join(command)}"
-        )
+        advice = "Start it with its own empty data directory:"
+        return f"Node {added.member.id} was added. {advice}\n{shlex.join(command)}"
 
     return Plan(
         title="Add a node",

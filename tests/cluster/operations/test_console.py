@@ -357,7 +357,9 @@ def test_console_runs_and_audits_cluster_operations(
     other = next(each for each in cluster.node_ids if each != cluster.leader())
     assert f"Node {other} is the leader" in visitor.do(f"/do/transfer_leadership?id={other}")
     addresses = {"clients": "127.0.0.1:9", "peers": "127.0.0.1:10", "standby": "yes"}
-    assert "kvraft serve --data-dir DIRECTORY --join " in visitor.do("/do/add_member", form=addresses)
+    assert re.search(
+        "kvraft serve --data-dir DIRECTORY .*--join ", visitor.do("/do/add_member", form=addresses)
+    )
     assert "has not connected yet" in visitor.go("/tasks")
     assert "was removed" in visitor.do("/do/remove_member?id=4", "node 4")
     assert "feature level" in visitor.do("/do/finalize_upgrade", "finalize")

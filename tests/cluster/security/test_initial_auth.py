@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import shlex
+import shutil
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -87,6 +88,7 @@ def test_initial_auth_holds_at_first_start_after_a_crash_and_on_a_new_member(
             assert [each.name for each in (await admin.auth.get()).principals] == ["root"]
 
             await run("kvraft", "certs", "node", str(cluster.directory), "--id=4", "--host=127.0.0.1")
+            shutil.copy(cluster.directory / "backup.key", cluster.directory / "node4")
             added = await admin.cluster.add_member(cluster.endpoints[3], f"127.0.0.1:{cluster.ports[7]}")
             flags = shlex.join(added.serve_flags)
             for node_id in (1, 2, 3):

@@ -103,9 +103,8 @@ def test_a_second_removal_of_a_cell_says_that_it_saved_and_changed_nothing(tmp_p
     assert "audit was not written" in again.stderr
 
 
-def test_a_join_command_with_flags_is_not_taken_for_a_complete_configuration() -> None:
+def test_the_join_command_has_the_flags_of_the_node() -> None:
     servicer = partial(ClusterServicer, serve_flags=["--require-auth"])
     with patch("tests.support.fakes.client_port.ClusterServicer", servicer), serving() as served:
         added = served.run("member", "add", "10.0.0.4:7001", "10.0.0.4:7002")
     assert added.stdout.startswith("kvraft serve --data-dir DIRECTORY --require-auth --join ")
-    assert "add the other nodes' settings, such as those for backups and media" in added.stderr

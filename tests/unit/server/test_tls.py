@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 from kvraft.api.addresses import MemberAddresses
 from kvraft.commands.main import main
 from kvraft.config.settings import flag, load_config
+from kvraft.server.join_flags import join_flags
 from kvraft.server.tls import NodeTls
 from kvraft.tls.authority import NODE_FILES, Authorities
 from kvraft.tls.description import describe
@@ -212,10 +213,10 @@ def test_config_check_validates_certificates(files: Files) -> None:
 
 def test_a_new_member_gets_the_transport_settings(files: Files) -> None:
     config, _ = load_config(file=None, environment={}, flags=files.flags)
-    assert config.join_flags == [f"{flag(key)}={files.flags[key]}" for key in NODE_FILES]
+    assert set(join_flags(config)) == {f"{flag(key)}={files.flags[key]}" for key in NODE_FILES}
     plaintext = {key: value for key, value in files.flags.items() if key not in NODE_FILES}
     config, _ = load_config(file=None, environment={}, flags={**plaintext, "insecure": "true"})
-    assert config.join_flags == ["--insecure"]
+    assert join_flags(config) == ["--insecure"]
 
 
 @pytest.mark.parametrize(

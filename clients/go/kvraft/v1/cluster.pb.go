@@ -848,9 +848,9 @@ type AddMemberResponse struct {
 	Member *Member `protobuf:"bytes,2,opt,name=member,proto3" json:"member,omitempty"`
 	// Value for `kvraft serve --join`, valid for one data directory.
 	Invitation string `protobuf:"bytes,3,opt,name=invitation,proto3" json:"invitation,omitempty"`
-	// Further flags of `kvraft serve` that the new node needs: the responding node's TLS settings or
-	// `--insecure`, and its `--require-auth`.
-	// Install the new node's own certificates at these paths.
+	// Further flags of `kvraft serve` that the new node needs: the responding node's settings,
+	// except for its addresses and directory. Install the new node's own certificates at these paths, and
+	// replace `COMMAND` or `URL`, which stand for values that may hold a password.
 	ServeFlags    []string `protobuf:"bytes,4,rep,name=serve_flags,json=serveFlags,proto3" json:"serve_flags,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
