@@ -34,8 +34,7 @@ IMPORT_NAMES = {
 OPTIONAL = {
     # kvctl says what to install.
     ("kvctl/import_export/sources/redis.py", "redis"),
-    ("kvraft/backup/archive/store.py", "obstore"),
-    ("kvraft/media/store.py", "obstore"),
+    ("kvraft/media/bucket.py", "obstore"),
     # In a function that only servers call.
     ("kvraft/tls/expiry.py", "structlog"),
 }

@@ -208,7 +208,7 @@ def list_(settings: Settings, *, location: str, s3_endpoint: str | None, s3_regi
     kvctl backup list /mnt/backups
     """
     from kvctl.cluster import restore_points
-    from kvraft.backup.archive.store import MissingBucketError
+    from kvraft.media.bucket import MissingBucketError
 
     try:
         found = restore_points.find(location, s3_endpoint, s3_region)
@@ -281,7 +281,7 @@ def _verify_archives(
     settings: Settings, location: str, keys: Sequence[bytes], s3_endpoint: str | None, s3_region: str | None
 ) -> None:
     from kvctl.cluster import restore_points
-    from kvraft.backup.archive.store import MissingBucketError
+    from kvraft.media.bucket import MissingBucketError
 
     found, problems = list["RestorePoint"](), list[str]()
     try:

@@ -1,4 +1,4 @@
-"""An S3-compatible server on loopback that can be slow, locked, or forbid deletions.
+"""An S3-compatible server on loopback that can be slow or locked, forbid deletions, or fail single requests.
 
 It has the errors of S3, and its rules for checksums, ranges and multipart uploads.
 """
@@ -9,17 +9,27 @@ import base64
 import contextlib
 import hashlib
 import re
+import socket
+import struct
 import threading
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qs, unquote, urlsplit
 from uuid import uuid4
 
-_PAGE, _CHUNK_BYTES = 1_000, 16 << 10
+_CHUNK_BYTES = 16 << 10
 _TIME = "<LastModified>2026-01-01T00:00:00Z</LastModified>"
 _CHECKSUM = "x-amz-checksum-sha256"
+
+ERRORS = {
+    "InternalError": 500,
+    "SlowDown": 503,
+    "RequestTimeout": 400,
+    "OperationAborted": 409,
+    "AccessDenied": 403,
+}
 
 _Response = tuple[int, bytes, dict[str, object]]
 
@@ -55,6 +65,11 @@ class Bucket(ThreadingHTTPServer):
         self.bytes_per_s = 0.0
         """Of the link that all requests share; 0: unlimited."""
         self.is_locked = self.forbids_deletion = self.forbids_writes = self.has_expired_token = False
+        self.page_keys = 1_000
+        self.fault: Callable[[str], str | None] = lambda _: None
+        """Takes a request's method and target. Returns a key of `ERRORS`; "hang" or "reset", which happen in
+        place of the request; or "lose", "cut" or "stall", which affect its response, the last two halfway."""
+        self.ended = threading.Event()
         self.active = self.active_max = 0
         self.lock = threading.Lock()
         self._link = threading.Lock()
@@ -72,6 +87,7 @@ def serving() -> Iterator[Bucket]:
         try:
             yield bucket
         finally:
+            bucket.ended.set()
             bucket.shutdown()
 
 
@@ -93,22 +109,36 @@ class _Handler(BaseHTTPRequestHandler):
             bucket.active_max = max(bucket.active_max, bucket.active)
         time.sleep(bucket.delay_s)
         query = {name: value for name, (value,) in parse_qs(url.query, keep_blank_values=True).items()}
+        fault = bucket.fault(f"{self.command} {self.path}")
         with bucket.lock:
             bucket.active -= 1
             name, _, key = unquote(url.path)[1:].partition("/")
-            data = bytes(body)
-            status, content, headers = self._refusal(name, data) or self._respond(key, query, data)
+            if fault in ERRORS:
+                response = _error(ERRORS[fault], fault, "A fault of the test.")
+            elif fault not in ("hang", "reset"):
+                response = self._refusal(name, bytes(body)) or self._respond(key, query, bytes(body))
+        if fault not in ("hang", "reset", "lose"):
+            with contextlib.suppress(ConnectionError):
+                self._send(*response, is_cut=fault in ("cut", "stall"))
+        if fault in ("hang", "stall"):
+            bucket.ended.wait()
+        if fault == "reset":
+            self.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            self.connection.close()
+        self.close_connection = fault is not None
+
+    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve  # noqa: N815
+
+    def _send(self, status: int, content: bytes, headers: dict[str, object], *, is_cut: bool) -> None:
         self.send_response(status)
         usual = {"Content-Length": len(content), "ETag": 1, "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT"}
         for name, value in (usual | headers).items():
             self.send_header(name, str(value))
         self.end_headers()
-        with contextlib.suppress(ConnectionError):
-            for start in range(0, 0 if self.command == "HEAD" else len(content), _CHUNK_BYTES):
-                bucket.carry(min(_CHUNK_BYTES, len(content) - start))
-                self.wfile.write(content[start : start + _CHUNK_BYTES])
-
-    do_GET = do_HEAD = do_PUT = do_POST = do_DELETE = _serve  # noqa: N815
+        sent = b"" if self.command == "HEAD" else content[: len(content) // 2 if is_cut else None]
+        for start in range(0, len(sent), _CHUNK_BYTES):
+            self.server.carry(min(_CHUNK_BYTES, len(sent) - start))
+            self.wfile.write(sent[start : start + _CHUNK_BYTES])
 
     def _refusal(self, name: str, body: bytes) -> _Response | None:
         if self.server.has_expired_token:
@@ -154,12 +184,13 @@ class _Handler(BaseHTTPRequestHandler):
     def _get(self, key: str) -> _Response:
         if (data := self.server.objects.get(key)) is None:
             return _error(404, "NoSuchKey", "The specified key does not exist.")
+        tag: dict[str, object] = {"ETag": f'"{hashlib.sha256(data).hexdigest()[:32]}"'}
         if not (span := re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))):
-            return 200, data, {}
+            return 200, data, tag
         start, end = int(span[1]), min(int(span[2]) + 1, len(data))
         if start >= end:
             return _error(416, "InvalidRange", "The requested range is not satisfiable")
-        return 206, data[start:end], {"Content-Range": f"bytes {start}-{end - 1}/{len(data)}"}
+        return 206, data[start:end], tag | {"Content-Range": f"bytes {start}-{end - 1}/{len(data)}"}
 
     def _upload(self, key: str, query: dict[str, str], body: bytes) -> _Response:
         bucket = self.server
@@ -197,9 +228,8 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _listing(self, query: dict[str, str]) -> bytes:
         prefix, objects = query.get("prefix", ""), self.server.objects
-        keys = sorted(
-            key for key in objects if key.startswith(prefix) and key > query.get("continuation-token", "")
-        )
+        after, size = query.get("continuation-token") or query.get("start-after", ""), self.server.page_keys
+        keys = sorted(key for key in objects if key.startswith(prefix) and key > after)
         if "delimiter" in query:
             paths = (key.removeprefix(prefix).partition("/") for key in keys)
             folders = sorted({prefix + folder for folder, slash, _ in paths if slash})
@@ -207,10 +237,10 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             listed = [
                 f"<Contents><Key>{k}</Key><Size>{len(objects[k])}</Size>{_TIME}</Contents>"
-                for k in keys[:_PAGE]
+                for k in keys[:size]
             ]
             listed += (
-                [f"<NextContinuationToken>{keys[_PAGE - 1]}</NextContinuationToken>"] if keys[_PAGE:] else []
+                [f"<NextContinuationToken>{keys[size - 1]}</NextContinuationToken>"] if keys[size:] else []
             )
         return _xml("ListBucketResult", "".join(listed))
 

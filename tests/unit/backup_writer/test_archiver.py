@@ -80,12 +80,11 @@ def test_a_restore_reads_each_file_once_and_many_at_a_time(cloud: World, bucket:
 def test_a_transfer_may_outlast_the_timeout_while_it_makes_progress(
     cloud: World, bucket: Bucket, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    for module in (store, media_store):
-        monkeypatch.setattr(module, "TIMEOUT_S", 1.0)
+    monkeypatch.setattr("kvraft.media.bucket.TIMEOUT_S", 1.0)
     data, bucket.bytes_per_s = os.urandom(1_500_000), 1e6
     cloud.store.write("large", [data])
     assert cloud.store.local_path("large", tmp_path / "copy").read_bytes() == data
-    monkeypatch.setattr(media_store, "RETRY_S", 0.1)
+    monkeypatch.setattr("kvraft.media.bucket.PROBE_S", 0.1)
     bucket.delay_s = 3
     with pytest.raises(OSError, match=r"(?i)error"):
         store.open_store("s3://bucket", "chat", bucket.endpoint).read("large")

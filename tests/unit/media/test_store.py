@@ -7,9 +7,7 @@ import errno
 import os
 import subprocess
 import sys
-import threading
-from contextlib import closing, nullcontext
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -51,7 +49,7 @@ def test_an_unreachable_server_is_an_error_and_not_a_missing_object(monkeypatch:
         monkeypatch.delenv(name)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "hidden")
-    monkeypatch.setattr("kvraft.media.store.RETRY_S", 0.1)
+    monkeypatch.setattr("kvraft.media.bucket.RETRY_S", 0.1)
     settings = MediaSettings(location="s3://bucket", s3_endpoint=f"http://127.0.0.1:{free_ports(1)[0]}")
     with closing(MediaStore(settings)) as store, pytest.raises(StoreError, match=r"127\.0\.0\.1") as failed:
         asyncio.run(store.marker(STORE_ID))
@@ -148,44 +146,3 @@ def test_a_malformed_credential_or_endpoint_is_a_store_error(
     with closing(MediaStore(settings)) as store, pytest.raises(StoreError, match=cause) as failed:
         asyncio.run(store.probe())
     assert "hidden" not in str(failed.value)
-
-
-@pytest.mark.parametrize("responds", [True, False])
-def test_a_transfer_that_times_out_gets_longer_only_if_the_bucket_responds(
-    responds: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    released, probes = threading.Event(), []
-
-    class Bucket(BaseHTTPRequestHandler):
-        def do_HEAD(self) -> None:
-            probes.append(self.path)
-            self.send_error(404) if responds else released.wait()
-
-        def do_PUT(self) -> None:
-            self.rfile.read(int(self.headers["Content-Length"]))
-            if not released.wait(0.2 if probes else None):
-                self.send_response(200)
-                self.send_header("ETag", "1")
-                self.end_headers()
-
-    for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
-        monkeypatch.setenv(name, "test")
-    for name, seconds in {"TIMEOUT_S": 0.1, "RETRY_S": 0.01, "_PROBE_S": 60 if responds else 0.1}.items():
-        monkeypatch.setattr(f"kvraft.media.store.{name}", seconds)
-    with ThreadingHTTPServer(("127.0.0.1", 0), Bucket) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,)).start()
-        store = MediaStore(
-            MediaSettings(location="s3://b", s3_endpoint=f"http://127.0.0.1:{server.server_port}")
-        )
-        try:
-            with nullcontext() if responds else pytest.raises(StoreError):
-                for part in range(2):
-                    asyncio.run(store.put(STORE_ID, NAME, part, bytes(100_000)))
-                assert len(probes) == 1
-                monkeypatch.setattr("kvraft.media.store.TIMEOUT_S", 1_000)  # as if the link had recovered
-                asyncio.run(store.put(STORE_ID, NAME, 2, bytes(100_000)))
-                assert store._slow_client is None
-        finally:
-            released.set()
-            server.shutdown()
-            store.close()
