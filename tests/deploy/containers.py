@@ -6,7 +6,6 @@ from __future__ import annotations
 import base64
 import json
 import re
-import runpy
 import secrets
 import sys
 from dataclasses import dataclass
@@ -38,7 +37,10 @@ class Container:
 @cache
 def script(name: str) -> dict[str, Any]:
     """Returns the functions of one of the chart's scripts."""
-    return runpy.run_path(str(CHART / "scripts" / name))
+    api, source = ((CHART / "scripts" / each).read_text() for each in ("api.py", name))
+    names = {"__name__": __name__}
+    exec(re.sub(r"(?m)^from \.api import .*$", lambda _: api, source), names)
+    return names
 
 
 def _project(path: Path, text: str) -> None:
@@ -93,8 +95,9 @@ class Release:
             if each["kind"] == "Certificate" and each["spec"]["secretName"] == name:
                 return self._certificate(each["spec"])
         (container,) = self.find("Job/chat-setup")["spec"]["template"]["spec"]["containers"]
-        steps = json.loads(container["env"][0]["value"])
-        (key,) = (each["key"] for each in steps if each["object"]["metadata"]["name"] == name)
+        settings = json.loads(container["env"][0]["value"])
+        purposes = {each["metadata"]["name"]: each["purpose"] for each in settings["keys"]}
+        key = "backup" if name in settings["requiredKeys"] else purposes[name]
         return script("setup.py")["signing_key"]() if key == "signing" else {"key": secrets.token_hex(32)}
 
     def _certificate(self, spec: dict[str, Any]) -> dict[str, str]:

@@ -362,7 +362,7 @@ metadata:
     app.kubernetes.io/managed-by: Helm
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 1.0.0
-  annotations: # for checks.yaml and the guard Job
+  annotations: # for the guard Job
     kvraft/template: "508a939ea00b789e8940007e79a4d1da4aaef49b9416b299bc5db8ba82518332"
     kvraft/auth: "true"
     kvraft/owner: "chat/kvraft"
@@ -728,7 +728,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   annotations:
-    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-weight: "-1"
   labels:
@@ -744,7 +744,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   annotations:
-    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-weight: "-1"
   labels:
@@ -755,15 +755,18 @@ metadata:
   name: chat-guard
   namespace: messages
 rules:
-  - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+  - {"apiGroups":["batch"],"resourceNames":["chat-recover","chat-restore"],"resources":["jobs"],"verbs":["get"]}
+  - {"apiGroups":[""],"resourceNames":["chat-config"],"resources":["secrets"],"verbs":["get"]}
+  - {"apiGroups":["batch"],"resources":["jobs"],"verbs":["list"]}
+  - {"apiGroups":[""],"resources":["pods"],"verbs":["list"]}
+  - {"apiGroups":["apps"],"resources":["statefulsets"],"verbs":["list"]}
 ---
 # Source: kvraft/templates/guard.yaml
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   annotations:
-    helm.sh/hook: pre-rollback,pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-weight: "-1"
   labels:
@@ -916,6 +919,7 @@ metadata:
     app.kubernetes.io/version: 1.0.0
   annotations:
     helm.sh/hook: pre-rollback
+    helm.sh/hook-weight: "0"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -934,46 +938,203 @@ spec:
         - python
         - -c
         - |
-          """The guard Job: fails if its revision of the release would stop the service or split the cluster.
+          """The guard Job: fails if its revision of the release would lose data, stop the service or split the cluster.
       
-          It runs in that revision's image, before a rollback or a synchronization changes any object.
+          It runs in that revision's image, before an installation, upgrade, rollback or synchronization changes any
+          object. templates/guard.yaml describes the revision, which is called the target here.
           """
       
           import json
           import os
           import re
-          import ssl
           import sys
-          import urllib.parse
-          import urllib.request
           from collections.abc import Iterator
           from concurrent.futures import ThreadPoolExecutor
           from contextlib import closing
           from dataclasses import dataclass
           from http.client import HTTPConnection, HTTPException
-          from pathlib import Path
           from typing import Any
       
           from kvraft.machine.features import LATEST
+          from kvraft.version import __version__
       
-          ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-          TIMEOUT_S = 5.0
+          """The Jobs' client of the Kubernetes API. The chart puts this file in the place of a script's import of it.
+      
+          An object is named KIND/NAME, in the Job's namespace. A request that fails for good ends the Job.
+          """
+      
+          import json
+          import os
+          import ssl
+          import sys
+          import time
+          import urllib.parse
+          from contextlib import closing
+          from dataclasses import dataclass
+          from http import HTTPStatus
+          from http.client import HTTPException, HTTPSConnection
+          from pathlib import Path
+          from typing import Any
+      
+          Object = dict[str, Any]
+      
+          _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+          _GROUPS = {"StatefulSet": "apis/apps/v1", "Deployment": "apis/apps/v1", "Job": "apis/batch/v1"}
+          _SILENCE_S = 20
+          """The timeout of each socket operation."""
+          _RETRY_S = 120
+          """How long a request is retried. Helm waits 5 minutes for a hook."""
+          _BACKOFF_MAX_S = 8.0
+      
+      
+          @dataclass
+          class _RequestError(Exception):
+              """A failed request. Only a response with a Status object has a `reason`."""
+      
+              message: str
+              is_transient: bool
+              reason: str = ""
+              retry_after_s: int = 0
+      
+      
+          def get(kind: str, name: str) -> Object | None:
+              """Returns an object, or None if it does not exist."""
+              return _request("GET", f"{_collection(kind)}/{name}", tolerated="NotFound")
+      
+      
+          def select(kind: str, labels: str = "") -> list[Object]:
+              """Returns the objects that match a label selector. Without a `limit`, the server sends them all."""
+              found = _request("GET", f"{_collection(kind)}?{urllib.parse.urlencode({'labelSelector': labels})}")
+              assert found is not None
+              return list(found["items"])
+      
+      
+          def create(item: Object) -> None:
+              """Creates an object unless it exists, which it may also do because a response was lost."""
+              _request("POST", _collection(item["kind"]), item, tolerated="AlreadyExists")
+      
+      
+          def apply_scale(deployment: str, replicas: int, manager: str) -> None:
+              """Sets the number of a Deployment's pods by server-side apply."""
+              scale = {
+                  "apiVersion": "autoscaling/v1",
+                  "kind": "Scale",
+                  "metadata": {"name": deployment},
+                  "spec": {"replicas": replicas},
+              }
+              _request("PATCH", f"{_collection('Deployment')}/{deployment}/scale?fieldManager={manager}", scale)
+      
+      
+          def _collection(kind: str) -> str:
+              namespace = (_ACCOUNT / "namespace").read_text().strip()
+              return f"/{_GROUPS.get(kind, 'api/v1')}/namespaces/{namespace}/{kind.lower()}s"
+      
+      
+          def _request(method: str, path: str, body: Object | None = None, *, tolerated: str = "") -> Object | None:
+              """Returns the response, or None for a failure with the tolerated reason. Retries transient failures."""
+              deadline_s, backoff_s = time.monotonic() + _RETRY_S, 0.25
+              while True:
+                  try:
+                      return _attempt(method, path, body)
+                  except _RequestError as error:
+                      if tolerated and error.reason == tolerated:
+                          return None
+                      delay_s = max(backoff_s, error.retry_after_s)
+                      if not error.is_transient or time.monotonic() + delay_s > deadline_s:
+                          sys.exit(f"{method} {path} failed: {error.message}")
+                      print(f"retrying {method} {path} in {delay_s:g} s: {error.message}", flush=True)
+                  time.sleep(delay_s)
+                  backoff_s = min(2 * backoff_s, _BACKOFF_MAX_S)
+      
+      
+          def _attempt(method: str, path: str, body: Object | None) -> Object:
+              """Sends a request once, and returns the response. Raises _RequestError."""
+              headers = {
+                  # The kubelet rotates the token, so it is read each time.
+                  "Authorization": f"Bearer {(_ACCOUNT / 'token').read_text().strip()}",
+                  "Accept": "application/json",
+                  "Content-Type": "application/apply-patch+yaml" if method == "PATCH" else "application/json",
+              }
+              context = ssl.create_default_context(cafile=_ACCOUNT / "ca.crt")
+              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
+              host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+              try:
+                  # Unlike urllib, this takes a bare IPv6 address, and sends the token to no proxy or redirect.
+                  with closing(HTTPSConnection(host, port, timeout=_SILENCE_S, context=context)) as connection:
+                      connection.request(method, path, None if body is None else json.dumps(body), headers)
+                      response = connection.getresponse()
+                      text = response.read().decode(errors="replace")
+                  if response.status < HTTPStatus.MULTIPLE_CHOICES:
+                      return dict(json.loads(text))
+              except ssl.SSLCertVerificationError as error:
+                  raise _RequestError(str(error), is_transient=False) from error
+              except (OSError, HTTPException, json.JSONDecodeError) as error:
+                  raise _RequestError(repr(error), is_transient=True) from error
+              raise _error_of(response.status, text, response.getheader("Retry-After", ""))
+      
+      
+          def _error_of(code: int, text: str, retry_after: str) -> _RequestError:
+              """Reads an error response. The server's rate limiter and load balancers send plain text."""
+              try:
+                  status = dict(json.loads(text))
+              except (TypeError, ValueError):
+                  status = {}
+              reason = status.get("reason", "")
+              causes = {each.get("reason") for each in status.get("details", {}).get("causes", ())}
+              # A quota's counter can be changed concurrently, whereas another manager keeps its field.
+              is_race = reason == "Conflict" and "FieldManagerConflict" not in causes
+              is_unavailable = code == HTTPStatus.TOO_MANY_REQUESTS or code >= HTTPStatus.INTERNAL_SERVER_ERROR
+              return _RequestError(
+                  f"{code} {status.get('message', text.strip())}",
+                  is_transient=is_race or is_unavailable,
+                  reason=reason,
+                  retry_after_s=int(retry_after) if retry_after.isdecimal() else 0,
+              )
+      
+      
+          Target = dict[str, Any]
+          Version = tuple[int, ...]
+      
+          METRICS_TIMEOUT_S = 5.0
           ROLLING_LEVEL_MIN = 8
-          """Below this feature level, an upgrade needs a stop."""
+          ROLLING_VERSION_MIN = (0, 9, 0)
+          """Below this version or that feature level, an upgrade needs a stop."""
+          RECORDING_VERSION_MIN = (1, 0, 0)
+          """From this version, the chart records every generated key in a ConfigMap."""
+          WITH_A_STOP = "Upgrade with these values and stopped=true, and then without stopped"
       
       
           @dataclass(frozen=True)
           class Cell:
               """A StatefulSet of the running release."""
       
-              name: str
-              replicas: int
-              has_tls: bool
-              image: str
+              manifest: Object
               ready: list[int]
               """The ordinals of its ready pods."""
               metrics: str
               """Those of all pods that respond."""
+      
+              @property
+              def name(self) -> str:
+                  return str(self.manifest["metadata"]["name"])
+      
+              @property
+              def replicas(self) -> int:
+                  return int(self.manifest["spec"]["replicas"])
+      
+              @property
+              def pod(self) -> Object:
+                  """The spec of its pods."""
+                  return dict(self.manifest["spec"]["template"]["spec"])
+      
+              @property
+              def version(self) -> Version:
+                  """That of its chart."""
+                  return parse_version(self.manifest["metadata"]["labels"]["app.kubernetes.io/version"])
+      
+              @property
+              def has_tls(self) -> bool:
+                  return any(volume["name"] == "peers" for volume in self.pod["volumes"])
       
               @property
               def shards(self) -> int | None:
@@ -989,33 +1150,30 @@ spec:
                   return max(map(int, re.findall(pattern, self.metrics, re.MULTILINE)), default=None)
       
       
-          def listed(group: str, kind: str, selector: str = "") -> list[dict[str, Any]]:
-              """Returns the namespace's objects of a kind. Exits if they cannot be read."""
-              host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
-              server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-              query = urllib.parse.urlencode({"labelSelector": selector})
-              request = urllib.request.Request(
-                  f"https://{server}/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{kind}?{query}",
-                  headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
-              )
-              context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
-              try:
-                  with urllib.request.urlopen(request, timeout=30, context=context) as response:
-                      return list(json.load(response)["items"])
-              except OSError as error:
-                  sys.exit(f"the release could not be checked, because its {kind} cannot be listed: {error}")
+          def parse_version(text: str) -> Version:
+              """Returns the major, minor and patch numbers."""
+              return tuple(map(int, re.findall(r"\d+", text)[:3]))
       
       
-          def metrics_of(pod: dict[str, Any]) -> str:
-              """Returns a node's metrics, or nothing if it does not respond."""
+          def annotation(item: Object, name: str) -> str:
+              """Returns an annotation, or an empty string."""
+              return str(item["metadata"].get("annotations", {}).get(name, ""))
+      
+      
+          def node_container(pod_spec: Object) -> Object:
+              """Returns the node's container. A service mesh can put its own first."""
+              return dict(next(each for each in pod_spec["containers"] if each["name"] == "kvraft"))
+      
+      
+          def metrics_of(pod: Object) -> str:
+              """Returns a node's metrics, or an empty string if it does not respond."""
               if not (host := pod["status"].get("podIP")):
                   return ""
               (port,) = (
-                  each["containerPort"] for each in pod["spec"]["containers"][0]["ports"] if each["name"] == "ops"
+                  each["containerPort"] for each in node_container(pod["spec"])["ports"] if each["name"] == "ops"
               )
               try:
-                  with closing(HTTPConnection(host, port, timeout=TIMEOUT_S)) as connection:
+                  with closing(HTTPConnection(host, port, timeout=METRICS_TIMEOUT_S)) as connection:
                       connection.request("GET", "/metrics")
                       return connection.getresponse().read().decode()
               except (OSError, HTTPException) as error:
@@ -1023,107 +1181,207 @@ spec:
                   return ""
       
       
-          def is_ready(pod: dict[str, Any]) -> bool:
+          def is_ready(pod: Object) -> bool:
               """Returns whether a pod passes its readiness probe."""
               conditions = pod["status"].get("conditions", ())
               return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
       
       
-          def has_tls(stateful_set: dict[str, Any]) -> bool:
-              """Returns whether a cell's nodes use TLS."""
-              return any(volume["name"] == "peers" for volume in stateful_set["spec"]["template"]["spec"]["volumes"])
+          def has_succeeded(job: Object) -> bool:
+              """Returns whether a Job's pod has exited with 0."""
+              return bool(job["status"].get("succeeded"))
       
       
-          def instance_of(stateful_set: dict[str, Any]) -> str | None:
+          def has_auth(cell: Cell) -> bool:
+              """Returns whether the chart has enabled auth. Up to 0.9.0, only the nodes' configuration shows that."""
+              if recorded := annotation(cell.manifest, "kvraft/auth"):
+                  return recorded == "true"
+              config = get("Secret", f"{cell.name}-config") or {}
+              return "initial-auth.json" in config.get("data", {})
+      
+      
+          def instance_of(stateful_set: Object) -> str | None:
               """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
               labels = stateful_set["spec"]["selector"].get("matchLabels", {})
               is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
               return labels.get("app.kubernetes.io/instance") if is_kvraft else None
       
       
-          def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
-              """Yields the instances of this installation that are not the target's."""
-              alias = target["owner"].partition("/")[2]
-              for each in stateful_sets:
-                  instance = instance_of(each)
-                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
-                  owner = each["metadata"].get("annotations", {}).get("kvraft/owner", f"{instance}/{alias}")
-                  if instance and instance != target["instance"] and owner == target["owner"]:
-                      yield instance
-      
-      
-          def unchosen(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
-              """Yields the values whose defaults would lock out the clients of the running release."""
-              for each in stateful_sets:
-                  if instance_of(each) == target["instance"]:
-                      # Without the annotation, the release is of a chart in which these values gave it no auth.
-                      has_auth = each["metadata"].get("annotations", {}).get("kvraft/auth") == "true"
-                      enabled = {"tls": has_tls(each), "auth": has_auth}
-                      yield from (f"{key}.enabled" for key in target["unchosen"] if not enabled[key])
-      
-      
-          def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
+          def running_cells(stateful_sets: list[Object], instance: str) -> Iterator[Cell]:
               """Yields the cells of an instance."""
-              found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
+              found = select("Pod", f"app.kubernetes.io/instance={instance}")
               pods = {each["metadata"]["name"]: each for each in found}
               for each in stateful_sets:
                   if instance_of(each) != instance:
                       continue
-                  name, spec = each["metadata"]["name"], each["spec"]
-                  ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
+                  name, replicas = each["metadata"]["name"], each["spec"]["replicas"]
+                  ordinals = [ordinal for ordinal in range(1, replicas + 1) if f"{name}-{ordinal}" in pods]
                   own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
                   with ThreadPoolExecutor(32) as pool:
                       metrics = "\n".join(pool.map(metrics_of, own.values()))
-                  ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
-                  image = spec["template"]["spec"]["containers"][0]["image"]
-                  yield Cell(name, spec["replicas"], has_tls(each), image, ready, metrics)
+                  yield Cell(each, [ordinal for ordinal, pod in own.items() if is_ready(pod)], metrics)
       
       
-          def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
-              """Yields the reasons why a cell cannot be changed to the target revision."""
-              wanted = target["cells"].get(cell.name)
-              if wanted is None:
-                  # The nodes of a removed cell stay ready, but they own no shard.
-                  if cell.shards or (cell.ready and cell.shards is None):
+          def check_name(stateful_sets: list[Object], target: Target) -> Iterator[str]:
+              """Yields a problem if this installation runs under another name, and so has other volumes."""
+              alias = target["owner"].partition("/")[2]
+              for each in stateful_sets:
+                  instance = instance_of(each)
+                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+                  owner = annotation(each, "kvraft/owner") or f"{instance}/{alias}"
+                  if instance and instance != target["instance"] and owner == target["owner"]:
                       yield (
-                          f"{cell.name} is still serving. First run `kvctl cell drain` and `kvctl cell remove`, and "
-                          f"then `kubectl delete statefulset {cell.name}`"
+                          "fullnameOverride cannot change, because the nodes would start without their data: "
+                          f"set it to {instance}"
                       )
-                  return
-              if wanted["pause"]:
-                  is_intended = wanted["pause"] == "stop" and not target["isRollback"]
-                  if 2 * len(cell.ready) > cell.replicas and not is_intended:
-                      yield f"{cell.name} has a quorum, but this revision would {wanted['pause']} it"
-                  return
+      
+      
+          def check_defaults(first: Cell, target: Target) -> Iterator[str]:
+              """Yields a problem if the default of TLS or auth would lock out the clients of the running release."""
+              enabled = {"tls": first.has_tls, "auth": has_auth(first)}
+              if lacking := [f"{key}.enabled" for key in target["unchosen"] if not enabled[key]]:
+                  kept, secured = (",".join(f"{each}={value}" for each in lacking) for value in ("false", "true"))
+                  stop = ",stopped=true, and then stopped=false" if "tls.enabled" in lacking else ""
+                  yield (
+                      f"{first.name} runs without {' and '.join(lacking)}, whose default is true. To keep it so, set "
+                      f"{kept}. To secure it, give your clients credentials, and set {secured}{stop}"
+                  )
+      
+      
+          def has_existed(secret: str, first: Cell | None, instance: str) -> bool:
+              """Returns whether a missing key was once generated. `first` is cell 0, unless it is not installed."""
+              if get("ConfigMap", secret):
+                  return True
+              if first is None:
+                  return False
+              jobs = [each for each in select("Job", f"kvraft/setup={instance}") if secret in json.dumps(each["spec"])]
+              if any(map(has_succeeded, jobs)):
+                  return True
+              is_mounted = json.dumps(secret) in json.dumps(first.pod)
+              # Until a setup Job has succeeded, the nodes wait for a Secret that has never existed.
+              may_be_unrecorded = first.version < RECORDING_VERSION_MIN and not jobs
+              return is_mounted and (bool(first.ready) or may_be_unrecorded)
+      
+      
+          def check_keys(first: Cell | None, target: Target) -> Iterator[str]:
+              """Yields a problem for each generated key that has been deleted."""
+              for secret, error_if_lost in target["keys"].items():
+                  if not get("Secret", secret) and has_existed(secret, first, target["instance"]):
+                      yield error_if_lost
+      
+      
+          def check_removal(cell: Cell) -> Iterator[str]:
+              """Yields a problem if a cell that the target lacks may still serve. A removed cell stays ready."""
+              if cell.ready or cell.shards:
+                  yield (
+                      f"{cell.name} is still serving. Before you lower cells, run `kvctl cell drain` and "
+                      f"`kvctl cell remove`, and then `kubectl delete statefulset {cell.name}`"
+                  )
+      
+      
+          def check_stop(cell: Cell, action: str, target: Target) -> Iterator[str]:
+              """Yields a problem if the target would stop a working cell by accident."""
+              is_intended = action == "stop" and not target["isRollback"]
+              has_quorum = 2 * len(cell.ready) > cell.replicas
+              if has_quorum and not is_intended:
+                  yield f"{cell.name} has a quorum, but this revision would {action} it"
+      
+      
+          def check_restart(cell: Cell, wanted: Target, target: Target) -> Iterator[str]:
+              """Yields the reasons why a running cell cannot reach the target one pod at a time."""
               for pod in (f"{cell.name}-{ordinal}" for ordinal in cell.ready if ordinal > wanted["replicas"]):
                   yield f"{pod} is still a member. Run `kvctl member remove {pod}`, and wait until it is not ready"
-              if cell.replicas > 1 and cell.has_tls != target["hasTls"]:
-                  yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
-              if (level := cell.feature_level) and level > LATEST:
+              if cell.replicas == 1:
+                  return
+              if cell.has_tls != target["hasTls"]:
+                  yield (
+                      f"nodes with and without TLS cannot reach each other, so all must restart together. {WITH_A_STOP}"
+                  )
+              is_changed = annotation(cell.manifest, "kvraft/template") != wanted["template"]
+              # A rollback can return to the template that the pods still have.
+              if is_changed and not cell.ready and not target["isRollback"]:
+                  yield f"no node of {cell.name} is ready, so a rolling restart cannot finish. {WITH_A_STOP}"
+      
+      
+          def check_image(cell: Cell, target: Target) -> Iterator[str]:
+              """Yields a problem if this image cannot join a running cell."""
+              level, is_changed = cell.feature_level, node_container(cell.pod)["image"] != target["image"]
+              if cell.version < ROLLING_VERSION_MIN or (is_changed and level and level < ROLLING_LEVEL_MIN):
+                  yield f"{cell.name} is so old that it has no rolling upgrade. {WITH_A_STOP}, and finalize"
+              elif level and level > LATEST:
                   yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
-              if level and level < ROLLING_LEVEL_MIN and cell.image != target["image"]:
-                  yield f"{cell.name} is at feature level {level}, so its upgrade needs stopped=true first"
-              if level is None and cell.ready and cell.image != target["image"]:
+              elif level is None and is_changed and cell.ready and parse_version(__version__) <= cell.version:
                   yield (
                       f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
                       "able to reach their ops port"
                   )
       
       
-          def main(target: dict[str, Any]) -> None:
-              """Exits with all problems."""
-              stateful_sets = listed("apis/apps/v1", "statefulsets")
-              found = [
-                  f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
-                  for name in sorted(set(other_names(stateful_sets, target)))
-              ]
-              found += [
-                  f"{value} defaults to true, but the release may run without it: set it to true or false"
-                  for value in sorted(set(unchosen(stateful_sets, target)))
-              ]
-              for cell in running_cells(stateful_sets, target["instance"]):
-                  found.extend(problems(cell, target))
-              if found:
+          def check_cell(cell: Cell, target: Target) -> Iterator[str]:
+              """Yields the reasons why an installed cell cannot be changed to the target."""
+              wanted = target["cells"].get(cell.name)
+              if wanted is None:
+                  yield from check_removal(cell)
+              elif wanted["action"] != "run":
+                  yield from check_stop(cell, wanted["action"], target)
+              elif cell.replicas:
+                  yield from check_restart(cell, wanted, target)
+                  yield from check_image(cell, target)
+      
+      
+          def check_data_jobs(name: str, action: str) -> Iterator[str]:
+              """Yields a problem if a stopped cell would continue after a restore or recovery that did not succeed."""
+              restore, recovery = (get("Job", f"{name}-{role}") for role in ("restore", "recover"))
+              starts_early = action == "run" and restore and not has_succeeded(restore)
+              if starts_early or (action != "stop" and restore and restore["status"].get("failed")):
+                  yield f"job/{name}-restore has not succeeded. To try again, set stopped=true first"
+              if action == "run" and recovery and not has_succeeded(recovery):
+                  yield f"job/{name}-recover has not succeeded: read its log. To try again or to give up, delete it"
+      
+      
+          def check_dry_runs(instance: str) -> Iterator[str]:
+              """Yields a problem for each test of a restore that has not succeeded."""
+              for job in select("Job", f"kvraft/dry-run={instance}"):
+                  if not has_succeeded(job):
+                      yield (
+                          f"job/{job['metadata']['name']} has not succeeded, so the restore may fail too: read its "
+                          "log, and repeat the dry run"
+                      )
+      
+      
+          def check_volumes(name: str, installed: Cell | None, target: Target) -> Iterator[str]:
+              """Yields the steps of a cell's restore or recovery that are out of order."""
+              wanted = target["cells"][name]
+              if installed and installed.replicas == 0:
+                  yield from check_data_jobs(name, wanted["action"])
+              elif wanted["action"] == "stop" and wanted["isDryRun"]:
+                  yield from check_dry_runs(target["instance"])
+              for claim in wanted["obsoleteClaims"]:
+                  if get("PersistentVolumeClaim", claim):
+                      yield (
+                          f"the claim {claim} must be deleted first, because its data belongs to the earlier cluster "
+                          "(docs/operating/kubernetes-recovery.md)"
+                      )
+      
+      
+          def problems(target: Target) -> Iterator[str]:
+              """Yields the reasons why the release cannot be changed to the target."""
+              stateful_sets = select("StatefulSet")
+              cells = {each.name: each for each in running_cells(stateful_sets, target["instance"])}
+              first = cells.get(target["firstCell"])
+              yield from check_name(stateful_sets, target)
+              if first and not target["isRollback"]:
+                  yield from check_defaults(first, target)
+              yield from check_keys(first, target)
+              for cell in cells.values():
+                  yield from check_cell(cell, target)
+              for name in target["cells"]:
+                  yield from check_volumes(name, cells.get(name), target)
+      
+      
+          def main(target: Target) -> None:
+              """Exits with all problems, each named once."""
+              if found := dict.fromkeys(problems(target)):
                   sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes-maintenance.md)"]))
       
       
@@ -1131,7 +1389,7 @@ spec:
               main(json.loads(os.environ["TARGET"]))
         env:
         - name: TARGET
-          value: '{"cells":{"chat":{"pause":"","replicas":3}},"hasTls":true,"image":"kvraft:1.0.0","instance":"chat","isRollback":true,"owner":"chat/kvraft","unchosen":[]}'
+          value: '{"cells":{"chat":{"action":"run","isDryRun":false,"obsoleteClaims":[],"replicas":3,"template":"508a939ea00b789e8940007e79a4d1da4aaef49b9416b299bc5db8ba82518332"}},"firstCell":"chat","hasTls":true,"image":"kvraft:1.0.0","instance":"chat","isRollback":true,"keys":{},"owner":"chat/kvraft","unchosen":["tls","auth"]}'
         image: kvraft:1.0.0
         name: guard
         resources:
@@ -1170,7 +1428,8 @@ metadata:
     app.kubernetes.io/name: kvraft
     app.kubernetes.io/version: 1.0.0
   annotations:
-    helm.sh/hook: pre-upgrade
+    helm.sh/hook: pre-install,pre-upgrade
+    helm.sh/hook-weight: "0"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
     helm.sh/hook-output-log-policy: hook-failed
 spec:
@@ -1189,46 +1448,203 @@ spec:
         - python
         - -c
         - |
-          """The guard Job: fails if its revision of the release would stop the service or split the cluster.
+          """The guard Job: fails if its revision of the release would lose data, stop the service or split the cluster.
       
-          It runs in that revision's image, before a rollback or a synchronization changes any object.
+          It runs in that revision's image, before an installation, upgrade, rollback or synchronization changes any
+          object. templates/guard.yaml describes the revision, which is called the target here.
           """
       
           import json
           import os
           import re
-          import ssl
           import sys
-          import urllib.parse
-          import urllib.request
           from collections.abc import Iterator
           from concurrent.futures import ThreadPoolExecutor
           from contextlib import closing
           from dataclasses import dataclass
           from http.client import HTTPConnection, HTTPException
-          from pathlib import Path
           from typing import Any
       
           from kvraft.machine.features import LATEST
+          from kvraft.version import __version__
       
-          ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-          TIMEOUT_S = 5.0
+          """The Jobs' client of the Kubernetes API. The chart puts this file in the place of a script's import of it.
+      
+          An object is named KIND/NAME, in the Job's namespace. A request that fails for good ends the Job.
+          """
+      
+          import json
+          import os
+          import ssl
+          import sys
+          import time
+          import urllib.parse
+          from contextlib import closing
+          from dataclasses import dataclass
+          from http import HTTPStatus
+          from http.client import HTTPException, HTTPSConnection
+          from pathlib import Path
+          from typing import Any
+      
+          Object = dict[str, Any]
+      
+          _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+          _GROUPS = {"StatefulSet": "apis/apps/v1", "Deployment": "apis/apps/v1", "Job": "apis/batch/v1"}
+          _SILENCE_S = 20
+          """The timeout of each socket operation."""
+          _RETRY_S = 120
+          """How long a request is retried. Helm waits 5 minutes for a hook."""
+          _BACKOFF_MAX_S = 8.0
+      
+      
+          @dataclass
+          class _RequestError(Exception):
+              """A failed request. Only a response with a Status object has a `reason`."""
+      
+              message: str
+              is_transient: bool
+              reason: str = ""
+              retry_after_s: int = 0
+      
+      
+          def get(kind: str, name: str) -> Object | None:
+              """Returns an object, or None if it does not exist."""
+              return _request("GET", f"{_collection(kind)}/{name}", tolerated="NotFound")
+      
+      
+          def select(kind: str, labels: str = "") -> list[Object]:
+              """Returns the objects that match a label selector. Without a `limit`, the server sends them all."""
+              found = _request("GET", f"{_collection(kind)}?{urllib.parse.urlencode({'labelSelector': labels})}")
+              assert found is not None
+              return list(found["items"])
+      
+      
+          def create(item: Object) -> None:
+              """Creates an object unless it exists, which it may also do because a response was lost."""
+              _request("POST", _collection(item["kind"]), item, tolerated="AlreadyExists")
+      
+      
+          def apply_scale(deployment: str, replicas: int, manager: str) -> None:
+              """Sets the number of a Deployment's pods by server-side apply."""
+              scale = {
+                  "apiVersion": "autoscaling/v1",
+                  "kind": "Scale",
+                  "metadata": {"name": deployment},
+                  "spec": {"replicas": replicas},
+              }
+              _request("PATCH", f"{_collection('Deployment')}/{deployment}/scale?fieldManager={manager}", scale)
+      
+      
+          def _collection(kind: str) -> str:
+              namespace = (_ACCOUNT / "namespace").read_text().strip()
+              return f"/{_GROUPS.get(kind, 'api/v1')}/namespaces/{namespace}/{kind.lower()}s"
+      
+      
+          def _request(method: str, path: str, body: Object | None = None, *, tolerated: str = "") -> Object | None:
+              """Returns the response, or None for a failure with the tolerated reason. Retries transient failures."""
+              deadline_s, backoff_s = time.monotonic() + _RETRY_S, 0.25
+              while True:
+                  try:
+                      return _attempt(method, path, body)
+                  except _RequestError as error:
+                      if tolerated and error.reason == tolerated:
+                          return None
+                      delay_s = max(backoff_s, error.retry_after_s)
+                      if not error.is_transient or time.monotonic() + delay_s > deadline_s:
+                          sys.exit(f"{method} {path} failed: {error.message}")
+                      print(f"retrying {method} {path} in {delay_s:g} s: {error.message}", flush=True)
+                  time.sleep(delay_s)
+                  backoff_s = min(2 * backoff_s, _BACKOFF_MAX_S)
+      
+      
+          def _attempt(method: str, path: str, body: Object | None) -> Object:
+              """Sends a request once, and returns the response. Raises _RequestError."""
+              headers = {
+                  # The kubelet rotates the token, so it is read each time.
+                  "Authorization": f"Bearer {(_ACCOUNT / 'token').read_text().strip()}",
+                  "Accept": "application/json",
+                  "Content-Type": "application/apply-patch+yaml" if method == "PATCH" else "application/json",
+              }
+              context = ssl.create_default_context(cafile=_ACCOUNT / "ca.crt")
+              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
+              host, port = os.environ["KUBERNETES_SERVICE_HOST"], int(os.environ["KUBERNETES_SERVICE_PORT"])
+              try:
+                  # Unlike urllib, this takes a bare IPv6 address, and sends the token to no proxy or redirect.
+                  with closing(HTTPSConnection(host, port, timeout=_SILENCE_S, context=context)) as connection:
+                      connection.request(method, path, None if body is None else json.dumps(body), headers)
+                      response = connection.getresponse()
+                      text = response.read().decode(errors="replace")
+                  if response.status < HTTPStatus.MULTIPLE_CHOICES:
+                      return dict(json.loads(text))
+              except ssl.SSLCertVerificationError as error:
+                  raise _RequestError(str(error), is_transient=False) from error
+              except (OSError, HTTPException, json.JSONDecodeError) as error:
+                  raise _RequestError(repr(error), is_transient=True) from error
+              raise _error_of(response.status, text, response.getheader("Retry-After", ""))
+      
+      
+          def _error_of(code: int, text: str, retry_after: str) -> _RequestError:
+              """Reads an error response. The server's rate limiter and load balancers send plain text."""
+              try:
+                  status = dict(json.loads(text))
+              except (TypeError, ValueError):
+                  status = {}
+              reason = status.get("reason", "")
+              causes = {each.get("reason") for each in status.get("details", {}).get("causes", ())}
+              # A quota's counter can be changed concurrently, whereas another manager keeps its field.
+              is_race = reason == "Conflict" and "FieldManagerConflict" not in causes
+              is_unavailable = code == HTTPStatus.TOO_MANY_REQUESTS or code >= HTTPStatus.INTERNAL_SERVER_ERROR
+              return _RequestError(
+                  f"{code} {status.get('message', text.strip())}",
+                  is_transient=is_race or is_unavailable,
+                  reason=reason,
+                  retry_after_s=int(retry_after) if retry_after.isdecimal() else 0,
+              )
+      
+      
+          Target = dict[str, Any]
+          Version = tuple[int, ...]
+      
+          METRICS_TIMEOUT_S = 5.0
           ROLLING_LEVEL_MIN = 8
-          """Below this feature level, an upgrade needs a stop."""
+          ROLLING_VERSION_MIN = (0, 9, 0)
+          """Below this version or that feature level, an upgrade needs a stop."""
+          RECORDING_VERSION_MIN = (1, 0, 0)
+          """From this version, the chart records every generated key in a ConfigMap."""
+          WITH_A_STOP = "Upgrade with these values and stopped=true, and then without stopped"
       
       
           @dataclass(frozen=True)
           class Cell:
               """A StatefulSet of the running release."""
       
-              name: str
-              replicas: int
-              has_tls: bool
-              image: str
+              manifest: Object
               ready: list[int]
               """The ordinals of its ready pods."""
               metrics: str
               """Those of all pods that respond."""
+      
+              @property
+              def name(self) -> str:
+                  return str(self.manifest["metadata"]["name"])
+      
+              @property
+              def replicas(self) -> int:
+                  return int(self.manifest["spec"]["replicas"])
+      
+              @property
+              def pod(self) -> Object:
+                  """The spec of its pods."""
+                  return dict(self.manifest["spec"]["template"]["spec"])
+      
+              @property
+              def version(self) -> Version:
+                  """That of its chart."""
+                  return parse_version(self.manifest["metadata"]["labels"]["app.kubernetes.io/version"])
+      
+              @property
+              def has_tls(self) -> bool:
+                  return any(volume["name"] == "peers" for volume in self.pod["volumes"])
       
               @property
               def shards(self) -> int | None:
@@ -1244,33 +1660,30 @@ spec:
                   return max(map(int, re.findall(pattern, self.metrics, re.MULTILINE)), default=None)
       
       
-          def listed(group: str, kind: str, selector: str = "") -> list[dict[str, Any]]:
-              """Returns the namespace's objects of a kind. Exits if they cannot be read."""
-              host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
-              server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-              query = urllib.parse.urlencode({"labelSelector": selector})
-              request = urllib.request.Request(
-                  f"https://{server}/{group}/namespaces/{(ACCOUNT / 'namespace').read_text()}/{kind}?{query}",
-                  headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"},
-              )
-              context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-              context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
-              try:
-                  with urllib.request.urlopen(request, timeout=30, context=context) as response:
-                      return list(json.load(response)["items"])
-              except OSError as error:
-                  sys.exit(f"the release could not be checked, because its {kind} cannot be listed: {error}")
+          def parse_version(text: str) -> Version:
+              """Returns the major, minor and patch numbers."""
+              return tuple(map(int, re.findall(r"\d+", text)[:3]))
       
       
-          def metrics_of(pod: dict[str, Any]) -> str:
-              """Returns a node's metrics, or nothing if it does not respond."""
+          def annotation(item: Object, name: str) -> str:
+              """Returns an annotation, or an empty string."""
+              return str(item["metadata"].get("annotations", {}).get(name, ""))
+      
+      
+          def node_container(pod_spec: Object) -> Object:
+              """Returns the node's container. A service mesh can put its own first."""
+              return dict(next(each for each in pod_spec["containers"] if each["name"] == "kvraft"))
+      
+      
+          def metrics_of(pod: Object) -> str:
+              """Returns a node's metrics, or an empty string if it does not respond."""
               if not (host := pod["status"].get("podIP")):
                   return ""
               (port,) = (
-                  each["containerPort"] for each in pod["spec"]["containers"][0]["ports"] if each["name"] == "ops"
+                  each["containerPort"] for each in node_container(pod["spec"])["ports"] if each["name"] == "ops"
               )
               try:
-                  with closing(HTTPConnection(host, port, timeout=TIMEOUT_S)) as connection:
+                  with closing(HTTPConnection(host, port, timeout=METRICS_TIMEOUT_S)) as connection:
                       connection.request("GET", "/metrics")
                       return connection.getresponse().read().decode()
               except (OSError, HTTPException) as error:
@@ -1278,107 +1691,207 @@ spec:
                   return ""
       
       
-          def is_ready(pod: dict[str, Any]) -> bool:
+          def is_ready(pod: Object) -> bool:
               """Returns whether a pod passes its readiness probe."""
               conditions = pod["status"].get("conditions", ())
               return any((each["type"], each["status"]) == ("Ready", "True") for each in conditions)
       
       
-          def has_tls(stateful_set: dict[str, Any]) -> bool:
-              """Returns whether a cell's nodes use TLS."""
-              return any(volume["name"] == "peers" for volume in stateful_set["spec"]["template"]["spec"]["volumes"])
+          def has_succeeded(job: Object) -> bool:
+              """Returns whether a Job's pod has exited with 0."""
+              return bool(job["status"].get("succeeded"))
       
       
-          def instance_of(stateful_set: dict[str, Any]) -> str | None:
+          def has_auth(cell: Cell) -> bool:
+              """Returns whether the chart has enabled auth. Up to 0.9.0, only the nodes' configuration shows that."""
+              if recorded := annotation(cell.manifest, "kvraft/auth"):
+                  return recorded == "true"
+              config = get("Secret", f"{cell.name}-config") or {}
+              return "initial-auth.json" in config.get("data", {})
+      
+      
+          def instance_of(stateful_set: Object) -> str | None:
               """Returns None unless it is kvraft's. Uses the selector, because some tools replace the labels."""
               labels = stateful_set["spec"]["selector"].get("matchLabels", {})
               is_kvraft = labels.get("app.kubernetes.io/name") in ("kvraft", "kvraft-cell")
               return labels.get("app.kubernetes.io/instance") if is_kvraft else None
       
       
-          def other_names(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
-              """Yields the instances of this installation that are not the target's."""
-              alias = target["owner"].partition("/")[2]
-              for each in stateful_sets:
-                  instance = instance_of(each)
-                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
-                  owner = each["metadata"].get("annotations", {}).get("kvraft/owner", f"{instance}/{alias}")
-                  if instance and instance != target["instance"] and owner == target["owner"]:
-                      yield instance
-      
-      
-          def unchosen(stateful_sets: list[dict[str, Any]], target: dict[str, Any]) -> Iterator[str]:
-              """Yields the values whose defaults would lock out the clients of the running release."""
-              for each in stateful_sets:
-                  if instance_of(each) == target["instance"]:
-                      # Without the annotation, the release is of a chart in which these values gave it no auth.
-                      has_auth = each["metadata"].get("annotations", {}).get("kvraft/auth") == "true"
-                      enabled = {"tls": has_tls(each), "auth": has_auth}
-                      yield from (f"{key}.enabled" for key in target["unchosen"] if not enabled[key])
-      
-      
-          def running_cells(stateful_sets: list[dict[str, Any]], instance: str) -> Iterator[Cell]:
+          def running_cells(stateful_sets: list[Object], instance: str) -> Iterator[Cell]:
               """Yields the cells of an instance."""
-              found = listed("api/v1", "pods", f"app.kubernetes.io/instance={instance}")
+              found = select("Pod", f"app.kubernetes.io/instance={instance}")
               pods = {each["metadata"]["name"]: each for each in found}
               for each in stateful_sets:
                   if instance_of(each) != instance:
                       continue
-                  name, spec = each["metadata"]["name"], each["spec"]
-                  ordinals = [ordinal for ordinal in range(1, spec["replicas"] + 1) if f"{name}-{ordinal}" in pods]
+                  name, replicas = each["metadata"]["name"], each["spec"]["replicas"]
+                  ordinals = [ordinal for ordinal in range(1, replicas + 1) if f"{name}-{ordinal}" in pods]
                   own = {ordinal: pods[f"{name}-{ordinal}"] for ordinal in ordinals}
                   with ThreadPoolExecutor(32) as pool:
                       metrics = "\n".join(pool.map(metrics_of, own.values()))
-                  ready = [ordinal for ordinal, pod in own.items() if is_ready(pod)]
-                  image = spec["template"]["spec"]["containers"][0]["image"]
-                  yield Cell(name, spec["replicas"], has_tls(each), image, ready, metrics)
+                  yield Cell(each, [ordinal for ordinal, pod in own.items() if is_ready(pod)], metrics)
       
       
-          def problems(cell: Cell, target: dict[str, Any]) -> Iterator[str]:
-              """Yields the reasons why a cell cannot be changed to the target revision."""
-              wanted = target["cells"].get(cell.name)
-              if wanted is None:
-                  # The nodes of a removed cell stay ready, but they own no shard.
-                  if cell.shards or (cell.ready and cell.shards is None):
+          def check_name(stateful_sets: list[Object], target: Target) -> Iterator[str]:
+              """Yields a problem if this installation runs under another name, and so has other volumes."""
+              alias = target["owner"].partition("/")[2]
+              for each in stateful_sets:
+                  instance = instance_of(each)
+                  # Up to 0.8.0, a StatefulSet named no owner, and its instance was the release.
+                  owner = annotation(each, "kvraft/owner") or f"{instance}/{alias}"
+                  if instance and instance != target["instance"] and owner == target["owner"]:
                       yield (
-                          f"{cell.name} is still serving. First run `kvctl cell drain` and `kvctl cell remove`, and "
-                          f"then `kubectl delete statefulset {cell.name}`"
+                          "fullnameOverride cannot change, because the nodes would start without their data: "
+                          f"set it to {instance}"
                       )
-                  return
-              if wanted["pause"]:
-                  is_intended = wanted["pause"] == "stop" and not target["isRollback"]
-                  if 2 * len(cell.ready) > cell.replicas and not is_intended:
-                      yield f"{cell.name} has a quorum, but this revision would {wanted['pause']} it"
-                  return
+      
+      
+          def check_defaults(first: Cell, target: Target) -> Iterator[str]:
+              """Yields a problem if the default of TLS or auth would lock out the clients of the running release."""
+              enabled = {"tls": first.has_tls, "auth": has_auth(first)}
+              if lacking := [f"{key}.enabled" for key in target["unchosen"] if not enabled[key]]:
+                  kept, secured = (",".join(f"{each}={value}" for each in lacking) for value in ("false", "true"))
+                  stop = ",stopped=true, and then stopped=false" if "tls.enabled" in lacking else ""
+                  yield (
+                      f"{first.name} runs without {' and '.join(lacking)}, whose default is true. To keep it so, set "
+                      f"{kept}. To secure it, give your clients credentials, and set {secured}{stop}"
+                  )
+      
+      
+          def has_existed(secret: str, first: Cell | None, instance: str) -> bool:
+              """Returns whether a missing key was once generated. `first` is cell 0, unless it is not installed."""
+              if get("ConfigMap", secret):
+                  return True
+              if first is None:
+                  return False
+              jobs = [each for each in select("Job", f"kvraft/setup={instance}") if secret in json.dumps(each["spec"])]
+              if any(map(has_succeeded, jobs)):
+                  return True
+              is_mounted = json.dumps(secret) in json.dumps(first.pod)
+              # Until a setup Job has succeeded, the nodes wait for a Secret that has never existed.
+              may_be_unrecorded = first.version < RECORDING_VERSION_MIN and not jobs
+              return is_mounted and (bool(first.ready) or may_be_unrecorded)
+      
+      
+          def check_keys(first: Cell | None, target: Target) -> Iterator[str]:
+              """Yields a problem for each generated key that has been deleted."""
+              for secret, error_if_lost in target["keys"].items():
+                  if not get("Secret", secret) and has_existed(secret, first, target["instance"]):
+                      yield error_if_lost
+      
+      
+          def check_removal(cell: Cell) -> Iterator[str]:
+              """Yields a problem if a cell that the target lacks may still serve. A removed cell stays ready."""
+              if cell.ready or cell.shards:
+                  yield (
+                      f"{cell.name} is still serving. Before you lower cells, run `kvctl cell drain` and "
+                      f"`kvctl cell remove`, and then `kubectl delete statefulset {cell.name}`"
+                  )
+      
+      
+          def check_stop(cell: Cell, action: str, target: Target) -> Iterator[str]:
+              """Yields a problem if the target would stop a working cell by accident."""
+              is_intended = action == "stop" and not target["isRollback"]
+              has_quorum = 2 * len(cell.ready) > cell.replicas
+              if has_quorum and not is_intended:
+                  yield f"{cell.name} has a quorum, but this revision would {action} it"
+      
+      
+          def check_restart(cell: Cell, wanted: Target, target: Target) -> Iterator[str]:
+              """Yields the reasons why a running cell cannot reach the target one pod at a time."""
               for pod in (f"{cell.name}-{ordinal}" for ordinal in cell.ready if ordinal > wanted["replicas"]):
                   yield f"{pod} is still a member. Run `kvctl member remove {pod}`, and wait until it is not ready"
-              if cell.replicas > 1 and cell.has_tls != target["hasTls"]:
-                  yield f"nodes with and without TLS cannot reach each other, so {cell.name} needs stopped=true first"
-              if (level := cell.feature_level) and level > LATEST:
+              if cell.replicas == 1:
+                  return
+              if cell.has_tls != target["hasTls"]:
+                  yield (
+                      f"nodes with and without TLS cannot reach each other, so all must restart together. {WITH_A_STOP}"
+                  )
+              is_changed = annotation(cell.manifest, "kvraft/template") != wanted["template"]
+              # A rollback can return to the template that the pods still have.
+              if is_changed and not cell.ready and not target["isRollback"]:
+                  yield f"no node of {cell.name} is ready, so a rolling restart cannot finish. {WITH_A_STOP}"
+      
+      
+          def check_image(cell: Cell, target: Target) -> Iterator[str]:
+              """Yields a problem if this image cannot join a running cell."""
+              level, is_changed = cell.feature_level, node_container(cell.pod)["image"] != target["image"]
+              if cell.version < ROLLING_VERSION_MIN or (is_changed and level and level < ROLLING_LEVEL_MIN):
+                  yield f"{cell.name} is so old that it has no rolling upgrade. {WITH_A_STOP}, and finalize"
+              elif level and level > LATEST:
                   yield f"{cell.name} is finalized at feature level {level}, but this image supports only {LATEST}"
-              if level and level < ROLLING_LEVEL_MIN and cell.image != target["image"]:
-                  yield f"{cell.name} is at feature level {level}, so its upgrade needs stopped=true first"
-              if level is None and cell.ready and cell.image != target["image"]:
+              elif level is None and is_changed and cell.ready and parse_version(__version__) <= cell.version:
                   yield (
                       f"no pod of {cell.name} reports its feature level, so this image may be too old. The Job must be "
                       "able to reach their ops port"
                   )
       
       
-          def main(target: dict[str, Any]) -> None:
-              """Exits with all problems."""
-              stateful_sets = listed("apis/apps/v1", "statefulsets")
-              found = [
-                  f"fullnameOverride cannot change, because the nodes would start without their data: set it to {name}"
-                  for name in sorted(set(other_names(stateful_sets, target)))
-              ]
-              found += [
-                  f"{value} defaults to true, but the release may run without it: set it to true or false"
-                  for value in sorted(set(unchosen(stateful_sets, target)))
-              ]
-              for cell in running_cells(stateful_sets, target["instance"]):
-                  found.extend(problems(cell, target))
-              if found:
+          def check_cell(cell: Cell, target: Target) -> Iterator[str]:
+              """Yields the reasons why an installed cell cannot be changed to the target."""
+              wanted = target["cells"].get(cell.name)
+              if wanted is None:
+                  yield from check_removal(cell)
+              elif wanted["action"] != "run":
+                  yield from check_stop(cell, wanted["action"], target)
+              elif cell.replicas:
+                  yield from check_restart(cell, wanted, target)
+                  yield from check_image(cell, target)
+      
+      
+          def check_data_jobs(name: str, action: str) -> Iterator[str]:
+              """Yields a problem if a stopped cell would continue after a restore or recovery that did not succeed."""
+              restore, recovery = (get("Job", f"{name}-{role}") for role in ("restore", "recover"))
+              starts_early = action == "run" and restore and not has_succeeded(restore)
+              if starts_early or (action != "stop" and restore and restore["status"].get("failed")):
+                  yield f"job/{name}-restore has not succeeded. To try again, set stopped=true first"
+              if action == "run" and recovery and not has_succeeded(recovery):
+                  yield f"job/{name}-recover has not succeeded: read its log. To try again or to give up, delete it"
+      
+      
+          def check_dry_runs(instance: str) -> Iterator[str]:
+              """Yields a problem for each test of a restore that has not succeeded."""
+              for job in select("Job", f"kvraft/dry-run={instance}"):
+                  if not has_succeeded(job):
+                      yield (
+                          f"job/{job['metadata']['name']} has not succeeded, so the restore may fail too: read its "
+                          "log, and repeat the dry run"
+                      )
+      
+      
+          def check_volumes(name: str, installed: Cell | None, target: Target) -> Iterator[str]:
+              """Yields the steps of a cell's restore or recovery that are out of order."""
+              wanted = target["cells"][name]
+              if installed and installed.replicas == 0:
+                  yield from check_data_jobs(name, wanted["action"])
+              elif wanted["action"] == "stop" and wanted["isDryRun"]:
+                  yield from check_dry_runs(target["instance"])
+              for claim in wanted["obsoleteClaims"]:
+                  if get("PersistentVolumeClaim", claim):
+                      yield (
+                          f"the claim {claim} must be deleted first, because its data belongs to the earlier cluster "
+                          "(docs/operating/kubernetes-recovery.md)"
+                      )
+      
+      
+          def problems(target: Target) -> Iterator[str]:
+              """Yields the reasons why the release cannot be changed to the target."""
+              stateful_sets = select("StatefulSet")
+              cells = {each.name: each for each in running_cells(stateful_sets, target["instance"])}
+              first = cells.get(target["firstCell"])
+              yield from check_name(stateful_sets, target)
+              if first and not target["isRollback"]:
+                  yield from check_defaults(first, target)
+              yield from check_keys(first, target)
+              for cell in cells.values():
+                  yield from check_cell(cell, target)
+              for name in target["cells"]:
+                  yield from check_volumes(name, cells.get(name), target)
+      
+      
+          def main(target: Target) -> None:
+              """Exits with all problems, each named once."""
+              if found := dict.fromkeys(problems(target)):
                   sys.exit("\n".join([*found, "nothing was changed (docs/operating/kubernetes-maintenance.md)"]))
       
       
@@ -1386,7 +1899,7 @@ spec:
               main(json.loads(os.environ["TARGET"]))
         env:
         - name: TARGET
-          value: '{"cells":{"chat":{"pause":"","replicas":3}},"hasTls":true,"image":"kvraft:1.0.0","instance":"chat","isRollback":false,"owner":"chat/kvraft","unchosen":["tls","auth"]}'
+          value: '{"cells":{"chat":{"action":"run","isDryRun":false,"obsoleteClaims":[],"replicas":3,"template":"508a939ea00b789e8940007e79a4d1da4aaef49b9416b299bc5db8ba82518332"}},"firstCell":"chat","hasTls":true,"image":"kvraft:1.0.0","instance":"chat","isRollback":false,"keys":{},"owner":"chat/kvraft","unchosen":["tls","auth"]}'
         image: kvraft:1.0.0
         name: guard
         resources:

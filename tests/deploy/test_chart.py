@@ -324,8 +324,8 @@ def test_a_push_worker_finds_its_files_and_reaches_the_nodes(tmp_path: Path) -> 
 def created_claims(found: Objects) -> dict[str, Any]:
     """Returns the claims that the setup Job creates, by name."""
     (job,) = (each for name, each in found.items() if name.startswith("Job/chat-setup"))
-    steps = json.loads(job["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"])
-    return {each["object"]["metadata"]["name"]: each["object"] for each in steps if each.keys() == {"object"}}
+    settings = json.loads(job["spec"]["template"]["spec"]["containers"][0]["env"][0]["value"])
+    return {each["metadata"]["name"]: each for each in settings["claims"]}
 
 
 @pytest.mark.needs("helm")
@@ -354,7 +354,7 @@ def test_a_further_cell_restarts_no_existing_node() -> None:
         {
             name: each
             for name, each in rendered_with(secured, f"cells={count}").items()
-            if each["kind"] != "Job"
+            if each["kind"] not in ("Job", "Role")
         }
         for count in (1, 2, 3)
     )

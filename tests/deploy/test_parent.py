@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from tests.deploy.rendering import CHART, Objects, rendered
-from tests.deploy.upgrades import checked, running
+from tests.deploy.upgrades import objections, running
 from tests.docs.blocks import PAGES, blocks_of
 
 pytestmark = pytest.mark.needs("helm")
@@ -110,11 +110,10 @@ def test_a_parent_has_the_chart_twice_under_other_names_or_not_at_all(tmp_path: 
     ],
 )
 def test_the_name_of_an_installed_release_cannot_change(
-    release: str, owner: str | None, alias: str, is_refused: bool
+    release: str, owner: str | None, alias: str, is_refused: bool, tmp_path: Path
 ) -> None:
     installed = running(rendered(release=release))
     installed[f"StatefulSet/{release}"]["metadata"]["annotations"] = {"kvraft/owner": owner} if owner else {}
-    result = checked(installed, "fullnameOverride=store", alias=alias)
-    assert (result.returncode != 0, "set it to chat" in result.stderr) == (is_refused, is_refused), (
-        result.stderr
-    )
+    target = rendered(chart=parent(tmp_path, {alias: {"fullnameOverride": "store"}}))
+    found = objections(installed, target)
+    assert "set it to chat" in found if is_refused else not found

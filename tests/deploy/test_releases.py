@@ -14,7 +14,7 @@ import pytest
 
 from tests.compat.releases import unpack
 from tests.deploy.rendering import CHART, OPEN, Objects, objects_of, rendered
-from tests.deploy.upgrades import checked, running
+from tests.deploy.upgrades import looked_up, objections, revision, running
 
 pytestmark = pytest.mark.needs("helm", "releases")
 
@@ -37,6 +37,10 @@ DIFFERENCES = {
     "*.command": "so do the scripts",
     "Job/chat-pre-*.env.TARGET.value": "the input of a script",
     "Job/*.env.SETTINGS.value": "the same",
+    "Job/*-restore.*.env.VOLUME.*": "the same",
+    "Role/*.rules": "only the chart's Jobs have these permissions",
+    "*/chat-guard.*.helm.sh/hook": "the guard also checks an installation",
+    "Job/chat-pre-*.helm.sh/hook*": "the same",
 }
 """The only fields that may be added, changed or removed, with the reason why no program notices."""
 
@@ -55,6 +59,14 @@ def charts(tmp_path_factory: pytest.TempPathFactory) -> Charts:
         shutil.copy(tree / "deploy/prometheus/kvraft.rules.yml", found)  # in place of the symbolic link
         return found
 
+    return chart
+
+
+@pytest.fixture(scope="module")
+def reusing(charts: Charts, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The chart as `--reuse-values` renders it, with the values.yaml of the installed chart."""
+    chart = shutil.copytree(CHART, tmp_path_factory.mktemp("reusing") / "chart")
+    shutil.copy(charts(LAST) / "values.yaml", chart)
     return chart
 
 
@@ -88,10 +100,7 @@ def unexplained(before: Objects, after: Objects) -> list[str]:
 
 
 @pytest.mark.parametrize("values", [FEATURES, f"{FEATURES},restore.until=latest"], ids=["running", "restore"])
-def test_a_secured_release_keeps_its_objects(values: str, charts: Charts, tmp_path: Path) -> None:
-    # `--reuse-values` replaces the new chart's values.yaml with that of the installed chart.
-    reusing = shutil.copytree(CHART, tmp_path / "chart")
-    shutil.copy(charts(LAST) / "values.yaml", reusing)
+def test_a_secured_release_keeps_its_objects(values: str, charts: Charts, reusing: Path) -> None:
     before = rendered(f"--set={values}", chart=charts(LAST))
     for chart in (CHART, reusing):
         assert unexplained(before, rendered(f"--set={values}", chart=chart)) == []
@@ -112,11 +121,17 @@ def test_a_secured_release_keeps_its_objects(values: str, charts: Charts, tmp_pa
     ],
 )
 def test_an_upgrade_neither_opens_nor_locks_a_release(
-    before: str, after: str, problem: str, reuses_defaults: bool, charts: Charts
+    before: str, after: str, problem: str, reuses_defaults: bool, charts: Charts, reusing: Path
 ) -> None:
     installed = running(rendered(f"--set={before}", chart=charts(LAST)))
-    result = checked(installed, after, reused=charts(LAST) if reuses_defaults else CHART)
-    assert problem in result.stderr if problem else result.returncode == 0, result.stderr
+    target = rendered(f"--set={after}", "--is-upgrade", chart=reusing if reuses_defaults else CHART)
+    found = objections(installed, target)
+    assert problem in found if problem else not found
+
+
+def test_a_release_whose_network_policy_keeps_the_guard_out_is_upgraded(charts: Charts) -> None:
+    installed = running(rendered("--set=replicas=3", chart=charts(LAST)))
+    assert objections(installed, revision(OPEN), metrics="") == ""
 
 
 def test_an_open_release_with_defaults_keeps_its_gateways() -> None:
@@ -125,18 +140,19 @@ def test_an_open_release_with_defaults_keeps_its_gateways() -> None:
 
 def test_a_backup_key_that_was_a_manifest_stays_one_for_a_rollback(charts: Charts) -> None:
     installed = running(rendered("--set=backups.archive=saved", chart=charts(LAST)))
-    objects = objects_of(checked(installed, f"{OPEN},backups.archive=saved", only="backup-key.yaml"))
+    objects = objects_of(looked_up(installed, f"{OPEN},backups.archive=saved", "backup-key.yaml"))
     assert objects["Secret/chat-backup-key"]["data"] == installed["Secret/chat-backup-key"]["data"]
 
 
 def test_a_deleted_key_that_was_a_manifest_is_not_replaced(charts: Charts) -> None:
     installed = running(rendered("--set=backups.archive=saved,stopped=true", chart=charts(LAST)))
     del installed["Secret/chat-backup-key"]
-    assert "no longer exists" in checked(installed, f"{OPEN},backups.archive=saved").stderr
+    assert "no longer exists" in objections(installed, revision(f"{OPEN},backups.archive=saved"))
 
 
 def test_an_older_release_is_upgraded_with_a_stop(charts: Charts) -> None:
     installed = running(rendered("--set=defaults=0.8", chart=charts("0.8.0")))
-    assert "no rolling upgrade" in checked(installed, "defaults=0.8").stderr
-    assert checked(installed, "defaults=0.8,stopped=true").returncode == 0
-    assert checked(running(rendered("--set=defaults=0.8,stopped=true")), "defaults=0.8").returncode == 0
+    stopped = revision("defaults=0.8,stopped=true")
+    assert "no rolling upgrade" in objections(installed, revision("defaults=0.8"))
+    assert objections(installed, stopped) == ""
+    assert objections(running(stopped), revision("defaults=0.8")) == ""

@@ -1,64 +1,78 @@
-"""Runs the chart's checks of an upgrade against the objects of an installed release."""
+"""Runs the chart's checks against the objects of an installed release."""
 
 from __future__ import annotations
 
 import base64
+import copy
 import shutil
 import subprocess
 import tempfile
+from functools import cache
 from pathlib import Path
 
-from tests.deploy.api_server import api_server
-from tests.deploy.rendering import CHART, Objects, template
+from kvraft.machine.features import LATEST
+from tests.deploy.api_server import Api, Response, api_server, serving
+from tests.deploy.jobs import run_job
+from tests.deploy.rendering import CHART, Objects, rendered, template
 
-READY = {"status": {"conditions": [{"type": "Ready", "status": "True"}]}}
+METRICS = f'kvraft_build_info{{feature_level="{LATEST}"}} 1.0'
 
 
-def running(manifests: Objects) -> Objects:
-    """Returns a release's objects once its pods are ready and its Jobs have succeeded."""
-    objects = dict(manifests)
-    for key, each in manifests.items():
+@cache
+def revision(values: str = "", *words: str) -> Objects:
+    """Callers must not change the result."""
+    return rendered(f"--set={values}", *words)
+
+
+def running(manifests: Objects, ready: int | None = None) -> Objects:
+    """Returns a release's objects once its Jobs have succeeded, without the keys that they create. In each
+    cell, the first `ready` pods are ready, by default all."""
+    objects = {}
+    for key, each in copy.deepcopy(manifests).items():
+        if "helm.sh/hook" in each["metadata"].get("annotations", ()):
+            continue
+        objects[key] = each
         if each["kind"] == "Job":
-            objects[key] = each | {"status": {"succeeded": 1}}
+            each["status"] = {"succeeded": 1}
         elif each["kind"] == "Secret":
-            data = {
-                name: base64.b64encode(text.encode()).decode()
-                for name, text in each.get("stringData", {}).items()
-            }
-            metadata = each["metadata"] | {"annotations": {"meta.helm.sh/release-name": "chat"}}
-            objects[key] = {"kind": "Secret", "metadata": metadata, "data": each.get("data", data)}
+            texts = each.pop("stringData", {})
+            each.setdefault("data", {name: base64.b64encode(texts[name].encode()).decode() for name in texts})
+            each["metadata"]["annotations"] = {"meta.helm.sh/release-name": "chat"}
         elif each["kind"] == "StatefulSet":
-            replicas = each["spec"]["replicas"]
-            objects[key] = each | {"status": {"readyReplicas": replicas}}
-            for ordinal in range(1, replicas + 1):
-                pod = f"{each['metadata']['name']}-{ordinal}"
-                objects[f"Pod/{pod}"] = READY
+            for ordinal in range(1, each["spec"]["replicas"] + 1):
+                pod, is_ready = f"{each['metadata']['name']}-{ordinal}", ready is None or ordinal <= ready
+                status = {"conditions": [{"type": "Ready", "status": str(is_ready)}]}
+                objects[f"Pod/{pod}"] = copy.deepcopy(each["spec"]["template"]) | {"status": status}
                 objects[f"PersistentVolumeClaim/data-{pod}"] = {"spec": {}}
     return objects
 
 
-def checked(
-    installed: Objects,
-    values: str,
-    *,
-    is_install: bool = False,
-    alias: str = "kvraft",
-    only: str = "checks.yaml",
-    reused: Path = CHART,
-) -> subprocess.CompletedProcess[str]:
-    """Renders only one template, because Helm would ask the server for the schemas of the other objects.
-    As with `--reuse-values`, the default values are those of the chart `reused`."""
+def objections(installed: Objects, target: Objects, hook: str = "pre-upgrade", metrics: str = METRICS) -> str:
+    """Runs a revision's guard Job for a hook, and returns its error. The ready pods serve `metrics`."""
+    suffix = "pre-rollback" if hook == "pre-rollback" else "pre-upgrade"
+    (job,) = (each for name, each in target.items() if name.endswith(f"-{suffix}"))
+    account = job["spec"]["template"]["spec"]["serviceAccountName"]
+    for each in (job, *(target[f"{kind}/{account}"] for kind in ("ServiceAccount", "Role", "RoleBinding"))):
+        assert hook in each["metadata"]["annotations"]["helm.sh/hook"].split(",")
+    api = Api(copy.deepcopy(installed))
+    with serving(lambda *_: Response(200, metrics)) as ops_port:
+        for pod in (each for key, each in api.objects.items() if key.startswith("Pod/")):
+            if pod["status"]["conditions"][0]["status"] == "True":
+                pod["status"]["podIP"] = "127.0.0.1"
+                pod["spec"]["containers"][-1]["ports"] = [{"name": "ops", "containerPort": ops_port}]
+        error = run_job(target, suffix, api).error
+    assert {each.verb for each in api.requests} <= {"get", "list"}
+    assert not error or "nothing was changed" in error, error
+    return error
+
+
+def looked_up(installed: Objects, values: str, only: str) -> subprocess.CompletedProcess[str]:
+    """Renders a template that uses `lookup` for an upgrade. Helm would ask for the schemas of the others."""
     with tempfile.TemporaryDirectory() as directory:
         chart = shutil.copytree(CHART, Path(directory, "chart"))
-        shutil.copy(reused / "values.yaml", chart)
-        metadata = chart / "Chart.yaml"  # an alias replaces the chart's name
-        metadata.write_text(metadata.read_text().replace("name: kvraft", f"name: {alias}"))
         for each in (chart / "templates").glob("*.yaml"):
-            if each.name == "nodes.yaml":
-                each.write_text(each.read_text().partition("\n")[2])  # only its definitions
-            elif each.name != only:
+            if each.name != only:
                 each.unlink()
         words = ["--dry-run=server", f"--kubeconfig={directory}/kubeconfig", f"--set={values}"]
-        words.append("--disable-openapi-validation")
-        with api_server(installed, Path(directory)):
-            return template(*words, *([] if is_install else ["--is-upgrade"]), chart=chart)
+        with api_server(Api(installed), Path(directory)):
+            return template(*words, "--disable-openapi-validation", "--is-upgrade", chart=chart)

@@ -21,8 +21,8 @@ invitations: {}
 #  4: kvraft1-...
 # Stops the nodes and any restore, and keeps the volumes: true, or a list of cells such as [1].
 stopped: false
-# A hook that refuses a harmful rollback to this revision, and a harmful synchronization by Argo CD. Its role can list
-# the namespace's pods and StatefulSets. Another hook keeps the number of gateways when you enable the autoscaler.
+# A hook that refuses a harmful change (docs/operating/kubernetes-maintenance.md#checks). Another one keeps the number of
+# gateways when you enable the autoscaler. With false, only `helm upgrade` is checked, and --no-hooks skips that.
 guardJob: true
 
 # Number of cells (docs/operating/sharding.md). `replicas` and `invitations` apply to cell 0; each further cell

@@ -101,6 +101,10 @@ def shard_counts(pods: Pods) -> list[int]:
     ]
 
 
+def issuers(pods: Pods) -> list[str]:
+    return [json.loads(each)["name"] for each in pods.kvctl(1, "issuer", "list", "-o", "json").splitlines()]
+
+
 def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> None:
     # The users' rows stay unflushed, so the sizes of their shards do not show them.
     pods.upgrade("cells=2,founders=1,replicas=1,config.flush_interval_ms=60000")
@@ -120,12 +124,15 @@ def test_two_cells_carry_a_first_message_without_a_manual_step(pods: Pods) -> No
     pods.kvctl(1, "shard", "move", "0-15", "--to=1")
     pods.kvctl(1, "shard", "move", "1000-1023", "--to=1")
     moved = shard_counts(pods)
-    pods.upgrade("cells=2,founders=1,replicas=1,auth.issuer.name=other,auth.issuer.replaces=login")
+    replacement = "cells=2,founders=1,replicas=1,auth.issuer.name=other,auth.issuer.replaces=login"
+    pods.upgrade(f"{replacement},auth.issuer.generateKey=false,auth.issuer.jwks=unusable")
+    with pytest.raises(AssertionError):
+        pods.run("Job/chat-configure")
+    assert issuers(pods) == ["login"], "the users keep their issuer if the new one is refused"
+    pods.upgrade(replacement)
     pods.run("Job/chat-configure")
     assert shard_counts(pods) == moved != [512, 512], "an upgrade moves no user's data"
-    assert [
-        json.loads(each)["name"] for each in pods.kvctl(1, "issuer", "list", "-o", "json").splitlines()
-    ] == ["other"]
+    assert issuers(pods) == ["other"]
 
 
 @pytest.mark.release(covered_by="test_two_cells_carry_a_first_message_without_a_manual_step")
@@ -156,11 +163,11 @@ def test_the_guard_job_reads_a_cells_shards_and_level(pods: Pods) -> None:
     pods.kvctl(1, "cell", "add", "1", pods.release.address(f"{node}:7002"))
     pods.kvctl(1, "shard", "move", "0", "--to=1")
     guard, port = script("guard.py"), int(pods.release.address(f"{node}:9601").rpartition(":")[2])
-    spec = {"containers": [{"ports": [{"name": "ops", "containerPort": port}]}]}
+    spec = {"containers": [{"name": "kvraft", "ports": [{"name": "ops", "containerPort": port}]}]}
 
     def reported() -> tuple[int | None, int | None]:
         metrics = guard["metrics_of"]({"spec": spec, "status": {"podIP": "127.0.0.1"}})
-        cell = guard["Cell"]("chat-cell1", replicas=1, has_tls=False, image="", ready=[1], metrics=metrics)
+        cell = guard["Cell"](manifest={}, ready=[1], metrics=metrics)
         return cell.shards, cell.feature_level
 
     until(lambda: reported() == (1, LATEST), "the cell reports its shard")

@@ -72,7 +72,7 @@ def maintain(reader: Reader, load: Load) -> None:
         reader.follow(MAINTENANCE, "Scaling", 1)
     assert members() == [1, 2, 3]
     assert "kvctl member remove" in refusal("replicas=1")
-    assert "needs no recovery" in refusal("recover.pod=1")
+    assert "this revision would recover it" in refusal("recover.pod=1")
     assert "must be deleted first" in refusal("restore.until=latest")
     with load.phase("a lost volume, and larger ones", PAUSE_MAX_S):
         reader.follow(MAINTENANCE, "Volumes")

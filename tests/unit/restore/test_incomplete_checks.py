@@ -260,6 +260,7 @@ def run_script(name: str, root: Path, kvraft: str) -> subprocess.CompletedProces
     variables = {
         "PATH": f"{root}:{os.environ['PATH']}",
         "KVRAFT_DATA_DIR": str(root / "data"),
+        "VOLUME": str(root / "data"),
         "CLUSTER_ID": "0000000000000007",
     }
     return subprocess.run(["sh", SCRIPTS / name], env=variables, capture_output=True, text=True, check=False)
@@ -280,7 +281,9 @@ def test_the_charts_restore_deletes_only_the_files_of_an_interrupted_one(
     (old := tmp_path / "data" / "log" / "old").mkdir(parents=True)
     if is_interrupted:
         (tmp_path / "data" / "unfinished-restore").mkdir()
-    ran = run_script("restore.sh", tmp_path, 'mkdir -p "$2/log" "$2/state" && : > "$2/FORMAT"')
+    ran = run_script(
+        "restore.sh", tmp_path, '[ "$1" = inspect ] || { mkdir -p "$2/log" "$2/state" && : > "$2/FORMAT"; }'
+    )
     assert (ran.returncode, old.exists()) == ((0, False) if is_interrupted else (4, True)), ran.stderr
 
 

@@ -21,11 +21,16 @@ from kvraft.client import KvraftError, SyncClient, TlsFiles, Unauthenticated
 TIMEOUT_S = 900
 
 
-def kvctl(*words: str) -> None:
-    """Runs a command, and exits if it fails."""
+def kvctl(*words: str, tolerated: str = "") -> bool:
+    """Runs a command, and returns False if its error has the tolerated reason. Exits at any other error."""
     command = [sys.executable, "-m", "kvctl", f"--timeout={TIMEOUT_S}", *words]
-    if code := subprocess.run(command, check=False).returncode:
-        sys.exit(code)
+    done = subprocess.run(command, stderr=subprocess.PIPE, text=True, check=False)
+    if done.returncode and tolerated and tolerated in done.stderr:
+        return False
+    print(done.stderr, end="", file=sys.stderr)
+    if done.returncode:
+        sys.exit(done.returncode)
+    return True
 
 
 def await_auth(client: SyncClient, principal: str) -> None:
@@ -94,23 +99,36 @@ def public_keys() -> str:
     return json.dumps({"keys": [public]})
 
 
+def set_issuer(settings: dict[str, Any], prefixes: dict[str, str]) -> None:
+    """Registers the issuer, and removes the one that it replaces. `prefixes` has the user ID prefix of each
+    stored issuer. The old one goes first only if it is the sole obstacle to the new one."""
+    old, arguments = settings["replaced"], settings["issuer"]
+    rivals = [name for name, prefix in prefixes.items() if prefix == settings["prefix"]]
+    is_in_the_way = rivals == [old] and settings["name"] not in prefixes
+    Path("jwks.json").write_text(public_keys())
+    print(f"issuers: {list(prefixes)}. To remove one, name it in auth.issuer.replaces", flush=True)
+    is_set = kvctl("issuer", "set", *arguments, tolerated="ISSUER_CONFLICT" if is_in_the_way else "")
+    if old in prefixes:
+        kvctl("issuer", "rm", "--", old)
+    if not is_set:
+        kvctl("issuer", "set", *arguments)
+
+
 def main(settings: dict[str, Any]) -> None:
     """The issuer comes last, so that no end user arrives before the shards are spread."""
     tls = TlsFiles.from_environment()
     with SyncClient(os.environ["KVRAFT_ENDPOINTS"], tls=tls, timeout_s=TIMEOUT_S) as client:
         await_auth(client, settings["principal"])
-        issuers = [each.name for each in client.auth.get().issuers]
-        if settings.get("expectsData") and not issuers:
+        prefixes = {each.name: each.user_id_prefix for each in client.auth.get().issuers}
+        if settings.get("expectsData") and not prefixes:
             print("nothing was changed: a restore is being tested, and this cluster may have lost its data")
             return
         if settings["cells"]:
             add_cells(client, settings["cells"], tls)
-    if settings.get("replaced") in issuers:
-        kvctl("issuer", "rm", "--", settings["replaced"])
     if settings["issuer"]:
-        Path("jwks.json").write_text(public_keys())
-        print(f"issuers: {issuers}. To remove one, name it in auth.issuer.replaces", flush=True)
-        kvctl("issuer", "set", *settings["issuer"])
+        set_issuer(settings, prefixes)
+    elif settings["replaced"] in prefixes:
+        kvctl("issuer", "rm", "--", settings["replaced"])
 
 
 if __name__ == "__main__":

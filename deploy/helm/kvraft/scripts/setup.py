@@ -1,48 +1,20 @@
-"""The setup Job: creates the keys, and the claim of a restore, unless they exist.
+"""The setup Job: creates the keys, and the claims of a restore, unless they exist.
 
-They are not part of the release's manifests, so no tool regenerates or prunes them. The Job's role can only
-create objects. It learns that one exists from the conflict that a dry run reports.
-
-A ConfigMap of the same name records that a key has existed, so that its deletion is noticed.
+They are not part of the release's manifests, so no tool regenerates or prunes them. A ConfigMap of the same
+name records that a key has existed, so that its deletion is noticed.
 """
 
 import json
 import os
 import secrets
-import ssl
 import sys
-import urllib.error
-import urllib.request
-from http import HTTPStatus
-from pathlib import Path
 from typing import Any
 
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from jwt.algorithms import ECAlgorithm
 
-ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-
-
-def create(item: dict[str, Any], *, is_dry_run: bool = False) -> bool:
-    """Returns False if an object of that name exists."""
-    host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"]
-    server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    path = f"namespaces/{(ACCOUNT / 'namespace').read_text()}/{item['kind'].lower()}s"
-    request = urllib.request.Request(
-        f"https://{server}/api/v1/{path}{'?dryRun=All' if is_dry_run else ''}",
-        json.dumps({"apiVersion": "v1", **item}).encode(),
-        {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}", "Content-Type": "application/json"},
-    )
-    context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # the CAs of older clusters lack a key identifier
-    try:
-        urllib.request.urlopen(request, timeout=30, context=context).close()
-    except urllib.error.HTTPError as error:
-        if error.code != HTTPStatus.CONFLICT:
-            sys.exit(f"cannot create {item['kind']} {item['metadata']['name']}: {error.read().decode()}")
-        return False
-    return True
+from .api import Object, create, get
 
 
 def signing_key() -> dict[str, str]:
@@ -53,38 +25,43 @@ def signing_key() -> dict[str, str]:
     return {"key.pem": pem, "jwks.json": json.dumps({"keys": [public]})}
 
 
-def exists(item: dict[str, Any]) -> bool:
-    """Returns whether an object of that kind and name exists."""
-    return not create(item, is_dry_run=True)
+def ensure(item: Object) -> None:
+    """Creates an object unless it exists. It reads first, because a full quota refuses any creation."""
+    kind, name = item["kind"], item["metadata"]["name"]
+    found = get(kind, name)
+    if found is None:
+        create({"apiVersion": "v1", **item})
+    elif "deletionTimestamp" in found["metadata"]:
+        sys.exit(f"{kind} {name} is being deleted: wait until it is gone, and try again")
+    print(kind, name, "created" if found is None else "exists", flush=True)
 
 
-def ensure(item: dict[str, Any]) -> None:
-    """Creates an object unless it exists."""
-    print(item["kind"], item["metadata"]["name"], "created" if create(item) else "exists")
-
-
-def ensure_key(secret: dict[str, Any], kind: str, error_if_lost: str) -> None:
-    """The record comes last, so that an interrupted Job can be repeated."""
-    note = f"The Secret {secret['metadata']['name']} has existed. kvraft uses this to detect its loss."
-    record = {"kind": "ConfigMap", "metadata": secret["metadata"], "data": {"note": note}}
-    if exists(record) and not exists(secret):
+def ensure_key(purpose: str, metadata: Object, error_if_lost: str) -> None:
+    """Generates a key that has never existed, and records it last, so that the Job can be interrupted."""
+    name = metadata["name"]
+    if get("ConfigMap", name) and not get("Secret", name):
         sys.exit(error_if_lost)
-    ensure(secret | {"stringData": signing_key() if kind == "signing" else {"key": secrets.token_hex(32)}})
-    ensure(record)
+    files = signing_key() if purpose == "signing" else {"key": secrets.token_hex(32)}
+    ensure({"kind": "Secret", "metadata": metadata, "immutable": True, "stringData": files})
+    note = f"The Secret {name} has existed. kvraft uses this to detect its loss."
+    ensure({"kind": "ConfigMap", "metadata": metadata, "data": {"note": note}})
 
 
-def main(steps: list[dict[str, Any]]) -> None:
-    """Each step has an `object`. It is created, unless the step only checks it: `ifMissing` and `ifPresent`
-    are the errors of such a step. A step with a `key` generates a Secret."""
-    for step in steps:
-        item = step["object"]
-        if step.keys() & {"ifMissing", "ifPresent"}:
-            if error := step.get("ifPresent" if exists(item) else "ifMissing"):
-                sys.exit(error)
-        elif "key" in step:
-            ensure_key(item, step["key"], step["ifLost"])
-        else:
-            ensure(item)
+def main(settings: dict[str, Any]) -> None:
+    """Checks what a restore needs, and then creates the keys and claims."""
+    for name in settings["requiredKeys"]:
+        if not get("Secret", name):
+            sys.exit(f"the Secret {name} does not exist: create it from your copy of the key")
+    for name in settings["obsoleteClaims"]:
+        if get("PersistentVolumeClaim", name):
+            sys.exit(
+                f"the claim {name} still exists: delete the cell's claims first "
+                "(docs/operating/kubernetes-recovery.md)"
+            )
+    for key in settings["keys"]:
+        ensure_key(key["purpose"], key["metadata"], key["ifLost"])
+    for claim in settings["claims"]:
+        ensure(claim)
 
 
 if __name__ == "__main__":

@@ -20,29 +20,3 @@
 {{- define "kvraft.lostKey" -}}
 the Secret {{ . }} no longer exists, and is not generated again: create it from your copy of the key. For a new, empty cluster, delete the ConfigMap {{ . }} instead (docs/operating/kubernetes.md)
 {{- end }}
-
-{{/*
-Refuses to generate a key for the second time. The setup Job refuses too, but Helm need not wait for it, and it knows
-only the keys that it has recorded in a ConfigMap.
-*/}}
-{{- define "kvraft.checkKeys" }}
-{{- $namespace := .Release.Namespace }}
-{{- range $secret := include "kvraft.generatedKeys" . | fromJson }}
-{{- if not (lookup "v1" "Secret" $namespace $secret) }}
-{{- $hasExisted := lookup "v1" "ConfigMap" $namespace $secret }}
-{{- with lookup "apps/v1" "StatefulSet" $namespace (include "kvraft.name" $) }}
-{{- $hasFailed := false }}
-{{- range (lookup "batch/v1" "Job" $namespace "").items }}
-{{- if and (eq (dig "metadata" "labels" "kvraft/setup" "" .) $.Release.Name) (contains $secret (toJson .spec)) }}
-{{- if dig "status" "succeeded" 0 . }}{{ $hasExisted = true }}{{ else }}{{ $hasFailed = true }}{{ end }}
-{{- end }}
-{{- end }}
-{{- /* After a failed setup Job, the nodes wait for a Secret that has never existed. */}}
-{{- if and (contains (quote $secret) (toJson .spec)) (or (not $hasFailed) (dig "status" "readyReplicas" 0 .)) }}
-{{- $hasExisted = true }}
-{{- end }}
-{{- end }}
-{{- if $hasExisted }}{{ fail (include "kvraft.lostKey" $secret) }}{{ end }}
-{{- end }}
-{{- end }}
-{{- end }}

@@ -78,6 +78,22 @@ spec:
   {{- include "kvraft.dataClaim" . | trim | nindent 2 }}
 {{- end }}
 
+{{/*
+The claims that must not exist during a cell's restore or recovery, as a JSON list: their data would form the earlier
+cluster again. One pod has the new data, and a recovery may read another one's log.
+*/}}
+{{- define "kvraft.obsoleteClaims" -}}
+{{- $claims := list }}
+{{- $isRecovery := and .Values.recover.pod .Values.recover.acceptDataLoss }}
+{{- if or $isRecovery (include "kvraft.restoring" .) }}
+{{- $prefix := printf "data-%s-" (include "kvraft.name" .) }}
+{{- range untilStep 1 (int (add1 .Values.replicas)) 1 }}{{ $claims = append $claims (print $prefix .) }}{{ end }}
+{{- $claims = without $claims (print $prefix (int (.Values.recover.pod | default 1))) }}
+{{- if $isRecovery }}{{ $claims = without $claims (toString .Values.recover.logFrom) }}{{ end }}
+{{- end }}
+{{- toJson $claims }}
+{{- end }}
+
 {{/* Not empty if `stopped` covers this cell. */}}
 {{- define "kvraft.isStopped" -}}
 {{- $stopped := .Values.stopped }}

@@ -9,6 +9,7 @@
 {{- $cells := include "kvraft.eachCell" (list . "kvraft.cellPeers") | replace "\n---\n" "\n" | fromYaml }}
 {{- $settings := dict "principal" (printf "%s-admin" $name) "cells" $cells "issuer" (include "kvraft.issuerArguments" . | fromYamlArray) }}
 {{- $_ := merge $settings (dict "replaced" (ternary "" ($issuer.replaces | default "") (eq (toString $issuer.replaces) (toString $issuer.name))) "expectsData" (not (empty .Values.restore.dryRun))) }}
+{{- $_ := merge $settings (dict "name" ($issuer.name | default "") "prefix" ($issuer.userIdPrefix | default "")) }}
 metadata:
   labels: {kvraft/configure: {{ .Release.Name | quote }}}
 spec:

@@ -1,55 +1,48 @@
 {{- /*
-Hooks that compare this revision with the running release, where `lookup` does not run: in a rollback to it, and in tools
-such as Argo CD. Those render every revision as an installation, and run the hooks of an upgrade.
+Hooks that compare this revision with the running release. Tools such as Argo CD render every revision as an installation,
+and run the hooks of an upgrade. `guardJob` does not cover Helm's upgrades, which only --no-hooks leaves unchecked.
 */ -}}
 {{- include "kvraft.complete" . }}
+{{- $name := include "kvraft.name" . }}
+{{- $hooks := dict }}
 {{- if .Values.guardJob }}
-{{- $name := printf "%s-guard" (include "kvraft.name" .) }}
-{{- $events := ternary (list "pre-rollback" "pre-upgrade") (list "pre-rollback") .Release.IsInstall }}
-{{- $policy := "before-hook-creation,hook-succeeded" }}
-{{- $annotations := dict "helm.sh/hook" (join "," $events) "helm.sh/hook-weight" "-1" "helm.sh/hook-delete-policy" $policy }}
-{{- $metadata := dict "name" $name "namespace" .Release.Namespace "labels" (include "kvraft.labels" . | fromYaml) "annotations" $annotations }}
-apiVersion: v1
-kind: ServiceAccount
-metadata: {{- toYaml $metadata | nindent 2 }}
+{{- $hooks = dict "pre-upgrade" "pre-install,pre-upgrade" "pre-rollback" "pre-rollback" }}
+{{- else if .Release.IsUpgrade }}
+{{- $hooks = dict "pre-upgrade" "pre-upgrade" }}
+{{- end }}
+{{- if $hooks }}
+{{- $cells := include "kvraft.eachCell" (list . "kvraft.guardedCell") | replace "\n---\n" "\n" | fromYaml }}
+{{- $keys := dict }}
+{{- range include "kvraft.generatedKeys" . | fromJson }}{{ $_ := set $keys . (include "kvraft.lostKey" .) }}{{ end }}
+{{- $claims := list }}
+{{- $jobs := list }}
+{{- range $cell, $wanted := $cells }}
+{{- $claims = concat $claims $wanted.obsoleteClaims }}
+{{- $jobs = concat $jobs (list (print $cell "-restore") (print $cell "-recover")) }}
+{{- end }}
+{{- $readable := dict "secrets" (append (keys $keys) (print $name "-config")) "configmaps" (keys $keys) "persistentvolumeclaims" $claims "jobs" $jobs }}
+{{- $rules := include "kvraft.readRules" $readable | fromJsonArray }}
+{{- range $resource, $group := dict "pods" "" "statefulsets" "apps" "jobs" "batch" }}
+{{- $rules = append $rules (dict "apiGroups" (list $group) "resources" (list $resource) "verbs" (list "list")) }}
+{{- end }}
+{{ include "kvraft.account" (list . (print $name "-guard") $rules (include "kvraft.hook" (list (values $hooks | sortAlpha | join ",") -1) | fromYaml)) }}
+{{- range $suffix, $events := $hooks }}
+{{- $target := dict
+  "instance" $.Release.Name
+  "owner" (include "kvraft.owner" $)
+  "firstCell" $name
+  "cells" $cells
+  "keys" $keys
+  "image" (include "kvraft.image" $)
+  "hasTls" (not (empty $.Values.tls.enabled))
+  "unchosen" $.Values.unchosen
+  "isRollback" (eq $events "pre-rollback") }}
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: {{- toYaml $metadata | nindent 2 }}
-rules:
-  - {apiGroups: [""], resources: [pods], verbs: [list]}
-  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata: {{- toYaml $metadata | nindent 2 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
-subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}]
-{{- range $event := $events }}
-{{- $context := merge (dict "event" $event) (pick $ "Release" "Chart" "Files") }}
-{{- /* A hook runs before the ConfigMap of further CAs may exist. */}}
-{{- $_ := set $context "Values" (set (deepCopy $.Values) "trustedCa" dict) }}
----
-apiVersion: batch/v1
-kind: Job
-metadata:
-  name: {{ include "kvraft.name" $ }}-{{ $event }}
-  namespace: {{ $.Release.Namespace | quote }}
-  labels: {{- include "kvraft.labels" $ | nindent 4 }}
-  annotations:
-    helm.sh/hook: {{ $event }}
-    helm.sh/hook-delete-policy: {{ $policy }}
-    helm.sh/hook-output-log-policy: hook-failed
-spec:
-  backoffLimit: 0
-  template: {{- include "kvraft.podOf" (list $context (include "kvraft.jobValues" $ | fromYaml) "kvraft.guardPod") | nindent 4 }}
+{{ include "kvraft.hookJob" (list $ (printf "%s-%s" $name $suffix) (list $events 0) "kvraft.guardPod" (dict "target" (toJson $target))) }}
 {{- end }}
 {{- end }}
 
 {{- define "kvraft.guardPod" }}
-{{- $cells := include "kvraft.eachCell" (list . "kvraft.guardedCell") | replace "\n---\n" "\n" | fromYaml }}
-{{- $target := dict "instance" .Release.Name "isRollback" (eq .event "pre-rollback") "hasTls" (not (empty .Values.tls.enabled)) "cells" $cells }}
-{{- $_ := merge $target (dict "owner" (include "kvraft.owner" .) "image" (include "kvraft.image" .) "unchosen" (ternary list .Values.unchosen (eq .event "pre-rollback"))) }}
 metadata:
   labels: {kvraft/guard: {{ .Release.Name | quote }}}
   # A service mesh's sidecar would keep the Job from finishing.
@@ -60,16 +53,21 @@ spec:
   automountServiceAccountToken: true
   containers:
     - name: guard
-      command: [python, -c, {{ .Files.Get "scripts/guard.py" | include "kvraft.literal" }}]
-      env: [{name: TARGET, value: {{ toJson $target | include "kvraft.literal" }}}]
+      command: {{ include "kvraft.apiScript" (list . "guard.py") }}
+      env: [{name: TARGET, value: {{ include "kvraft.literal" .target }}}]
       resources: {{ include "kvraft.jobResources" . }}
 {{- end }}
 
 {{- define "kvraft.guardedCell" }}
-{{- $pause := "" }}
-{{- if include "kvraft.restoring" . }}{{ $pause = "restore" }}
-{{- else if .Values.recover.pod }}{{ $pause = "recover" }}
-{{- else if include "kvraft.isStopped" . }}{{ $pause = "stop" }}
+{{- $action := "run" }}
+{{- if include "kvraft.restoring" . }}{{ $action = "restore" }}
+{{- else if .Values.recover.pod }}{{ $action = "recover" }}
+{{- else if include "kvraft.isStopped" . }}{{ $action = "stop" }}
 {{- end }}
-{{ include "kvraft.name" . }}: {{ toJson (dict "replicas" .Values.replicas "pause" $pause) }}
+{{ include "kvraft.name" . }}:
+  action: {{ $action }}
+  replicas: {{ int .Values.replicas }}
+  template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}
+  isDryRun: {{ not (empty .Values.restore.dryRun) }}
+  obsoleteClaims: {{ include "kvraft.obsoleteClaims" . }}
 {{- end }}

@@ -15,34 +15,10 @@ Rendering the current number instead would make a rollback shrink the gateways, 
 {{- end }}
 {{- if gt $replicas 1 }}
 {{- $name := printf "%s-handover" (include "kvraft.name" .) }}
-{{- $annotations := dict "helm.sh/hook" "pre-upgrade" "helm.sh/hook-weight" "1" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $metadata := dict "name" $name "namespace" .Release.Namespace "labels" (include "kvraft.labels" . | fromYaml) "annotations" $annotations }}
-{{- $context := merge (dict "deployment" $deployment "replicas" $replicas) (pick . "Release" "Chart" "Files") }}
-{{- /* A hook runs before the ConfigMap of further CAs may exist. */}}
-{{- $_ := set $context "Values" (set (deepCopy .Values) "trustedCa" dict) }}
-apiVersion: v1
-kind: ServiceAccount
-metadata: {{- toYaml $metadata | nindent 2 }}
+{{- $rule := dict "apiGroups" (list "apps") "resources" (list "deployments/scale") "resourceNames" (list $deployment) "verbs" (list "patch") }}
+{{ include "kvraft.account" (list . $name (list $rule) (include "kvraft.hook" (list "pre-upgrade" 1) | fromYaml)) }}
 ---
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata: {{- toYaml $metadata | nindent 2 }}
-rules:
-  - {apiGroups: [apps], resources: [deployments/scale], resourceNames: [{{ $deployment }}], verbs: [patch]}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata: {{- toYaml $metadata | nindent 2 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
-subjects: [{kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace | quote }}}]
----
-{{- $_ := merge (set $annotations "helm.sh/hook-weight" "2") (dict "helm.sh/hook-output-log-policy" "hook-failed") }}
-apiVersion: batch/v1
-kind: Job
-metadata: {{- toYaml $metadata | nindent 2 }}
-spec:
-  backoffLimit: 0
-  template: {{- include "kvraft.podOf" (list $context (include "kvraft.jobValues" . | fromYaml) "kvraft.handoverPod") | nindent 4 }}
+{{ include "kvraft.hookJob" (list . $name (list "pre-upgrade" 2) "kvraft.handoverPod" (dict "deployment" $deployment "replicas" $replicas)) }}
 {{- end }}
 
 {{- define "kvraft.handoverPod" }}
@@ -56,7 +32,7 @@ spec:
   automountServiceAccountToken: true
   containers:
     - name: handover
-      command: [python, -c, {{ .Files.Get "scripts/hand_over.py" | include "kvraft.literal" }}]
+      command: {{ include "kvraft.apiScript" (list . "hand_over.py") }}
       env: [{name: DEPLOYMENT, value: {{ .deployment }}}, {name: REPLICAS, value: {{ quote .replicas }}}]
       resources: {{ include "kvraft.jobResources" . }}
 {{- end }}

@@ -44,10 +44,8 @@ spec:
     - ports: [{port: ops}]
       {{- with .Values.networkPolicy.monitoring }}
       from:
-        {{- if $.Values.guardJob }}
         - podSelector:
             matchLabels: {kvraft/guard: {{ $.Release.Name | quote }}}
-        {{- end }}
         {{- toYaml . | nindent 8 }}
       {{- end }}
 {{- end }}

@@ -8,7 +8,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
   labels: {{- include "kvraft.labels" . | nindent 4 }}
-  annotations: # for checks.yaml and the guard Job
+  annotations: # for the guard Job
     kvraft/template: {{ include "kvraft.nodeTemplate" . | sha256sum | quote }}
     kvraft/auth: {{ quote .Values.auth.enabled }}
     kvraft/owner: {{ include "kvraft.owner" . | quote }}

@@ -41,10 +41,15 @@ spec:
     - name: recover
       {{- if .Values.recover.acceptDataLoss }}
       command: [sh, -c, {{ .Files.Get "scripts/recover.sh" | include "kvraft.literal" }}, sh]
-      env: [{name: CLUSTER_ID, value: {{ quote .Values.recover.acceptDataLoss }}}]
-      args: [recover, /data, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost{{ if $logFrom }}, --log-from=/other{{ end }}]
+      env:
+        - {name: CLUSTER_ID, value: {{ quote .Values.recover.acceptDataLoss }}}
+        - {name: VOLUME, value: /data}
+        {{- if $logFrom }}
+        - {name: OTHER_VOLUME, value: /other}
+        {{- end }}
+      args: [recover, --config=/etc/kvraft/config/pod-{{ $pod }}.toml, --unsafe-new-cluster, --yes=acknowledged writes may be lost]
       {{- else }}
-      args: [inspect, /data, --check]
+      command: [sh, -c, {{ include "kvraft.literal" `exec kvraft inspect --check "$KVRAFT_DATA_DIR"` }}]
       {{- end }}
       {{- include "kvraft.nodeContainer" . | trim | nindent 6 }}
         {{- if $logFrom }}

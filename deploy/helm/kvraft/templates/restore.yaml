@@ -41,6 +41,7 @@ spec:
     - name: restore
       {{- if not $isDryRun }}
       command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | include "kvraft.literal" }}, sh]
+      env: [{name: VOLUME, value: /data}]
       {{- end }}
       args:
         - restore
