@@ -137,8 +137,9 @@ class Cluster:
         with (self.state / "boot.log").open("w") as log:
             streams = [(os.POSIX_SPAWN_DUP2, log.fileno(), number) for number in (1, 2)]
             streams.append((os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0))
-            words = ["env", f"PATH={SYSTEM_PATH}", *attachment, "unshare", "--net", *node]
-            pid = os.posix_spawn("/usr/bin/env", words, {}, file_actions=streams, setsid=True)
+            # Not every build of Python has posix_spawn's own `setsid`.
+            words = ["env", f"PATH={SYSTEM_PATH}", "setsid", *attachment, "unshare", "--net", *node]
+            pid = os.posix_spawn("/usr/bin/env", words, {}, file_actions=streams)
         (self.state / "pid").write_text(str(pid))
         deadline = time.monotonic() + START_S
         while not (self.state / "ready").exists():
