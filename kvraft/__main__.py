@@ -18,8 +18,9 @@ def main() -> None:
     is_node_or_gateway = sys.argv[1:2] in (["serve"], ["gateway"])
     # Collections during the imports would take a tenth of the start-up time. Servers lower this later.
     gc.set_threshold(1_000_000 if is_node_or_gateway else 50_000)
-    from kvraft.process import signals
+    from kvraft.process import inheritance, signals
 
+    inheritance.record()
     signals.handle(is_server=_runs_until_stopped(sys.argv[1:]), reloads=is_node_or_gateway)
     # gRPC's core writes lines of its own to stderr, between ours, and waits until they are taken; what they
     # say comes as exceptions too.

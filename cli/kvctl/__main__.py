@@ -12,10 +12,12 @@ from typing import NoReturn
 gc.set_threshold(200_000)
 
 from kvctl.process import deferred, signals, streams  # noqa: E402
+from kvraft.process import inheritance  # noqa: E402
 
 
 def main() -> NoReturn:
     """Runs the command line of the process."""
+    inheritance.record()
     # protobuf reads all Base64 with the URL-safe decoder, which warns about "+" and "/" from Python 3.15.
     warnings.filterwarnings("ignore", category=FutureWarning, module="google.protobuf.json_format")
     deferred.install()

@@ -51,6 +51,7 @@ from kvraft.node.disk.jobs import Job
 from kvraft.node.disk.space import copy_bytes
 from kvraft.node.protocols import levels
 from kvraft.node.serving import Serving
+from kvraft.process import inheritance
 from kvraft.process.directories import share_disk
 from kvraft.rpc.cluster.backups import encoded_parts
 from kvraft.storage.data_directory import BACKUP_SCRATCH
@@ -421,6 +422,8 @@ class ScheduledBackups:
 
 async def _run(command: list[str]) -> None:
     """Raises BackupError if the command fails."""
-    code, _ = await blocking.run_child(command, stdin=subprocess.DEVNULL)
+    code, _ = await blocking.run_child(
+        command, stdin=subprocess.DEVNULL, env=inheritance.environment(), pass_fds=inheritance.descriptors()
+    )
     if code:
         raise BackupError(f"backup_command {command[0]} failed with exit code {code} for {command[-1]}")

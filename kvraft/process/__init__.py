@@ -15,6 +15,7 @@ Modules:
     output_files      files and streams that a user names as a destination
     seeking           whether a file can be read again
     children          modules that run in a child process
+    inheritance       the caller's environment and descriptors, for the user's commands
     shortages         a lack of memory or threads
     tasks             concurrent calls that end together
     supervisor        systemd notifications

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
 import structlog
+
+from kvraft.process import inheritance
 
 VARIABLE = "KVRAFT_RELOAD_SOCKET"
 """The socket's path, which a unit sets to a file in its private runtime directory."""
@@ -31,7 +32,7 @@ async def listening(reload: Callable[[], str | None]) -> AsyncIterator[None]:
             writer.write(_OK if problem is None else problem.encode(errors="backslashreplace"))
 
     with contextlib.ExitStack() as stack:
-        if path := os.environ.pop(VARIABLE, ""):  # child processes must not replace the socket
+        if path := inheritance.take(VARIABLE):  # child processes must not replace the socket
             try:
                 server = await asyncio.start_unix_server(respond, path)
             except OSError as error:

@@ -11,6 +11,8 @@ from collections.abc import Iterator
 
 import structlog
 
+from kvraft.process import inheritance
+
 WATCHDOG_VARIABLE = "KVRAFT_WATCHDOG_SEC"
 """The watchdog's timeout in the units of gateways and push workers."""
 _NOTIFY_INTERVAL_S = 0.5
@@ -23,7 +25,7 @@ class Supervisor:
 
     def __init__(self) -> None:
         """Removes NOTIFY_SOCKET from the environment, so that child processes and libraries cannot notify."""
-        address = os.environ.pop("NOTIFY_SOCKET", "")
+        address = inheritance.take("NOTIFY_SOCKET")
         self._address = f"\0{address[1:]}" if address.startswith("@") else address
 
     def notify(self, state: str) -> None:

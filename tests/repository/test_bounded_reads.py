@@ -20,7 +20,7 @@ EXEMPT = {
     "files of the package": "kvraft.compiled kvraft.version kvraft.gateway.chat_module kvraft.gateway.rest "
     "kvraft.gateway.routes kvraft.commands.apply.connection kvraft.commands.init.files",
     "files of the kernel": "kvraft.process.heap kvraft.process.memory kvraft.process.mounts "
-    "kvctl.process.guardian",
+    "kvraft.process.inheritance kvctl.process.guardian",
     "runs on a machine without kvraft": "kvraft.commands.apply.agent.*",
     "a response, not a file": "kvctl.commands.diagnose kvctl.import_export.sources.etcd kvraft.node.node "
     "kvraft.backup_writer.blocking kvraft.restore.state_reader kvraft.process.reload_socket",

@@ -37,7 +37,7 @@ NOT_IN_A_GATEWAY = ("lmdb", "kvraft.machine.machine", "kvraft.peers", "kvraft.rp
 @pytest.mark.parametrize(
     ("entries", "unwanted", "budget"),
     [
-        (["kvraft.server.main"], NOT_IN_A_NODE, 723),
+        (["kvraft.server.main"], NOT_IN_A_NODE, 724),
         (["kvraft.gateway.app", "kvraft.proxy.web_server"], NOT_IN_A_GATEWAY, 243),
     ],
     ids=["node", "gateway"],

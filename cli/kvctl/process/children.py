@@ -1,5 +1,6 @@
 """Commands that kvctl runs. The same rules hold for all of them:
 
+- A command gets the environment, the descriptors, and the ignored and blocked signals of kvctl's caller.
 - A termination signal for kvctl goes to the command and all its descendants.
 - After a signal, kvctl waits for the command, and then terminates the descendants that are left.
 - If kvctl is killed, or what it holds for the command expires, they are all killed.
@@ -9,7 +10,6 @@
 from __future__ import annotations
 
 import math
-import os
 import signal
 import subprocess
 import threading
@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import IO, Protocol
 
 from kvctl.process.signals import handled, is_the_terminals, signal_of_cancellation
+from kvraft.process import inheritance
 
 GRACE_S = 10.0
 """The time from the exit of an interrupted command until its remaining processes are killed."""
@@ -123,7 +124,9 @@ class _Child:
         self._remaining_s = remaining_s
         self._is_expired = False
         self._deadline_s = self._current_deadline_s()
-        self._tree = _start(command, {**os.environ, **variables}, stdin is not None, self._deadline_s)
+        self._tree = _start(
+            command, {**inheritance.environment(), **variables}, stdin is not None, self._deadline_s
+        )
         if stdin is not None:
             threading.Thread(target=_feed, args=(self._tree.stdin, stdin), daemon=True).start()
 

@@ -4,7 +4,8 @@ It kills them when its pipe from kvctl closes, or when the last deadline from th
 stays in kvctl's process group and so keeps the terminal. The guardian moves to its own session, where no
 signal for that group reaches it. On Linux it adopts orphans, so no process can leave its descendants.
 
-    arguments    the descriptors of the two pipes, and the command
+    arguments    the descriptors of the two pipes; the signals of `BLOCKED` that the command unblocks, with
+                 commas; its `LC_CTYPE=VALUE`, or an empty word if it has none; and the command
     from kvctl   lines with a deadline on the monotonic clock
     to kvctl     lines: `started PID`, `failed ERRNO`, `exited RETURNCODE`, `expired 0`, `finished 0`
 
@@ -156,7 +157,7 @@ def _report(reports: int, event: str, number: int = 0) -> None:
         os.write(reports, f"{event} {number}\n".encode())
 
 
-def _start(command: list[str], reports: int) -> int:
+def _start(command: list[str], unblocked: list[signal.Signals], reports: int) -> int:
     """Leaves the process group, and only then lets the command run in it. Returns its process ID."""
     signal.signal(signal.SIGCHLD, lambda *_: None)  # if it is ignored, an exit leaves no status
     released, release = os.pipe()
@@ -164,7 +165,7 @@ def _start(command: list[str], reports: int) -> int:
         os.close(release)
         if not os.read(released, 1):  # the guardian was killed
             os._exit(127)
-        _execute(command, reports)
+        _execute(command, unblocked, reports)
     os.setsid()
     if signal.SIGINT in signal.sigpending():  # a Ctrl-C from before the command existed
         os.kill(pid, signal.sigwait([signal.SIGINT]))
@@ -176,7 +177,7 @@ def _start(command: list[str], reports: int) -> int:
     return pid
 
 
-def _execute(command: list[str], reports: int) -> None:
+def _execute(command: list[str], unblocked: list[signal.Signals], reports: int) -> None:
     """Becomes the command, and never returns. kvctl learns the process ID before anything runs."""
     try:
         _report(reports, "started", os.getpid())
@@ -184,7 +185,7 @@ def _execute(command: list[str], reports: int) -> None:
             signal.signal(signum, signal.SIG_DFL)
         if signal.getsignal(signal.SIGINT) is signal.default_int_handler:
             signal.signal(signal.SIGINT, signal.SIG_DFL)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, BLOCKED)
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, unblocked)
         os.execvp(command[0], command)  # noqa: S606 - the user's
     except OSError as error:
         _report(reports, "failed", error.errno or 0)
@@ -242,8 +243,12 @@ def main() -> None:
     deadlines, reports = map(int, sys.argv[1:3])
     os.set_inheritable(deadlines, False)
     os.set_inheritable(reports, False)
+    signal_names, locale, *command = sys.argv[3:]
+    os.environ.pop("LC_CTYPE", None)  # this interpreter may have set it too
+    if locale:
+        os.environ["LC_CTYPE"] = locale.removeprefix("LC_CTYPE=")
     adopt_orphans(is_enabled=True)
-    pid = _start(sys.argv[3:], reports)
+    pid = _start(command, [each for each in BLOCKED if each.name in signal_names.split(",")], reports)
     _relay_signals()
     if _guard(pid, deadlines, reports):
         Descendants(os.getpid()).kill()

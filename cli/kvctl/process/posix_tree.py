@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 from kvctl.process import guardian
+from kvraft.process import inheritance
 
 
 class PosixTree:
@@ -137,12 +138,15 @@ def _start_guardian(
         read = f"with open({source.fileno()}, 'rb') as guardian: source = guardian.read()"
         program = f"{guardian.MARK}\n{read}\nexec(source)"
         mask = signal.pthread_sigmask(signal.SIG_BLOCK, guardian.BLOCKED)
+        signals_to_unblock = ",".join(each.name for each in guardian.BLOCKED if each not in mask)
+        locale = f"LC_CTYPE={environment['LC_CTYPE']}" if "LC_CTYPE" in environment else ""
+        arguments = [str(deadlines), str(reports), signals_to_unblock, locale, *command]
         try:
             return subprocess.Popen(  # noqa: S603 - the user's
-                [sys.executable, "-S", "-P", "-c", program, str(deadlines), str(reports), *command],
+                [sys.executable, "-S", "-P", "-c", program, *arguments],
                 env=environment,
                 stdin=stdin,
-                pass_fds=(source.fileno(), deadlines, reports),
+                pass_fds=(source.fileno(), deadlines, reports, *inheritance.descriptors()),
             )
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, mask)

@@ -16,6 +16,7 @@ from typing import Concatenate, ParamSpec, TypeVar, cast
 from kvraft.commands.apply import agent
 from kvraft.commands.apply.agent.server import RESPONSE
 from kvraft.commands.apply.agent.system import MachineError, System
+from kvraft.process import inheritance
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -55,7 +56,11 @@ class Connection:
         command = shlex.join(["sh", "-c", _AS_ROOT, "sh", "sh", "-c", _FIND_PYTHON, _LOAD_AGENT])
         try:
             self._ssh = subprocess.Popen(  # noqa: S603
-                [*_SSH, "--", destination, command], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+                [*_SSH, "--", destination, command],
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                env=inheritance.environment(),
+                pass_fds=inheritance.descriptors(),
             )
         except OSError as error:
             raise MachineError(f"cannot run ssh: {error}") from None
