@@ -13,6 +13,7 @@ Modules:
     shard_ranges    sets of shards as text
     errors          the exception for a failed request
     authorization   request metadata that carries credentials
+    traces          trace contexts, and the names and attributes of spans
     relay           calls from the admin socket to other nodes
     addresses       parsing and checking network addresses
     origins         web origins as browsers spell them

@@ -80,7 +80,7 @@ class Gateway:
             if scope["type"] == "websocket":
                 await self._serve_socket(scope, receive, send)
             elif b"traceparent" in (headers := dict(scope["headers"])):
-                with tracing.passing_on(headers[b"traceparent"].decode("latin-1")):
+                with tracing.passing_on(scope["headers"]):
                     await self._respond(scope, headers, receive, send)
             else:
                 await self._respond(scope, headers, receive, send)

@@ -17,13 +17,14 @@ import grpc.aio
 from starlette.requests import ClientDisconnect
 from starlette.types import Message, Receive, Scope, Send
 
-from kvraft.api import media_uris
+from kvraft.api import media_uris, traces
 from kvraft.api.errors import RequestError
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.api.operations import of_rpc, rpcs
 from kvraft.api.reasons import LAST_TAG, UNREAD, Reason
 from kvraft.api.request_limits import check_encoded
 from kvraft.client.errors import Unavailable
+from kvraft.client.wire import tracing
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.gateway import pipeline_policy
@@ -66,8 +67,6 @@ _MONITORED = {
 """Long-lived streams, which end if their node stalls."""
 _INTERIM = PipelineResponse(interim=True).SerializeToString()
 """The start of every interim response."""
-_PASSED_ON = {b"traceparent"}
-"""Headers that nodes read, beside the token."""
 _LOST = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.INTERNAL)
 """gRPC's own status codes for a broken connection."""
 _NAMES_PEER = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED, grpc.StatusCode.UNKNOWN)
@@ -102,9 +101,7 @@ async def serve(shared: Shared, scope: Scope, receive: Receive, send: Send) -> N
             leader = node.to_leader() if path in _FOR_LEADER else None
             route = leader or (node.for_media() if path in _FOR_MEDIA else node)
             endpoint, timeout_s = await _reached_within(timeout_s, route, node.failover)
-            passed = [
-                (name.decode(), headers[name].decode("latin-1")) for name in _PASSED_ON & headers.keys()
-            ]
+            passed = list(traces.headers_of(parent).items()) if (parent := tracing.passed_on()) else []
             relay = _Relay(path, caller, endpoint.relay(path, passed, timeout_s), receive, send)
             if hook is not None and path == _PIPELINE:
                 relay.hook = streams.PipelineWrites(hook, caller, token)

@@ -216,7 +216,12 @@ def _tracing(config: ServerConfig) -> Tracing | None:
         return None
     from kvraft.server.tracing.spans import Tracing
 
-    return Tracing(config.tracing_endpoint, cluster_name=config.cluster_name, node_id=config.node_id)
+    return Tracing(
+        config.tracing_endpoint,
+        cluster_name=config.cluster_name,
+        node_id=config.node_id,
+        client_address=config.client_address,
+    )
 
 
 async def _unless(stop_requested: asyncio.Event, work: Coroutine[Any, Any, T]) -> T | None:

@@ -6,12 +6,12 @@ import tempfile
 from pathlib import Path
 from xml.sax.saxutils import escape
 
-from tests.cluster.operations.test_tracing import traced_send
+from tests.cluster.operations.test_tracing import SEND, traced_send
 from tests.cluster.support.collector import Span
 from tests.docs.blocks import ROOT
 
 PICTURE = ROOT / "docs" / "operating" / "trace.svg"
-WIDTH, LEFT, ROW = 900, 240, 24
+WIDTH, LEFT, ROW = 1_020, 360, 24
 COLOURS = {"client": "#6b7280", "node 1": "#2563eb", "node 2": "#059669", "node 3": "#d97706"}
 
 
@@ -44,7 +44,7 @@ def drawn(spans: list[Span]) -> str:
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
         spans = traced_send(Path(directory))
-    (send,) = (span for span in spans if span.name == "SendMessage")
+    (send,) = (span for span in spans if span.name == SEND)
     (served,) = (span for span in spans if span.parent_id == send.span_id)
     PICTURE.write_text(drawn([send, served, *(span for span in spans if span.parent_id == served.span_id)]))
     print(PICTURE)

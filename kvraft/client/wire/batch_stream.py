@@ -64,10 +64,13 @@ Failure = Callable[[str, bool], KvraftError]
 class _Requests:
     """The request iterator of one stream. It is no generator, because gRPC may drop it at any time."""
 
-    __slots__ = ("_next", "is_over", "unconnected", "waiter")
+    __slots__ = ("_next", "address", "is_over", "unconnected", "waiter")
 
-    def __init__(self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]]) -> None:
+    def __init__(
+        self, next_request: Callable[[_Requests], Awaitable[pipeline_pb2.PipelineRequest]], address: str
+    ) -> None:
         self._next = next_request
+        self.address = address
         self.is_over = False
         """Set when the stream ends, so that a pending `__anext__` takes no further batch."""
         self.unconnected: grpc.aio.StreamStreamCall[Message, pipeline_pb2.PipelineResponse] | None = None
@@ -356,7 +359,7 @@ class BatchStream:
         self._must_reconnect = False
         self._silent_since_s = None
         self._resend = deque(self._in_flight.values())
-        requests = _Requests(self._next_request)
+        requests = _Requests(self._next_request, endpoint.address)
         self._stream = endpoint.bidirectional(_PIPELINE, requests)
         if endpoint.has_failed:
             requests.unconnected = self._stream
@@ -410,6 +413,8 @@ class BatchStream:
                 batch.sent(now_s := asyncio.get_running_loop().time())
                 if self._silent_since_s is None:
                     self._silent_since_s = now_s
+                for span in batch.spans:
+                    span.sent_to(requests.address)
                 request = batch.request(self._registration.first_unacknowledged)
                 if batch.writes:
                     request.dropped_writes, self._dropped = self._dropped, 0

@@ -89,10 +89,11 @@ class Batch(ABC):
     """Calls that are sent together."""
 
     writes: bool
-    calls: Sequence[Any]
 
-    def __init__(self, tag: int) -> None:
+    def __init__(self, tag: int, calls: Sequence[Any]) -> None:
         self.tag = tag
+        self.calls = calls
+        self.spans: list[tracing.Span] = [call.span for call in calls if call.span is not None]
         self.sent_s = 0.0
         self.maybe_applied = False
         """Whether some attempt may have been applied, or may still be."""
@@ -138,8 +139,7 @@ class WriteBatch(Batch):
     def __init__(
         self, tag: int, calls: Sequence[WriteCall], number: tuple[int, int] | None, *, keyed: bool = False
     ) -> None:
-        super().__init__(tag)
-        self.calls = calls
+        super().__init__(tag, calls)
         self.number = number
         """The request ID: client ID and sequence number."""
         self._earlier_maybe_applied = False
@@ -152,7 +152,8 @@ class WriteBatch(Batch):
         self._request.writes.allow_partial = self._request.writes.allow_interim = True
         self._request.writes.tracks_attempts = True
         self._request.writes.commands.extend([call.command for call in calls])
-        self._request.trace_parents.extend(_parents_of(calls))
+        if self.spans:
+            self._request.trace_parents.extend(tracing.parents_of(self.spans))
 
     @property
     def ends_in_doubt(self) -> bool:
@@ -204,12 +205,12 @@ class ReadBatch(Batch):
     writes = False
 
     def __init__(self, tag: int, calls: Sequence[ReadCall]) -> None:
-        super().__init__(tag)
-        self.calls = calls
+        super().__init__(tag, calls)
         self._request = pipeline_pb2.PipelineRequest(tag=tag)
         self._request.reads.consistency = calls[0].consistency
         self._request.reads.keys.extend([call.key for call in calls])
-        self._request.trace_parents.extend(_parents_of(calls))
+        if self.spans:
+            self._request.trace_parents.extend(tracing.parents_of(self.spans))
 
     def lost(self) -> None:
         """Notes nothing: a read can always be repeated."""
@@ -233,10 +234,6 @@ class ReadBatch(Batch):
     def rejected_calls(self, error: pipeline_pb2.PipelineError) -> Sequence[ReadCall]:
         position = _position(error.field, "reads.keys[")
         return self.calls if position is None else self.calls[position : position + 1]
-
-
-def _parents_of(calls: Sequence[BatchedCall[Any]]) -> list[str]:
-    return [call.span.parent for call in calls if call.span is not None]
 
 
 def _position(field: str, prefix: str) -> int | None:

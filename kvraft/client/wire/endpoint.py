@@ -14,7 +14,7 @@ from typing import TypeVar
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.api import text_files
+from kvraft.api import text_files, traces
 from kvraft.api.addresses import is_loopback
 from kvraft.api.authorization import RELAY
 from kvraft.api.reasons import Reason
@@ -126,11 +126,11 @@ class Endpoint:
         headers, span = self._headers + method.headers, tracing.begin(method.name)
         if span is None:
             return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
-        headers = (*headers, ("traceparent", span.parent))
-        try:
-            return await answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
-        finally:
-            span.end()
+        headers = (*headers, *traces.headers_of(span.parent()).items())
+        span.sent_to(self.address)
+        return await span.around(
+            answer(call(request, timeout=timeout_s, metadata=headers), timeout_s + _LATE_S)
+        )
 
     def stream(
         self, method: Method[ResponseT], request: Message, timeout_s: float | None = None

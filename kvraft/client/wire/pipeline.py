@@ -70,11 +70,9 @@ class Pipeline:
         else:
             stream = self.router.add_write(call, now_s)
         try:
-            return await call.done
+            return await (call.done if call.span is None else call.span.around(call.done))
         finally:
             stream.waiting.discard(call)
-            if call.span is not None:
-                call.span.end()
 
     async def read(
         self, key: bytes, consistency: common_pb2.Consistency, timeout_s: float | None = None
@@ -88,11 +86,9 @@ class Pipeline:
             raise _too_large("Get", len(key), "")
         stream.add(stream.reads, call, now_s)
         try:
-            return await call.done
+            return await (call.done if call.span is None else call.span.around(call.done))
         finally:
             stream.waiting.discard(call)
-            if call.span is not None:
-                call.span.end()
 
     async def close(self) -> None:
         """Ends the calls in flight, and releases the client ID."""

@@ -1,6 +1,6 @@
 """Tracks individual log entries through the cluster, for traced commands.
 
-A trace is identified by its W3C trace parent ("00-<trace>-<span>-01"). That travels beside an entry in peer
+A trace is identified by its parent (`kvraft.api.traces`). That travels beside an entry in peer
 messages, and is never stored in the log.
 """
 

@@ -371,8 +371,12 @@ def _marked_unread(refusal: RequestError) -> RequestError:
 
 
 def parents_in(context: CallerContext) -> list[str]:
-    """Returns the `traceparent` headers of a call."""
-    return [str(value) for name, value in context.invocation_metadata() or () if name == "traceparent"]
+    """Returns the trace parents in a call's headers, as in `kvraft.api.traces`."""
+    headers = context.invocation_metadata() or ()
+    parents = [str(value) for name, value in headers if name == "traceparent"]
+    if parents and (state := ",".join(str(value) for name, value in headers if name == "tracestate")):
+        return [f"{parent} {state}" for parent in parents]
+    return parents
 
 
 async def _send_headers(context: Context) -> None:

@@ -2,51 +2,47 @@
 
 from __future__ import annotations
 
+import logging
 import random
 import threading
 from collections.abc import Iterable
 from itertools import islice
 
+from opentelemetry.context import Context
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-from opentelemetry.sdk.resources import Resource
+from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
-from opentelemetry.trace import (
-    NonRecordingSpan,
-    Span,
-    SpanContext,
-    SpanKind,
-    Status,
-    StatusCode,
-    get_current_span,
-    set_span_in_context,
-)
+from opentelemetry.trace import Span, SpanKind, StatusCode, get_current_span, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
+from kvraft.api import traces
 from kvraft.node.writes.stages import STAGES, TRACES
-from kvraft.rpc.core.meters import SUCCEEDED
 from kvraft.server.tracing.entries import EntrySpans
 from kvraft.version import __version__
 
 CLOSE_TIMEOUT_S = 1.0
-PARENTS_MAX = 16
-"""Callers of one batch whose traces are gone on with."""
+_SERVER_ERRORS = {"UNKNOWN", "DEADLINE_EXCEEDED", "UNIMPLEMENTED", "INTERNAL", "UNAVAILABLE", "DATA_LOSS"}
+"""The status codes that are errors of a server's span. The caller has caused the others."""
 _W3C = TraceContextTextMapPropagator()
-_HEADER = "traceparent"
+
+logging.getLogger("opentelemetry.trace").setLevel(logging.ERROR)  # it warns of each malformed header
 
 
 class Tracing:
     """The spans of one node. A thread exports them, and drops them if the collector is unavailable."""
 
-    def __init__(self, endpoint: str, *, cluster_name: str, node_id: int) -> None:
+    def __init__(self, endpoint: str, *, cluster_name: str, node_id: int, client_address: str) -> None:
         """`endpoint`: the URL of a collector that takes OTLP by HTTP."""
-        origin = {
+        defaults = {
             "service.name": "kvraft",
             "service.namespace": cluster_name,
             "service.instance.id": str(node_id),
             "service.version": __version__,
         }
-        self._provider = TracerProvider(resource=Resource.create(origin), shutdown_on_exit=False)
+        resource = Resource.create(defaults).merge(OTELResourceDetector().detect())
+        self._provider = TracerProvider(resource=resource, shutdown_on_exit=False)
+        self._server_attributes = traces.server_attributes(client_address)
         exporter = OTLPSpanExporter(endpoint=f"{endpoint.rstrip('/')}/v1/traces")
         self._provider.add_span_processor(BatchSpanProcessor(exporter))
         self._tracer = self._provider.get_tracer("kvraft", __version__)
@@ -58,27 +54,29 @@ class Tracing:
     def begin(self, name: str, parents: Iterable[str]) -> TracedCall | None:
         """Starts the spans of a call or a batch, if it is sampled. A caller's own sampling decision takes
         precedence."""
-        given = list(islice(parents, PARENTS_MAX))
-        if not given:
-            if random.random() >= self.ratio:
-                return None
-            spans = [self._tracer.start_span(name, kind=SpanKind.SERVER)]
-        else:
-            found = [context for parent in given if (context := _context_of(parent)) is not None]
-            spans = [
-                self._tracer.start_span(name, set_span_in_context(NonRecordingSpan(each)), SpanKind.SERVER)
-                for each in found
+        given = [context for each in islice(parents, traces.PARENTS_MAX) if (context := _context_of(each))]
+        if given:
+            sampled = [
+                each for each in given if get_current_span(each).get_span_context().trace_flags.sampled
             ]
-            if not spans:
-                return None
-        return TracedCall(spans)
+        else:
+            sampled = [Context()] if random.random() < self.ratio else []
+        return TracedCall([self._start(name, each) for each in sampled]) if sampled else None
+
+    def _start(self, name: str, parent: Context) -> Span:
+        """Starts the span of a call such as "Get", or of a batch such as "Pipeline.reads"."""
+        method, _, batch = name.partition(".")
+        attributes = {**traces.method_attributes(method), **self._server_attributes}
+        if batch:
+            attributes["kvraft.batch"] = batch
+        return self._tracer.start_span(traces.span_name(method), parent, SpanKind.SERVER, attributes)
 
     def _add(self, name: str, parent: str, index: int, began_ns: int) -> None:
         """Adds the span of an entry that ends now."""
-        context = _context_of(parent)
-        if context is not None:
-            above, attributes = set_span_in_context(NonRecordingSpan(context)), {"kvraft.index": index}
-            self._tracer.start_span(name, above, attributes=attributes, start_time=began_ns).end()
+        if context := _context_of(parent):
+            self._tracer.start_span(
+                name, context, attributes={"kvraft.index": index}, start_time=began_ns
+            ).end()
 
     def close(self) -> None:
         """Sends what is left, if the collector takes it within `CLOSE_TIMEOUT_S`."""
@@ -94,26 +92,26 @@ class TracedCall:
 
     def __init__(self, spans: list[Span]) -> None:
         self._spans = spans
-        TRACES.set(tuple(parent_of(span) for span in spans))
+        TRACES.set(tuple(_parent_of(span) for span in spans))
 
     def end(self, outcome: str) -> None:
         """Ends its spans. `outcome`: the name of its reason."""
+        status = traces.status_attributes(outcome)
         for span in self._spans:
-            span.set_attribute("kvraft.reason", outcome)
+            span.set_attributes(status)
             span.set_attributes({f"kvraft.{stage}": value for stage, value in STAGES.get().items()})
-            if outcome != SUCCEEDED:
-                span.set_status(Status(StatusCode.ERROR, outcome))
+            if (code := status["rpc.status_code"]) in _SERVER_ERRORS:
+                span.set_attribute("error.type", code)
+                span.set_status(StatusCode.ERROR)
             span.end()
 
 
-def parent_of(span: Span) -> str:
-    """Returns a span's `traceparent` value."""
+def _parent_of(span: Span) -> str:
     headers: dict[str, str] = {}
     _W3C.inject(headers, set_span_in_context(span))
-    return headers[_HEADER]
+    return traces.parent_of(headers)
 
 
-def _context_of(parent: str) -> SpanContext | None:
-    """Returns the context of a parent span, or None if it is invalid or not sampled."""
-    context = get_current_span(_W3C.extract({_HEADER: parent})).get_span_context()
-    return context if context.trace_flags.sampled else None
+def _context_of(parent: str) -> Context:
+    """Returns an empty context if the parent is malformed."""
+    return _W3C.extract(traces.headers_of(parent))

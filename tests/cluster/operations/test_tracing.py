@@ -14,6 +14,8 @@ from tests.cluster.support.devices import Device, text
 from tests.cluster.support.fronts import front
 from tests.cluster.support.harness import Cluster, run
 
+SEND = "kvraft.v1.MessageService/SendMessage"
+
 
 def traced_send(directory: Path) -> list[Span]:
     """The spans of a program that sends a message to a follower, of the nodes, and no others."""
@@ -48,21 +50,21 @@ def test_send_is_traced_from_the_call_to_every_disk(tmp_path: Path) -> None:
             span = parent
         return names
 
-    (send,) = (span for span in spans if span.name == "SendMessage")
+    (send,) = (span for span in spans if span.name == SEND)
     assert above(send) == ["client: a user presses a key"]
-    (served,) = (span for span in spans if span.name == "Pipeline.writes")
+    (served,) = (span for span in spans if span.attributes.get("kvraft.batch") == "writes")
     assert served.parent_id == send.span_id
     assert served.origin != "client"
     written = {span.origin for span in spans if span.name == "write log" and span.parent_id == served.span_id}
     assert written == {"node 1", "node 2", "node 3"}
     assert sum(span.name.startswith("replicate to node") for span in spans) == 2
-    assert any(span.name == "Status" and span.origin != "client" for span in spans)
+    assert any(span.name.endswith("/Status") and span.origin != "client" for span in spans)
     assert all(span.began_ns <= span.ended_ns for span in spans)
 
 
 def test_trace_propagates_through_the_gateway_on_every_route(tmp_path: Path) -> None:
-    def traced(number: int, flags: str = "01") -> tuple[tuple[str, str]]:
-        return (("traceparent", f"00-{number:032x}-{number:016x}-{flags}"),)
+    def traced(number: int, flags: str = "01") -> tuple[tuple[str, str], ...]:
+        return (("traceparent", f"00-{number:032x}-{number:016x}-{flags}"), ("tracestate", "vendor=1"))
 
     async def story(collector: Collector) -> None:
         flags = [f"--tracing-endpoint={collector.url}", "--tracing-ratio=0"]
@@ -83,8 +85,9 @@ def test_trace_propagates_through_the_gateway_on_every_route(tmp_path: Path) -> 
 
     with Collector() as collector:
         asyncio.run(story(collector))
-    calls = [span for span in collector.spans if span.name[0].isupper()]
-    assert sorted(span.name for span in calls) == ["Pipeline.reads", "Pipeline.writes", *["Range"] * 20]
+    calls = [span for span in collector.spans if "rpc.method" in span.attributes]
+    assert sorted(span.name.rpartition("/")[2] for span in calls) == [*["Pipeline"] * 2, *["Range"] * 20]
+    assert {span.trace_state for span in collector.spans} == {"vendor=1"}
     assert len({span.trace_id for span in calls}) == len(calls)
 
 
@@ -106,7 +109,7 @@ def test_the_write_of_a_device_has_a_trace_and_the_stages_of_a_slow_call(tmp_pat
 
     with Collector() as collector:
         log = asyncio.run(story(collector))
-    sends = {span.span_id for span in collector.spans if span.name == "SendMessage"}
+    sends = {span.span_id for span in collector.spans if span.name == SEND}
     assert len(sends) == 10
     assert sends & {span.parent_id for span in collector.spans if span.name == "write log"}
     slow = next(line for line in log.splitlines() if "slow call" in line and "SendMessage" in line)

@@ -23,6 +23,10 @@ class Span:
     trace_id: bytes
     began_ns: int
     ended_ns: int
+    trace_state: str
+    is_error: bool
+    attributes: dict[str, str]
+    resource: dict[str, str]
 
 
 class Collector:
@@ -48,7 +52,7 @@ class Collector:
     def _take(self, request: ExportTraceServiceRequest) -> None:
         for resource in request.resource_spans:
             about = {each.key: each.value.string_value for each in resource.resource.attributes}
-            origin = f"node {about['service.instance.id']}" if about["service.name"] == "kvraft" else "client"
+            origin = "client" if about["service.name"] == "chat" else f"node {about['service.instance.id']}"
             for scope in resource.scope_spans:
                 self.spans += [
                     Span(
@@ -59,6 +63,13 @@ class Collector:
                         span.trace_id,
                         span.start_time_unix_nano,
                         span.end_time_unix_nano,
+                        span.trace_state,
+                        span.status.code == span.status.STATUS_CODE_ERROR,
+                        {
+                            each.key: each.value.string_value or str(each.value.int_value)
+                            for each in span.attributes
+                        },
+                        about,
                     )
                     for span in scope.spans
                 ]

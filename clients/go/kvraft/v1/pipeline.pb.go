@@ -38,8 +38,8 @@ type PipelineRequest struct {
 	//	*PipelineRequest_Writes
 	//	*PipelineRequest_Reads
 	Batch isPipelineRequest_Batch `protobuf_oneof:"batch"`
-	// W3C `traceparent` values of the traced calls in the batch. The node continues at most 16
-	// traces. Standalone calls use the `traceparent` header instead.
+	// W3C `traceparent` values of the traced calls in the batch, each optionally followed by a space
+	// and its `tracestate`. The node reads the first 16. Standalone calls use the two headers instead.
 	TraceParents []string `protobuf:"bytes,4,rep,name=trace_parents,json=traceParents,proto3" json:"trace_parents,omitempty"`
 	// How long the client waits for a write batch, in milliseconds (0: unknown). A
 	// batch that cannot be applied in that time fails with OVERLOADED.
@@ -1120,7 +1120,7 @@ type BatchCallRequest_Call struct {
 	Method string `protobuf:"bytes,1,opt,name=method,proto3" json:"method,omitempty"`
 	// Serialized request message.
 	Request []byte `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
-	// W3C `traceparent` value, if the call is traced.
+	// W3C `traceparent` value, if the call is traced, optionally followed by a space and its `tracestate`.
 	TraceParent   string `protobuf:"bytes,3,opt,name=trace_parent,json=traceParent,proto3" json:"trace_parent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
