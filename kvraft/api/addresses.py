@@ -46,6 +46,11 @@ def parse_address(text: str) -> tuple[str, int]:
     return host, int(match[3])
 
 
+def grpc_target(address: str) -> str:
+    """Returns gRPC's name of "host:port". It would take a host such as `dns` or `unix` for a scheme."""
+    return f"dns:///{address}"
+
+
 def is_loopback(address: str) -> bool:
     """Whether only this machine can reach a (valid) address."""
     return is_loopback_host(parse_address(address)[0])

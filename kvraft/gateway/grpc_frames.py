@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import re
 import struct
 from collections.abc import Iterable, Mapping
 from urllib.parse import quote
@@ -16,10 +17,11 @@ from kvraft.proxy.parsing import decompress, invalid
 from kvraft.wire.status import to_status
 
 MEDIA_TYPE = b"application/grpc"
-_PREFIX = struct.Struct(">?I")
+_PREFIX = struct.Struct(">BI")
 """Whether it is compressed, and the length of the message behind it."""
 PREFIX_BYTES = _PREFIX.size
-_TIMEOUT_LENGTH_MAX = 9
+_TIMEOUT = re.compile(rb"([0-9]{1,19})([HMSmun])")
+"""The specification allows 8 digits, but some clients send more."""
 _TIMEOUT_S_MAX = 365 * 24 * 3_600.0
 """A caller may name ten thousand years, which gRPC would take for a time that has passed."""
 _UNITS_S = {b"H": 3_600.0, b"M": 60.0, b"S": 1.0, b"m": 1e-3, b"u": 1e-6, b"n": 1e-9}
@@ -46,12 +48,12 @@ def is_grpc(scope: Scope, headers: Mapping[bytes, bytes]) -> bool:
 
 
 def timeout_s(headers: Mapping[bytes, bytes]) -> float | None:
-    """Returns how long the caller waits; None: as long as it takes."""
-    text = headers.get(b"grpc-timeout", b"")
-    unit_s = _UNITS_S.get(text[-1:])
-    if unit_s is None or len(text) > _TIMEOUT_LENGTH_MAX or not text[:-1].isdigit():
+    """Returns the caller's timeout, if it has one. Raises InvalidArgument."""
+    if (text := headers.get(b"grpc-timeout")) is None:
         return None
-    return min(max(0.001, int(text[:-1]) * unit_s), _TIMEOUT_S_MAX)
+    if (match := _TIMEOUT.fullmatch(text)) is None:
+        raise invalid("grpc-timeout must be a number followed by H, M, S, m, u or n")
+    return min(max(0.001, int(match[1]) * _UNITS_S[match[2]]), _TIMEOUT_S_MAX)
 
 
 def framed(message: bytes) -> bytes:
@@ -67,7 +69,7 @@ async def next_message(upload: Upload, headers: Mapping[bytes, bytes], size_byte
         if buffer:
             raise invalid("the stream ends in the middle of a message")
         return None
-    is_compressed, size_bytes = _PREFIX.unpack_from(buffer)
+    flag, size_bytes = _PREFIX.unpack_from(buffer)
     if size_bytes > size_bytes_max:
         raise too_large(size_bytes_max)
     end = PREFIX_BYTES + size_bytes
@@ -75,8 +77,8 @@ async def next_message(upload: Upload, headers: Mapping[bytes, bytes], size_byte
         raise invalid("the stream ends in the middle of a message")
     message = bytes(memoryview(buffer)[PREFIX_BYTES:end])
     del buffer[:end]
-    if is_compressed:
-        message = await decompress(message, headers.get(b"grpc-encoding", b"identity"), size_bytes_max)
+    if flag:
+        message = await decompress(message, _encoding(flag, headers), size_bytes_max)
     upload.charge(len(buffer) + 2 * len(message))  # gRPC copies it while forwarding
     return message
 
@@ -84,15 +86,20 @@ async def next_message(upload: Upload, headers: Mapping[bytes, bytes], size_byte
 async def only_message(upload: Upload, headers: Mapping[bytes, bytes], size_bytes_max: int) -> bytes:
     """Returns the message of a unary call."""
     body = await upload.read_all(size_bytes_max, PREFIX_BYTES)
-    is_compressed, size_bytes = _PREFIX.unpack_from(body) if len(body) >= PREFIX_BYTES else (False, 0)
+    flag, size_bytes = _PREFIX.unpack_from(body) if len(body) >= PREFIX_BYTES else (0, 0)
     if size_bytes > size_bytes_max:
         raise too_large(size_bytes_max)
     if len(body) != PREFIX_BYTES + size_bytes:
         raise invalid("a unary call needs exactly one complete message; nothing was applied")
     body = body[PREFIX_BYTES:]
-    if is_compressed:
-        return await decompress(body, headers.get(b"grpc-encoding", b"identity"), size_bytes_max)
-    return body
+    return await decompress(body, _encoding(flag, headers), size_bytes_max) if flag else body
+
+
+def _encoding(flag: int, headers: Mapping[bytes, bytes]) -> bytes:
+    """Returns the encoding of a message whose compression flag is set. Raises InvalidArgument."""
+    if flag != 1 or (encoding := headers.get(b"grpc-encoding", b"identity")) == b"identity":
+        raise invalid("a message's compression flag must be 0, or 1 with a grpc-encoding header")
+    return encoding
 
 
 async def refuse(send: Send, error: RequestError) -> None:
@@ -112,7 +119,7 @@ def trailers(code: grpc.StatusCode, details: str, metadata: Iterable[tuple[str, 
     """Returns a status as it stands behind the last message."""
     headers: Headers = [(b"grpc-status", b"%d" % code.value[0])]
     if details:
-        headers.append((b"grpc-message", quote(details, safe=" !#$&'()*+,/:;=?@[]~").encode()))
+        headers.append((b"grpc-message", quote(details.strip(), safe=" !#$&'()*+,/:;=?@[]~").encode()))
     for name, value in metadata:
         told = base64.b64encode(value).rstrip(b"=") if isinstance(value, bytes) else value.encode()
         headers.append((name.encode(), told))

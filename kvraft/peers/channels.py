@@ -6,6 +6,7 @@ from typing import cast
 
 import grpc.aio
 
+from kvraft.api.addresses import grpc_target
 from kvraft.tls.credentials import CallerCredentials
 from kvraft.transport.limits import Limits
 from kvraft.wire.servers import KEEPALIVE, ChannelOptions
@@ -51,5 +52,5 @@ def channel(
         pem = None if credentials is None else credentials.watched.pem
         return cast(grpc.aio.Channel, Channel(address, pem, limits))
     if credentials is None:
-        return grpc.aio.insecure_channel(address, options=OPTIONS)
-    return grpc.aio.secure_channel(address, credentials.current, options=OPTIONS)
+        return grpc.aio.insecure_channel(grpc_target(address), options=OPTIONS)
+    return grpc.aio.secure_channel(grpc_target(address), credentials.current, options=OPTIONS)

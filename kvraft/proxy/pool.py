@@ -24,7 +24,7 @@ from kvraft.tls.files import TlsFiles
 
 CALLS_PER_CONNECTION = 500
 TOKEN_CHARACTERS_MAX = 15_000
-"""Keeps a call's metadata below the nodes' limit of 16 KiB."""
+"""Keeps a call's metadata well below the nodes' limit."""
 FIXED_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 256 << 10))
 """By default, fast transfers grow the window to tens of MiB, which every stalled stream then fills."""
 WIDE_WINDOW = (("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))

@@ -24,6 +24,7 @@ _RESET_CODES = {
     fields.REFUSED_STREAM: grpc.StatusCode.UNAVAILABLE,
     fields.CANCEL: grpc.StatusCode.CANCELLED,
     fields.ENHANCE_YOUR_CALM: grpc.StatusCode.RESOURCE_EXHAUSTED,
+    fields.INADEQUATE_SECURITY: grpc.StatusCode.PERMISSION_DENIED,
 }
 _HTTP_CODES = {
     b"400": grpc.StatusCode.INTERNAL,
@@ -127,7 +128,7 @@ class ClientCall(Messages):
         if self._timer is not None:
             self._timer.cancel()
         if self._is_attached and not self._stream.is_closed:
-            self._stream.reset(fields.CANCEL)
+            self._stream.reset(fields.NO_ERROR if self._stream.is_ended else fields.CANCEL)
             self._connection.flush_soon()
 
     def _end(self, error: StatusError) -> None:

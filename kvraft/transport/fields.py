@@ -14,7 +14,7 @@ from kvraft.transport.nghttp2 import Fields
 Metadata = Iterable[tuple[str, str | bytes]]
 Pair = tuple[bytes, bytes]
 
-NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM = 0, 1, 7, 8, 11
+NO_ERROR, PROTOCOL_ERROR, REFUSED_STREAM, CANCEL, ENHANCE_YOUR_CALM, INADEQUATE_SECURITY = 0, 1, 7, 8, 11, 12
 """HTTP/2 error codes."""
 
 CONTENT_TYPE = (b"content-type", b"application/grpc")

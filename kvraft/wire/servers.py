@@ -52,8 +52,8 @@ SERVER_OPTIONS: ChannelOptions = [
     # By default a call counts until Python has let go of it, which its client cannot see: of a thousand
     # callers on one connection most were refused (REFUSED_STREAM). `Gate` bounds what there is to do.
     ("grpc.http.overload_protection", 0),
-    # Between the two sizes, grpcio refuses a growing share of the calls.
-    ("grpc.max_metadata_size", METADATA_BYTES_MAX // 2),
+    # Equal, because between the two sizes grpcio refuses calls at random.
+    ("grpc.max_metadata_size", METADATA_BYTES_MAX),
     ("grpc.absolute_max_metadata_size", METADATA_BYTES_MAX),
     *KEEPALIVE,
     # Peers and clients ping every 10 s; by default that is taken for abuse where no data flows, and a quiet

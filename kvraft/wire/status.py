@@ -23,6 +23,8 @@ from kvraft.api.reasons import DOMAIN, Applied, Reason
 
 DETAILS_TRAILER = "grpc-status-details-bin"
 """Holds the whole status, a `google.rpc.Status`."""
+_MESSAGE_BYTES_MAX, _FIELD_BYTES_MAX = 1_024, 256
+"""Clients accept trailers of 8 KiB, which hold the message three times, in encodings that enlarge it."""
 
 
 def code_number(reason: Reason) -> int:
@@ -59,7 +61,15 @@ def from_status(encoded: bytes) -> RequestError:
     )
 
 
+def _shortened(text: str, bytes_max: int) -> str:
+    """Cuts out the middle of a long text. A message begins with the cause, and ends with the outcome."""
+    if len(encoded := text.encode()) <= bytes_max:
+        return text
+    return (encoded[: bytes_max // 2] + b"..." + encoded[-bytes_max // 2 :]).decode(errors="ignore")
+
+
 def _status_of(error: RequestError) -> status_pb2.Status:
+    message = _shortened(str(error), _MESSAGE_BYTES_MAX)
     details: list[Message] = [
         error_details_pb2.ErrorInfo(
             reason=error.reason.name, domain=DOMAIN, metadata={**error.metadata, "applied": error.applied}
@@ -70,12 +80,13 @@ def _status_of(error: RequestError) -> status_pb2.Status:
         delay.FromMilliseconds(error.retry_after_ms)
         details.append(error_details_pb2.RetryInfo(retry_delay=delay))
     if error.field is not None:
-        violation = error_details_pb2.BadRequest.FieldViolation(field=error.field, description=str(error))
+        field = _shortened(error.field, _FIELD_BYTES_MAX)
+        violation = error_details_pb2.BadRequest.FieldViolation(field=field, description=message)
         details.append(error_details_pb2.BadRequest(field_violations=[violation]))
     packed = [any_pb2.Any() for _ in details]
     for box, detail in zip(packed, details, strict=True):
         box.Pack(detail)
-    return status_pb2.Status(code=code_number(error.reason), message=str(error), details=packed)
+    return status_pb2.Status(code=code_number(error.reason), message=message, details=packed)
 
 
 def encode_status(error: RequestError) -> bytes:

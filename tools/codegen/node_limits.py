@@ -83,7 +83,7 @@ def _connections() -> list[Row]:
         (
             "Header size per call",
             _size(transport.METADATA_BYTES_MAX),
-            "`RESOURCE_EXHAUSTED`; grpcio refuses some calls from 16 KiB on",
+            "`RESOURCE_EXHAUSTED`",
         ),
         ("Headers per call", f"{transport.HEADERS_MAX}", "`INVALID_ARGUMENT`"),
         (f"Not reading, with {_size(calls.IDLE_BYTES_MAX)} pending", f"{calls.STALL_TIMEOUT_S:g} s", _LOGGED),

@@ -11,7 +11,7 @@ import grpc
 import grpc.aio
 
 from kvraft.api import relay
-from kvraft.api.addresses import socket_name
+from kvraft.api.addresses import grpc_target, socket_name
 from kvraft.api.limits import CLIENT_MESSAGE_BYTES_MAX
 from kvraft.client.wire.binding import PROCESS, Binding
 from kvraft.client.wire.token import BearerToken, Headers
@@ -39,7 +39,8 @@ CHANNEL_OPTIONS: tuple[tuple[str, int | str], ...] = (
     ("grpc.min_reconnect_backoff_ms", 5_000),
     # A name whose address has changed is looked up again within a second; by default within 30.
     ("grpc.dns_min_time_between_resolutions_ms", 1_000),
-    # A half-open connection is noticed after 15 seconds. Matches what the server permits.
+    # A vanished network is noticed after 15 s, and a hung server after 70 s, because gRPC waits a minute
+    # for a ping's response. Matches what the server permits.
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
     ("grpc.keepalive_permit_without_calls", 1),
@@ -104,11 +105,12 @@ class Links:
     def channel(self, address: str) -> grpc.aio.Channel:
         """Returns a new channel to a node."""
         address = self._via or address
-        if address.startswith("unix:/") and not address.startswith("unix://"):
-            address = f"unix:{socket_name(Path(address.removeprefix('unix:')))}"
-        if self._credentials is None or address.startswith("unix:"):
-            channel = grpc.aio.insecure_channel(address, options=self._options)
+        if address.startswith("unix:/"):
+            path = Path(address.removeprefix("unix:").removeprefix("//"))
+            channel = grpc.aio.insecure_channel(f"unix:{socket_name(path)}", options=self._options)
+        elif self._credentials is None:
+            channel = grpc.aio.insecure_channel(grpc_target(address), options=self._options)
         else:
-            channel = grpc.aio.secure_channel(address, self._credentials.current, options=self._options)
+            channel = grpc.aio.secure_channel(grpc_target(address), self._credentials.current, self._options)
         PROCESS.connected(channel)
         return channel

@@ -89,7 +89,8 @@ def test_error_says_whether_the_call_may_have_been_applied(
         ([bytes(10)], "INVALID_ARGUMENT"),  # two
         ([b"\0\0\0\0\5", b"abc"], "INVALID_ARGUMENT"),
         ([b"\0\0\0\0\1?"], "INVALID_ARGUMENT"),  # no protobuf
-        ([b"\1\0\0\0\0"], "UNIMPLEMENTED"),  # compressed, and does not say how
+        ([b"\1\0\0\0\0"], "INVALID_ARGUMENT"),  # compressed, and does not say how
+        ([b"\2\0\0\0\0"], "INVALID_ARGUMENT"),  # no such flag
         ([b"\0\x7f\0\0\0"], "MESSAGE_TOO_LARGE"),
         ([bytes(3 << 20)] * 100, "MESSAGE_TOO_LARGE"),
     ],

@@ -77,6 +77,7 @@ FAILURES = {
     "rst_after_data": (HEADERS_1 + data(1, HELLO) + reset(1, fields.NO_ERROR), StatusCode.INTERNAL),
     "refused": (reset(1, fields.REFUSED_STREAM), StatusCode.UNAVAILABLE),
     "cancelled": (reset(1, fields.CANCEL), StatusCode.CANCELLED),
+    "inadequate security": (reset(1, 12), StatusCode.PERMISSION_DENIED),
     "no trailers": (HEADERS_1 + data(1, HELLO, end=True), StatusCode.UNKNOWN),
     "no message": (HEADERS_1 + OK_1, StatusCode.UNIMPLEMENTED),
     "two messages": (HEADERS_1 + data(1, HELLO * 2) + OK_1, StatusCode.UNIMPLEMENTED),
@@ -236,3 +237,17 @@ async def test_closing_a_channel_fails_its_calls(greeting):
         for each in (call, await start(channel)):
             assert await status_of(each) == (StatusCode.UNAVAILABLE, "the channel was closed")
         assert [each.is_closed for each in peers] == [True]
+
+
+async def test_trailers_end_an_unfinished_request_without_an_error():
+    async def endless():
+        yield b"hello"
+        await asyncio.Event().wait()
+
+    async with scripted() as (channel, peers):
+        call = channel.stream_unary("/test/Echo")(endless())
+        await settle()
+        await peers[0].send(response(1))
+        assert await call == b"hello"
+        await settle()
+        assert peers[0].streams[1].reset_code == fields.NO_ERROR

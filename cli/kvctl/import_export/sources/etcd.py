@@ -24,6 +24,7 @@ from google.protobuf import json_format
 from kvctl.import_export.key_lines import Record
 from kvctl.import_export.sources.source import PAGE_KEYS, TIMEOUT_S, Options, Source, parsing_address
 from kvraft.api import text_files
+from kvraft.api.addresses import grpc_target
 from kvraft.client import KeyRange
 from kvraft.etcd.v3 import rpc_pb2
 from kvraft.tls.files import TlsFiles
@@ -162,5 +163,7 @@ def _grpc(address: str, tls: TlsFiles) -> Iterator[Call]:
         response = getattr(rpc_pb2, f"{name}Response").FromString(data)
         return json_format.MessageToDict(response, preserving_proto_field_name=True)
 
-    with grpc.secure_channel(address, credentials, [("grpc.max_receive_message_length", -1)]) as channel:
+    with grpc.secure_channel(
+        grpc_target(address), credentials, [("grpc.max_receive_message_length", -1)]
+    ) as channel:
         yield call

@@ -4,10 +4,12 @@ import asyncio
 import gc
 import weakref
 from collections.abc import AsyncIterator
+from unittest.mock import Mock
 
 import grpc.aio
 import pytest
 
+from kvraft.client.wire import links
 from kvraft.client.wire.endpoint import Endpoint, parse_endpoints
 from kvraft.client.wire.links import Links
 from kvraft.client.wire.method import Method
@@ -72,3 +74,12 @@ def test_a_stream_outlives_renewals_and_no_other_connection_does() -> None:
             assert watch.done()
 
     asyncio.run(story())
+
+
+@pytest.mark.parametrize("host", ["dns", "unix", "xds"])
+def test_a_host_is_not_taken_for_a_scheme_of_grpc(host: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    channel = Mock()
+    monkeypatch.setattr(grpc.aio, "insecure_channel", channel)
+    monkeypatch.setattr(links, "PROCESS", Mock())
+    Links(None).channel(f"{host}:7001")
+    assert channel.call_args.args == (f"dns:///{host}:7001",)
