@@ -51,7 +51,7 @@ async def _close_codes() -> list[str]:
     async def send(event: dict[str, Any]) -> None:
         found.append(f"device close {event['reason'] or 'normal'} {event['code']}")
 
-    socket = endpoints._Socket(None, {"headers": []}, None, send)
+    socket = endpoints._Socket(None, {"headers": [], "extensions": {endpoints.EXTENSION: None}}, None, send)
     for error in (None, *(DeviceError(reason=each.name, applied="no") for each in Reason)):
         await socket.close(error)
     return found

@@ -35,6 +35,8 @@ OPTIONAL = {
     # kvctl says what to install.
     ("kvctl/import_export/sources/redis.py", "redis"),
     ("kvraft/media/bucket.py", "obstore"),
+    # Only within a span of the application, which has imported it.
+    ("kvraft/client/wire/tracing.py", "opentelemetry"),
     # In a function that only servers call.
     ("kvraft/tls/expiry.py", "structlog"),
 }

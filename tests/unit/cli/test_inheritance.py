@@ -91,7 +91,7 @@ asyncio.run(_run(["env"]))
 
 def test_the_original_environment_is_found_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
     arguments = b"".join(each.encode() + b"\0" for each in shlex.split("kvctl '' LC_CTYPE=argument"))
-    reported = (3).to_bytes(4, sys.byteorder) + b"/bin/kvctl\0\0\0" + arguments + b"LC_CTYPE=C\0"
+    reported = (3).to_bytes(4, sys.byteorder) + b"/opt/kvctl\0\0\0" + arguments + b"LC_CTYPE=C\0"
 
     def sysctl(_name: Any, _length: int, block: Any, size: Any, *_: Any) -> int:
         block.raw, size._obj.value = reported, len(reported)
