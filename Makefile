@@ -125,6 +125,7 @@ protos: install ## Generate Python code from protos/, and Go code if Go is insta
 	$(BIN)/python -m tools.codegen.stubs $$tmp $(PROTOS) && \
 	rm -f $(GENERATED:%=%/*_pb2*) && cp -r $$tmp/kvraft/. kvraft/
 	@$(BIN)/python -m tools.codegen.field_numbers
+	@$(BIN)/python -m tools.codegen.result_types
 	@$(IF_GO) rm -f clients/go/kvraft/v1/*.pb.go && cd clients/go && ../../$(BIN)/buf generate
 
 .PHONY: protos-check

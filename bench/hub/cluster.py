@@ -20,7 +20,7 @@ from bench.hub import load
 from bench.hub.load import TEAM_SIZE
 from bench.hub.meter import Meter, MeterError
 from kvraft.client import KvraftError, SyncClient, TlsFiles
-from kvraft.client.cluster import Role
+from kvraft.client.cluster_results import Role
 from kvraft.local.cells import Members, endpoints_of, join_cells
 from kvraft.local.certs import LocalCertificates
 from kvraft.local.child_nodes import loopback_members, start_node

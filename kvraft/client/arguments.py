@@ -81,6 +81,12 @@ def check_number(name: str, value: float, least: float, most: float) -> None:
         raise ValueError(f"{name} is {value:,}: expected {least:,} to {most:,}")
 
 
+def check_conversation(peer: str, group: str) -> None:
+    """Raises ValueError unless exactly one is set."""
+    if bool(peer) == bool(group):
+        raise ValueError("name the conversation with exactly one of `peer` and `group`")
+
+
 def _checking(function: _Function, *, skip_first: bool, name: str | None = None) -> _Function:
     """Returns the function behind a check. Its annotations are read at its first call, when all names are
     known."""

@@ -6,7 +6,6 @@ import hashlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from enum import StrEnum
 from typing import Any, TypeVar
 
 from google.protobuf.message import Message
@@ -14,226 +13,21 @@ from google.protobuf.message import Message
 from kvraft.api.authorization import new_token
 from kvraft.api.subjects import user_id_of as user_id_of  # noqa: PLC0414 - `kvraft.client` exports it
 from kvraft.client.arguments import checked
-from kvraft.client.conversion import convert
-from kvraft.client.kv.keys import KeyRange
+from kvraft.client.auth_results import AuthRole, AuthState, Issuer, Principal, Token, WhoAmIResult  # noqa: F401 - for old pickles
+from kvraft.client.grants import Access, Grant, Resource, Users  # noqa: F401 - for old pickles
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import auth_pb2, operation_pb2
+from kvraft.v1 import auth_pb2
 
 _WHO_AM_I = Method("/kvraft.v1.AuthService/WhoAmI", auth_pb2.WhoAmIResponse.FromString)
 _GET = Method("/kvraft.v1.AuthService/GetAuth", auth_pb2.GetAuthResponse.FromString)
 _NEW_ISSUER = auth_pb2.Issuer(operations_per_second=100, login_time_claim="auth_time")
 """The defaults, which a cluster at feature level 8 does not apply itself."""
 MessageT = TypeVar("MessageT", bound=Message)
-FORM = "ACCESS:keys:PREFIX, ACCESS:users:PREFIX or ACCESS:RESOURCE"
-"""The syntax of a grant."""
-
-
-class Access(StrEnum):
-    """An access level. Each level includes the lower ones."""
-
-    READ = "read"
-    WRITE = "write"
-    ADMIN = "admin"
-    """Permission to export and erase users, operate the cluster or change permissions."""
-
-
-class Resource(StrEnum):
-    """A cluster-wide resource on which access can be granted."""
-
-    CLUSTER = "cluster"
-    AUTH = "auth"
-    """The RBAC configuration."""
-    ALL_DATA = "all-data"
-    """All stored data. Backups require read access to it."""
-    PUSH_FEED = "push-feed"
-    """The feed of offline devices and their push tokens. A push worker requires write access to it."""
-    CHANGE_FEED = "change-feed"
-    """The change feed, with the messages of all users. A worker requires write access to it."""
-
-
-_ACCESSES = {
-    Access.READ: operation_pb2.ACCESS_READ,
-    Access.WRITE: operation_pb2.ACCESS_WRITE,
-    Access.ADMIN: operation_pb2.ACCESS_ADMIN,
-}
-_RESOURCES = {
-    Resource.CLUSTER: operation_pb2.RESOURCE_CLUSTER,
-    Resource.AUTH: operation_pb2.RESOURCE_AUTH,
-    Resource.ALL_DATA: operation_pb2.RESOURCE_ALL_DATA,
-    Resource.PUSH_FEED: operation_pb2.RESOURCE_PUSH_FEED,
-    Resource.CHANGE_FEED: operation_pb2.RESOURCE_CHANGE_FEED,
-}
-_ACCESS_OF = {number: access for access, number in _ACCESSES.items()}
-_RESOURCE_OF = {number: resource for resource, number in _RESOURCES.items()}
-
-
-@checked
-@dataclass(frozen=True, slots=True)
-class Users:
-    """The users and groups whose IDs start with `prefix`, with their data. An empty prefix matches all."""
-
-    prefix: str = ""
-
-
-@checked
-@dataclass(frozen=True, slots=True)
-class Grant:
-    """A permission, such as `Grant(Access.WRITE, KeyRange.prefix(b"config/"))`."""
-
-    access: Access
-    scope: KeyRange | Users | Resource
-
-    def __str__(self) -> str:
-        """Returns the format that `parse` accepts, or the bounds of a key range that is not a prefix."""
-        match self.scope:
-            case KeyRange() as keys:
-                shown = keys.start.decode(errors="backslashreplace")
-                if keys != KeyRange.prefix(keys.start):
-                    shown += f"..{keys.end.decode(errors='backslashreplace')}"
-                return f"{self.access}:keys:{shown}"
-            case Users() as users:
-                return f"{self.access}:users:{users.prefix}"
-            case resource:
-                return f"{self.access}:{resource}"
-
-    @classmethod
-    def parse(cls, text: str) -> Grant:
-        """Parses `write:keys:PREFIX`, `read:users:PREFIX` or `admin:cluster`. Raises ValueError."""
-        access, _, scope = text.partition(":")
-        kind, has_prefix, prefix = scope.partition(":")
-        try:
-            if has_prefix and kind == "keys":
-                return cls(Access(access), KeyRange.prefix(prefix.encode()))
-            if has_prefix and kind == "users":
-                return cls(Access(access), Users(prefix))
-            return cls(Access(access), Resource(scope))
-        except ValueError:
-            accesses, resources = (", ".join(kinds) for kinds in (Access, Resource))
-            raise ValueError(
-                f"{text!r} is not {FORM}; access levels: {accesses}; resources: {resources}"
-            ) from None
-
-    @classmethod
-    def of(cls, message: auth_pb2.Grant) -> Grant:
-        access = _ACCESS_OF[message.access]
-        match message.WhichOneof("scope"):
-            case "keys":
-                keys = message.keys
-                return cls(
-                    access, KeyRange.prefix(keys.prefix) if keys.prefix else KeyRange(keys.start, keys.end)
-                )
-            case "users":
-                return cls(access, Users(message.users))
-            case _:
-                return cls(access, _RESOURCE_OF[message.resource])
-
-    def to_message(self) -> auth_pb2.Grant:
-        message = auth_pb2.Grant(access=_ACCESSES[self.access])
-        match self.scope:
-            case KeyRange():
-                message.keys.CopyFrom(self.scope.to_message())
-            case Users():
-                message.users = self.scope.prefix
-            case Resource():
-                message.resource = _RESOURCES[self.scope]
-        return message
-
-
-@dataclass(frozen=True, slots=True)
-class AuthRole:
-    """A named set of permissions that can be assigned to principals."""
-
-    name: str
-    grants: tuple[Grant, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class Principal:
-    """The identity of a service or an operator."""
-
-    name: str
-    roles: tuple[str, ...]
-    operations_per_second: int = 0
-    """Rate limit per node (0: unlimited)."""
-
-
-@dataclass(frozen=True, slots=True)
-class Issuer:
-    """A trusted issuer of JWTs for end users."""
-
-    name: str
-    """The `iss` claim of the issuer's tokens."""
-    audience: str
-    """The audience that tokens must contain."""
-    jwks: str
-    """The issuer's public keys, as a JSON Web Key Set."""
-    operations_per_second: int = 0
-    """Rate limit per user and node (0: unlimited)."""
-    jwks_url: str = ""
-    """The URL from which the nodes refresh `jwks`, if any."""
-    audience_claim: str = ""
-    """The claim that must contain `audience`; empty: `aud`."""
-    additional_audiences: tuple[str, ...] = ()
-    """Audiences that are accepted in addition to `audience`."""
-    subject_claim: str = ""
-    """The claim that identifies the user; empty: `sub`."""
-    user_id_prefix: str = ""
-    """The start of the IDs of its users. See `user_id_of`."""
-    shared_users: bool = False
-    """Whether it deliberately has the same users as other issuers with its prefix."""
-    login_time_claim: str = ""
-    """The claim that is compared with the time of a revocation; empty: `auth_time`."""
-    required_claims: tuple[str, ...] = ()
-    """The requirements that every token must meet, such as `aal=aal2`."""
-
-
-@dataclass(frozen=True, slots=True)
-class Token:
-    """The metadata of a token, without its secret."""
-
-    token_id: str
-    principal: str
-    create_time: datetime
-    expire_time: datetime
-    note: str
-
-    @classmethod
-    def of(cls, message: auth_pb2.Token) -> Token:
-        return convert(cls, message)
-
-
-@dataclass(frozen=True, slots=True)
-class WhoAmIResult:
-    header: Header
-    enabled: bool
-    """Whether authentication and RBAC are enabled."""
-    principal: str
-    """Name of the authenticated principal; empty if there is none."""
-    roles: tuple[str, ...]
-    grants: tuple[Grant, ...]
-    expire_time: datetime | None
-    """Expiry time of the caller's token; None without a token."""
-    user_id: str = ""
-    """ID of the end user; empty for other callers."""
-
-
-@dataclass(frozen=True, slots=True)
-class AuthState:
-    """The complete authentication and RBAC configuration."""
-
-    header: Header
-    enabled: bool
-    """Whether authentication and RBAC are enabled."""
-    roles: tuple[AuthRole, ...]
-    """All roles, built-in roles first."""
-    principals: tuple[Principal, ...]
-    tokens: tuple[Token, ...]
-    issuers: tuple[Issuer, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,7 +51,7 @@ class Auth:
     async def who_am_i(self) -> WhoAmIResult:
         """Returns this client's identity and permissions."""
         response = await self._failover.call(_WHO_AM_I, auth_pb2.WhoAmIRequest())
-        return convert(WhoAmIResult, response)
+        return WhoAmIResult.of(response)
 
     async def can(self, grant: Grant) -> bool:
         """Asks a node whether this client has the given permissions in full. Raises InvalidArgument for an
@@ -268,7 +62,7 @@ class Auth:
     async def get(self) -> AuthState:
         """Reads all roles, principals, tokens and issuers."""
         response = await self._failover.call(_GET, auth_pb2.GetAuthRequest())
-        return convert(AuthState, response)
+        return AuthState.of(response)
 
     async def enable(self) -> Header:
         """Enables authentication and RBAC, including on open streams. Raises FailedPrecondition (NO_ADMIN) if

@@ -7,11 +7,22 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
-from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from kvraft.client.arguments import checked
-from kvraft.client.conversion import convert, members_by_number
+from kvraft.client.cluster_results import (  # noqa: F401 - for old pickles
+    AddMemberResult,
+    AlarmKind,
+    FinalizeUpgradeResult,
+    LargestOwners,
+    Load,
+    LogHash,
+    Member,
+    OwnerSize,
+    Role,
+    UpdateMemberResult,
+)
+from kvraft.client.conversion import convert
 from kvraft.client.errors import FailedPrecondition, KvraftError, PermissionDenied
 from kvraft.client.results import Header
 from kvraft.client.wire.failover import Failover
@@ -43,140 +54,6 @@ _FINALIZE = Method(
 )
 
 
-class Role(StrEnum):
-    """The role of a node (Raft paper, figure 4)."""
-
-    UNKNOWN = "unknown"
-    """A role this version of the library does not know."""
-    FOLLOWER = "follower"
-    PRE_CANDIDATE = "pre-candidate"
-    CANDIDATE = "candidate"
-    LEADER = "leader"
-
-
-_ROLES = members_by_number(Role, cluster_pb2.Role.DESCRIPTOR)
-
-
-@dataclass(frozen=True, slots=True)
-class Member:
-    """A member of the cluster."""
-
-    id: int
-    client_address: str
-    peer_address: str
-    learner: bool
-    """Whether the member replicates the log without voting."""
-    match_index: int
-    """On the leader: the last index known to be durable on this member."""
-    active: bool
-    """On the leader: whether the member responded within the last election timeout."""
-    standby: bool = False
-    """Whether the member remains a learner until it is explicitly promoted."""
-    labels: Mapping[str, str] = field(default_factory=dict)
-    incarnation: int = 0
-    """ID of the member's data directory (0: the member has not connected yet)."""
-    version: str = ""
-    """The kvraft version that the member last reported to the leader; empty if unknown."""
-    feature_level_min: int = 0
-    feature_level_max: int = 0
-    """Highest feature level that the node's version supports."""
-
-    @classmethod
-    def of(cls, message: cluster_pb2.Member) -> Member:
-        return convert(cls, message)
-
-
-@dataclass(frozen=True, slots=True)
-class AddMemberResult:
-    """A newly added member and its invitation."""
-
-    header: Header
-    member: Member
-    invitation: str
-    """The argument for `kvraft serve --join`. Valid for one data directory."""
-    serve_flags: tuple[str, ...] = ()
-    """Further flags for `kvraft serve`: the responding node's settings, except for its addresses and
-    directory."""
-
-
-@dataclass(frozen=True, slots=True)
-class UpdateMemberResult:
-    """The member after the update."""
-
-    header: Header
-    member: Member
-
-
-@dataclass(frozen=True, slots=True)
-class FinalizeUpgradeResult:
-    """The cluster's feature level before and after finalization, or its dry run."""
-
-    header: Header
-    previous_level: int
-    feature_level: int
-    """The new feature level; unchanged if there was nothing to finalize."""
-
-
-class AlarmKind(StrEnum):
-    """The type of an alarm."""
-
-    UNKNOWN = "unknown"
-    """A type unknown to this client version. See the alarm's message."""
-    NO_SPACE = "no-space"
-    """Free disk space is below the reserve, or the state exceeds its quota, so writes that grow the state are
-    rejected. A member with a full disk accepts no writes."""
-    SPACE_LOW = "space-low"
-    """The member is close to running out of space."""
-    MEMBER_DOWN = "member-down"
-    """The member does not respond to the leader."""
-    NO_LEADER = "no-leader"
-    """The member has no leader."""
-    DIVERGED = "diverged"
-    """The member's state differs from a majority's at the same index."""
-    CLOCK_SKEW = "clock-skew"
-    """The member's clock or the cluster time differs significantly from the clocks of most voters."""
-    PEER_REFUSED = "peer-refused"
-    """An invalid peer message sent under the member's ID was rejected."""
-    CERTIFICATE_EXPIRING = "certificate-expiring"
-    """A certificate expires soon."""
-    TLS_MISCONFIGURED = "tls-misconfigured"
-    """A certificate or its renewal fails validation, or clients and peers share a CA."""
-    ERASURE_OVERDUE = "erasure-overdue"
-    """The member's files still hold erased data after the deadline."""
-    AUTH_DISABLED = "auth-disabled"
-    """Auth is disabled although a JWT issuer is registered or a node requires it."""
-    TOKEN_EXPIRING = "token-expiring"  # noqa: S105 - not a secret
-    """A principal's token expires soon, or has expired."""
-    JWKS_REFRESH_FAILED = "jwks-refresh-failed"
-    """The member cannot refresh an issuer's keys."""
-    MEDIA_STORE_UNUSABLE = "media-store-unusable"
-    """The member cannot use its media store, or has none although the cluster holds media files."""
-    ARCHIVE_STALLED = "archive-stalled"
-    """The log archive cannot be written, listed or pruned, or its newest restorable time is over a minute
-    old."""
-    ISSUERS_OVERLAP = "issuers-overlap"
-    """Several JWT issuers sign for the same user IDs, and nobody has chosen that."""
-    JOB_FAILED = "job-failed"
-    """A backup, restore test, rewrite or long read of the member has failed, or lacks disk space."""
-    CLIENT_CERTIFICATE_EXPIRING = "client-certificate-expiring"
-    """The certificate of a recent client expires soon, or has expired."""
-    DISK_STALLED = "disk-stalled"
-    """A write to the member's disk does not finish."""
-    LEADER_UNREACHABLE = "leader-unreachable"
-    """The voter receives the leader's heartbeats, but no response to its own requests."""
-    MEMBER_BEHIND = "member-behind"
-    """The voter does not keep up with the leader's commits."""
-    CELL_LEADER_UNREACHABLE = "cell-leader-unreachable"
-    """The member cannot reach the leader of another cell, and calls it through a follower."""
-    OVERLOADED = "overloaded"
-    """The member refuses writes, because more arrive than the cell can apply in time."""
-    HISTORY_QUOTA = "history-quota"
-    """The history of a user or group is close to its quota, at which messages are refused."""
-
-
-_ALARM_KINDS = members_by_number(AlarmKind, cluster_pb2.AlarmKind.DESCRIPTOR)
-
-
 @dataclass(frozen=True, slots=True)
 class Alarm:
     """A fault condition that stays active until its cause is resolved."""
@@ -193,30 +70,7 @@ class Alarm:
 
     @classmethod
     def of(cls, message: cluster_pb2.Alarm, *, advisory: bool = False) -> Alarm:
-        return convert(
-            cls, message, kind=_ALARM_KINDS.get(message.kind, AlarmKind.UNKNOWN), advisory=advisory
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class Load:
-    """A node's load statistics. Counters start at 0 when the node starts."""
-
-    operations: int
-    """Number of operations requested by clients."""
-    calls_open: int
-    """Number of in-flight calls, including streams."""
-    command_counts: tuple[int, ...]
-    """Histogram of the time until commands were applied: one count per upper bound in `command_seconds_max`,
-    followed by the count of slower commands."""
-    command_seconds_max: tuple[float, ...]
-    receivers: int
-    """Number of devices receiving messages from this node. Only the leader delivers."""
-    watches: int
-
-    @classmethod
-    def of(cls, message: cluster_pb2.Load) -> Load:
-        return convert(cls, message)
+        return convert(cls, message, advisory=advisory)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -270,7 +124,7 @@ class Status:
             *map(Alarm.of, message.alarms),
             *(Alarm.of(each, advisory=True) for each in message.advisory_alarms),
         )
-        return convert(cls, message, role=_ROLES.get(message.role, Role.UNKNOWN), alarms=alarms)
+        return convert(cls, message, alarms=alarms)
 
 
 def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:
@@ -283,48 +137,6 @@ def alarms_of(statuses: Iterable[Status]) -> list[Alarm]:
             told_by_itself = status.header.member_id == alarm.member_id
             found[key] = replace(alarm if told_by_itself else known, since=min(known.since, alarm.since))
     return sorted(found.values(), key=lambda alarm: (alarm.since, alarm.member_id, alarm.kind))
-
-
-@dataclass(frozen=True, slots=True)
-class LogHash:
-    """The hash of a range of committed log entries, for comparison between nodes."""
-
-    header: Header
-    first_index: int
-    """First index hashed. Higher than requested if the log starts later."""
-    last_index: int
-    """Last index hashed. Lower than requested if the range is too large or not yet applied, and lower than
-    `first_index` if no entries were hashed."""
-    log_hash: int
-    state_digest: int | None
-    """Digest of the state at `last_index`; None if the node no longer has it."""
-
-    @classmethod
-    def of(cls, message: cluster_pb2.HashLogResponse) -> LogHash:
-        return convert(cls, message)
-
-
-@dataclass(frozen=True, slots=True)
-class OwnerSize:
-    """The bytes of a user's or group's keys and values, without media files and message bodies that several
-    users share."""
-
-    id: str
-    size_bytes: int
-    bytes_by_kind: Mapping[str, int]
-
-    @classmethod
-    def of(cls, message: cluster_pb2.OwnerSize) -> OwnerSize:
-        return cls(message.id, message.size_bytes, dict(sorted(message.bytes_by_kind.items())))
-
-
-@dataclass(frozen=True, slots=True)
-class LargestOwners:
-    """The largest users and groups of a cell, in descending order."""
-
-    header: Header
-    users: tuple[OwnerSize, ...]
-    groups: tuple[OwnerSize, ...]
 
 
 @checked
@@ -380,8 +192,7 @@ class Cluster:
             async for last in responses:
                 if on_progress is not None:
                     on_progress(last.progress)
-        users, groups = tuple(map(OwnerSize.of, last.users)), tuple(map(OwnerSize.of, last.groups))
-        return LargestOwners(Header.of(last.header), users, groups)
+        return LargestOwners.of(last)
 
     async def scan_state(self, *, on_progress: Callable[[float], None] | None = None) -> int:
         """Scans the state of one node for damage, and returns its number of rows. To choose the node, use a
@@ -448,7 +259,7 @@ class Cluster:
             client_address=client_address, peer_address=peer_address, labels=labels, standby=standby
         )
         response = await self._failover.call(_ADD, request)
-        return convert(AddMemberResult, response)
+        return AddMemberResult.of(response)
 
     async def update_member(
         self,
@@ -467,7 +278,7 @@ class Cluster:
             set_labels=labels is not None,
         )
         response = await self._failover.call(_UPDATE, request)
-        return UpdateMemberResult(Header.of(response.header), Member.of(response.member))
+        return UpdateMemberResult.of(response)
 
     async def promote_member(self, member_id: int) -> Header:
         """Promotes a learner to voter. Raises KvraftError."""
@@ -499,7 +310,7 @@ class Cluster:
         """
         request = cluster_pb2.FinalizeUpgradeRequest(dry_run=dry_run)
         response = await self._failover.call(_FINALIZE, request)
-        return convert(FinalizeUpgradeResult, response)
+        return FinalizeUpgradeResult.of(response)
 
 
 async def require_level(failover: Failover, level: int, subject: str) -> None:

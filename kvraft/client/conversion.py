@@ -1,6 +1,6 @@
-"""Converts protobuf messages and enums to the dataclasses and enums that use the same names.
+"""Converts protobuf messages to hand-written dataclasses with the same field names.
 
-The results of frequent calls, such as gets, sends and deliveries, copy their fields by hand, which is faster.
+Generated types and the results of frequent calls copy their fields one by one, which is faster.
 """
 
 from __future__ import annotations
@@ -8,17 +8,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import fields
 from datetime import UTC, datetime
-from enum import Enum
 from functools import cache, partial
 from operator import attrgetter
 from types import UnionType
 from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
-from google.protobuf.descriptor import EnumDescriptor
 from google.protobuf.message import Message
 
 ResultT = TypeVar("ResultT")
-EnumT = TypeVar("EnumT", bound=Enum)
 _Convert = Callable[[Any], Any]
 
 
@@ -27,14 +24,6 @@ def convert(result_type: type[ResultT], message: Message, /, **given: object) ->
     optional one is None if it is not set. A nested type is converted by its method `of`, if it has one."""
     readers = _readers(result_type, *given)  # type: ignore[arg-type]  # classes are hashable
     return result_type(**{name: read(message) for name, read in readers}, **given)
-
-
-def members_by_number(enum_type: type[EnumT], descriptor: EnumDescriptor) -> dict[int, EnumT]:
-    """Maps each protobuf value to the member of the same name, if there is one. Protobuf names have a prefix,
-    such as `ROLE_` if value 0 is `ROLE_UNSPECIFIED`."""
-    prefix = descriptor.values_by_number[0].name.removesuffix("UNSPECIFIED")
-    members = {prefix + each.name: each for each in enum_type}
-    return {value.number: members[value.name] for value in descriptor.values if value.name in members}
 
 
 @cache

@@ -5,7 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Self
 
-from kvraft.client.cluster import Load, Status
+from kvraft.client.cluster import Status
+from kvraft.client.cluster_results import Load
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

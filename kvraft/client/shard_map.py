@@ -4,55 +4,11 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 
 from kvraft.api.shards import new_id, shard_of
-from kvraft.client.conversion import convert, members_by_number
+from kvraft.client.cell_results import CellMember, CellState, MovePhase, MoveProgress, ShardUsage  # noqa: F401 - for old pickles
+from kvraft.client.conversion import convert
 from kvraft.v1 import cell_pb2
-
-
-class CellState(StrEnum):
-    """The lifecycle state of a cell."""
-
-    UNKNOWN = "unknown"
-    """A state unknown to this client version."""
-    OPEN = "open"
-    """The cell can receive shards."""
-    DRAINING = "draining"
-    """The cell receives no shards."""
-    REMOVED = "removed"
-    """The cell has been removed. Its ID is never used again."""
-
-
-class MovePhase(StrEnum):
-    """The phase of a cell's part of a move."""
-
-    UNKNOWN = "unknown"
-    """A phase unknown to this client version."""
-    COPYING = "copying"
-    """The source copies the shards while it serves them."""
-    FROZEN = "frozen"
-    """The source has paused the shards to copy the last changes."""
-    RECEIVING = "receiving"
-    """The destination receives rows."""
-    VERIFIED = "verified"
-    """The destination has verified its copy and waits for the commit."""
-    CLEANING = "cleaning"
-    """The cell deletes a copy that it does not own."""
-
-
-_STATES = members_by_number(CellState, cell_pb2.CellState.DESCRIPTOR)
-_PHASES = members_by_number(MovePhase, cell_pb2.MovePhase.DESCRIPTOR)
-
-
-@dataclass(frozen=True, slots=True)
-class CellMember:
-    """The addresses of a node."""
-
-    node_id: int
-    """ID of the node within its cell."""
-    client_address: str
-    peer_address: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,8 +30,7 @@ class Cell:
 
     @classmethod
     def of(cls, message: cell_pb2.Cell) -> Cell:
-        state = _STATES.get(message.state, CellState.UNKNOWN)
-        return convert(cls, message, state=state)
+        return convert(cls, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,24 +127,6 @@ class ShardMap:
 
 
 @dataclass(frozen=True, slots=True)
-class MoveProgress:
-    """A cell's part of a move."""
-
-    move_id: int
-    first_shard: int
-    shard_count: int
-    phase: MovePhase
-    rows: int
-    """At the destination, the number of rows that it holds."""
-    phase_time: datetime
-    """When the phase began, in the cell's time."""
-
-    @classmethod
-    def of(cls, message: cell_pb2.MoveProgress) -> MoveProgress:
-        return convert(cls, message, phase=_PHASES.get(message.phase, MovePhase.UNKNOWN))
-
-
-@dataclass(frozen=True, slots=True)
 class CellStatus:
     """The status of a cell."""
 
@@ -211,19 +148,6 @@ class CellStatus:
     @classmethod
     def of(cls, message: cell_pb2.CellStatus) -> CellStatus:
         return convert(cls, message)
-
-
-@dataclass(frozen=True, slots=True)
-class ShardUsage:
-    """The size and load of a shard."""
-
-    shard: int
-    size_bytes: int
-    """Size of its keys and values."""
-    commands_per_second: float
-    """Rate of its writes, and of the effects delivered to it from other cells."""
-    period_s: float
-    """The period that the rate covers: about 5 minutes, or less if the shard has just arrived."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,13 +178,7 @@ class CellUsage:
 
     @classmethod
     def of(cls, cell_id: int, message: cell_pb2.GetShardUsageResponse) -> CellUsage:
-        shards = tuple(
-            ShardUsage(
-                each.shard, each.size_bytes, each.commands_per_second, each.period.ToMilliseconds() / 1000
-            )
-            for each in message.shards
-        )
-        return convert(cls, message, cell_id=cell_id, shards=shards)
+        return convert(cls, message, cell_id=cell_id)
 
 
 @dataclass(frozen=True, slots=True)

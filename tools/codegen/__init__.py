@@ -1,4 +1,4 @@
-"""Generates the reference pages, `openapi.json`, the tables of the client libraries and `fields.pxd`.
+"""Generates the reference pages, `openapi.json`, the client libraries' tables and types, and `fields.pxd`.
 
 `make protos docs` runs each generator, and tests check that its output is current.
 """

@@ -17,7 +17,7 @@ from typing import NamedTuple
 from kvctl.import_export.json_lines import BadLineError, Fields
 from kvctl.import_export.message_lines import content_type_of, media_of, payload_of
 from kvraft.api import limits, media_uris
-from kvraft.client.messaging.message import CONTENT_TYPES, ContentType
+from kvraft.client.messaging.message_parts import CONTENT_TYPE_NUMBERS, ContentType
 from kvraft.v1 import group_pb2
 from kvraft.v1.message_pb2 import ImportHistoryRequest, MediaRef, Message
 
@@ -97,7 +97,7 @@ def _message(fields: Fields, zone: tzinfo | None, directory: Path) -> Line:
         default = _FILE_TYPES.get(message.media.mime_type.partition("/")[0], ContentType.OPAQUE)
     if (kind := content_type_of(fields, default)) in (ContentType.EVENT, ContentType.RECEIPT):
         raise BadLineError(f"`type` is {kind.name}, which only kvraft generates")
-    message.content_type = CONTENT_TYPES[kind]
+    message.content_type = CONTENT_TYPE_NUMBERS[kind]
     if "system" in fields and fields.flag("system"):
         if peer_id:
             raise BadLineError("`system` needs `group`")

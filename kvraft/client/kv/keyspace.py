@@ -85,9 +85,7 @@ class Kv:
 
         request = kv_pb2.DeleteRequest(key=key, return_previous=return_previous)
         header, result = await self._pipeline.write(pipeline_pb2.WriteCommand(delete=request), "Delete")
-        response = result.delete
-        previous = KeyValue.of(response.previous) if response.HasField("previous") else None
-        return DeleteResult(header, response.deleted, previous)
+        return DeleteResult.of(result.delete, header)
 
     async def delete_range(self, keys: KeyRange, *, limit: int = 10_000) -> DeleteRangeResult:
         """Atomically deletes the first `limit` keys (at most 10,000) of a range. Call again while the result
@@ -97,8 +95,7 @@ class Kv:
         request = kv_pb2.DeleteRangeRequest(range=keys.to_message(), limit=limit)
         command = pipeline_pb2.WriteCommand(delete_range=request)
         header, result = await self._pipeline.write(command, "DeleteRange")
-        response = result.delete_range
-        return DeleteRangeResult(header, response.deleted, response.more)
+        return DeleteRangeResult.of(result.delete_range, header)
 
     async def range(
         self,
@@ -124,8 +121,7 @@ class Kv:
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_RANGE, request)
-        kvs = tuple(map(KeyValue.of, response.kvs))
-        return RangePage(Header.of(response.header), kvs, response.next_page_token)
+        return RangePage.of(response)
 
     async def count(
         self, keys: KeyRange = EVERY_KEY, *, consistency: Consistency = LINEARIZABLE
@@ -137,7 +133,7 @@ class Kv:
             range=keys.to_message(), count_only=True, **consistency_fields(consistency)
         )
         response = await self._failover.call(_RANGE, request)
-        return CountResult(Header.of(response.header), response.count)
+        return CountResult.of(response)
 
     def stream_range(
         self,
@@ -202,7 +198,7 @@ class Kv:
         request = kv_pb2.BatchWriteRequest(operations=[operation.to_message() for operation in operations])
         command = pipeline_pb2.WriteCommand(batch_write=request)
         header, result = await self._pipeline.write(command, "BatchWrite")
-        return BatchWriteResult(header, tuple(result.batch_write.existed))
+        return BatchWriteResult.of(result.batch_write, header)
 
     async def txn(
         self,
@@ -227,6 +223,4 @@ class Kv:
 
         command = pipeline_pb2.WriteCommand(compare_and_set=request)
         header, result = await self._pipeline.write(command, "CompareAndSet")
-        response = result.compare_and_set
-        current = KeyValue.of(response.current) if response.HasField("current") else None
-        return CompareAndSetResult(header, response.succeeded, current)
+        return CompareAndSetResult.of(result.compare_and_set, header)

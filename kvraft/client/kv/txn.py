@@ -112,9 +112,9 @@ def _operation_result(header: Header, result: kv_pb2.TxnResult) -> TxnOperationR
         case "put":
             return PutResult(header, _previous(result.put))
         case "delete":
-            return DeleteResult(header, result.delete.deleted, _previous(result.delete))
+            return DeleteResult.of(result.delete, header)
         case "delete_range":
-            return DeleteRangeResult(header, result.delete_range.deleted, result.delete_range.more)
+            return DeleteRangeResult.of(result.delete_range, header)
         case "get":
             return GetResult(header, KeyValue.of(result.get.kv) if result.get.HasField("kv") else None)
         case "range":
@@ -127,5 +127,5 @@ def _operation_result(header: Header, result: kv_pb2.TxnResult) -> TxnOperationR
             )
 
 
-def _previous(response: kv_pb2.PutResponse | kv_pb2.DeleteResponse) -> KeyValue | None:
+def _previous(response: kv_pb2.PutResponse) -> KeyValue | None:
     return KeyValue.of(response.previous) if response.HasField("previous") else None

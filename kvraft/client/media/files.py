@@ -12,7 +12,6 @@ from pathlib import Path
 from kvraft.api import media_uris
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.media.download import Download
 from kvraft.client.media.local import Readable, Writable, content_of, output_to
@@ -24,8 +23,7 @@ from kvraft.client.media.results import (
     MediaResult,
 )
 from kvraft.client.media.upload import check_size, upload
-from kvraft.client.messaging.message import Media
-from kvraft.client.results import Header
+from kvraft.client.messaging.message_parts import Media
 from kvraft.client.users.commands import write
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
@@ -153,7 +151,7 @@ class MediaFiles:
             user_id=user_id, media_id=media_id, viewer_id=viewer_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
-        return MediaResult(Header.of(response.header), MediaFile.of(response.media))
+        return MediaResult.of(response)
 
     async def list(
         self,
@@ -169,7 +167,7 @@ class MediaFiles:
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return convert(MediaPage, response, files=tuple(map(MediaFile.of, response.media)))
+        return MediaPage.of(response)
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[MediaFile]:
         """Iterates over all of a user's files in ID order."""
@@ -184,7 +182,7 @@ class MediaFiles:
         user_id, media_id = _ids_of(media)
         request = media_pb2.DeleteMediaRequest(user_id=user_id, media_id=media_id, whole_file=whole_file)
         header, response = await write(self._pipeline, "delete_media", request)
-        return DeleteMediaResult(header, response.deleted)
+        return DeleteMediaResult.of(response, header)
 
     async def adopt_store(self, *, delete_unknown: bool = False) -> AdoptMediaStoreResult:
         """Makes this cluster the owner of the media store, after a restore or after replacing a lost store.
@@ -192,7 +190,7 @@ class MediaFiles:
         access to the cluster."""
         request = media_pb2.AdoptMediaStoreRequest(delete_unknown=delete_unknown)
         response = await self._failover.call(_ADOPT, request)
-        return AdoptMediaStoreResult(Header.of(response.header), response.deleted_files)
+        return AdoptMediaStoreResult.of(response)
 
 
 def _ids_of(media: Media | str) -> tuple[str, str]:

@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
-from enum import StrEnum
 
 from kvraft.api.limits import CHANGE_AGE_MS_MAX, CHANGE_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked, ignores_removed
-from kvraft.client.conversion import convert
 from kvraft.client.messaging import long_polls
-from kvraft.client.messaging.message import Message
+from kvraft.client.messaging.change_results import (  # noqa: F401 - for old pickles
+    CHANGE_KIND_NUMBERS,
+    AcknowledgeChangesResult,
+    ChangeEvent,
+    ChangeKind,
+    SubscribeResult,
+    Subscription,
+    SubscriptionList,
+    SubscriptionStatus,
+    UnsubscribeResult,
+)
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
@@ -25,112 +32,6 @@ _UPDATE = Method(f"{_SERVICE}UpdateSubscription", change_pb2.UpdateSubscriptionR
 _DELETE = Method(f"{_SERVICE}DeleteSubscription", change_pb2.DeleteSubscriptionResponse.FromString)
 _LIST = Method(f"{_SERVICE}ListSubscriptions", change_pb2.ListSubscriptionsResponse.FromString)
 _LEASE = Method(f"{_SERVICE}LeaseChanges", change_pb2.LeaseChangesResponse.FromString)
-
-
-class ChangeKind(StrEnum):
-    """The kind of an event of the change feed."""
-
-    UNKNOWN = "unknown"
-    """A value unknown to this client version."""
-    SEND = "send"
-    EDIT = "edit"
-    DELETION = "deletion"
-    GROUP = "group"
-    """A group was created, updated or deleted, or its members changed."""
-    ERASURE = "erasure"
-    REACTION = "reaction"
-    """A reaction was set or removed. A subscription must name this kind."""
-    GAP = "gap"
-    """Events were lost. Every subscription reports this."""
-
-
-_KINDS = {
-    ChangeKind.UNKNOWN: message_pb2.CHANGE_KIND_UNSPECIFIED,
-    ChangeKind.SEND: message_pb2.CHANGE_KIND_SEND,
-    ChangeKind.EDIT: message_pb2.CHANGE_KIND_EDIT,
-    ChangeKind.DELETION: message_pb2.CHANGE_KIND_DELETION,
-    ChangeKind.GROUP: message_pb2.CHANGE_KIND_GROUP,
-    ChangeKind.ERASURE: message_pb2.CHANGE_KIND_ERASURE,
-    ChangeKind.REACTION: message_pb2.CHANGE_KIND_REACTION,
-    ChangeKind.GAP: message_pb2.CHANGE_KIND_GAP,
-}
-_KIND_OF = {number: kind for kind, number in _KINDS.items()}
-
-
-@dataclass(frozen=True, slots=True)
-class Subscription:
-    """A named selection of events."""
-
-    name: str
-    kinds: tuple[ChangeKind, ...]
-    include_payloads: bool
-    max_age_s: float
-    """Age at which unacknowledged events are dropped."""
-    max_bytes: int
-    """Size of the backlog in each cell above which events are dropped."""
-
-    @classmethod
-    def of(cls, subscription: message_pb2.Subscription) -> Subscription:
-        return convert(
-            cls,
-            subscription,
-            kinds=tuple(_KIND_OF.get(each, ChangeKind.UNKNOWN) for each in subscription.kinds),
-            max_age_s=subscription.max_age.ToMilliseconds() / 1000,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class SubscriptionStatus:
-    """A subscription and its backlog."""
-
-    subscription: Subscription
-    backlog_events: int
-    """Number of unacknowledged events."""
-    backlog_bytes: int
-    lag_s: float
-    """Age of the oldest unacknowledged event or gap."""
-    dropped_events: int
-    """Number of events dropped since the subscription was created."""
-
-
-@dataclass(frozen=True, slots=True)
-class ChangeEvent:
-    """An event of the change feed."""
-
-    kind: ChangeKind
-    revision: int
-    """Revision of the change. That of a send is the message's position in the history."""
-    time: datetime
-    """Time of the change, in cluster time."""
-    message: Message | None
-    """With SEND, the message. With EDIT, DELETION, REACTION and GROUP, the event as devices receive it."""
-    has_history: bool
-    """With SEND, whether the message was sent with `keep_history`."""
-    blocked: bool
-    """With SEND, EDIT or REACTION, whether the recipient blocks the sender, who alone has the change."""
-    content_removed: bool
-    """Whether the content is withheld, because the message was deleted, has expired or is `redacted`."""
-    redacted: bool
-    """Whether the ID of a user who has since been erased is removed from `message`."""
-    erased_user_id: str
-    """With ERASURE, the ID of the user."""
-    lost_events: int
-    """With GAP, the number of lost events; 0 after a restore."""
-
-    @classmethod
-    def of(cls, event: message_pb2.ChangeEvent) -> ChangeEvent:
-        return cls(
-            _KIND_OF.get(event.kind, ChangeKind.UNKNOWN),
-            event.revision,
-            event.time.ToDatetime(UTC),
-            Message.of(event.message) if event.HasField("message") else None,
-            event.has_history,
-            event.blocked,
-            event.content_removed,
-            event.redacted,
-            event.erased_user_id,
-            event.lost_events,
-        )
 
 
 @checked
@@ -173,40 +74,10 @@ class ChangeBatch:
 
 
 @dataclass(frozen=True, slots=True)
-class SubscribeResult:
-    header: Header
-    subscription: Subscription
-    """The subscription, with its defaults filled in."""
-
-
-@dataclass(frozen=True, slots=True)
-class UnsubscribeResult:
-    header: Header
-    deleted: bool
-    """Whether the subscription existed."""
-
-
-@dataclass(frozen=True, slots=True)
-class SubscriptionList:
-    header: Header
-    subscriptions: tuple[SubscriptionStatus, ...]
-    """The subscriptions, ordered by name."""
-    unavailable_cell_ids: tuple[int, ...]
-    """The cells that did not respond. Their backlogs are not included."""
-
-
-@dataclass(frozen=True, slots=True)
 class LeaseChangesResult:
     header: Header
     batches: tuple[ChangeBatch, ...]
     """At most one batch for each partition."""
-
-
-@dataclass(frozen=True, slots=True)
-class AcknowledgeChangesResult:
-    header: Header
-    acknowledged: int
-    """Number of results that matched the latest lease of their partition."""
 
 
 @checked
@@ -241,7 +112,7 @@ class Changes:
         stored = (each.subscription for each in listed.subscriptions if each.subscription.name == name)
         subscription = next(stored, message_pb2.Subscription(name=name))
         if kinds is not KEEP:
-            subscription.kinds[:] = [_KINDS[each] for each in kinds]
+            subscription.kinds[:] = [CHANGE_KIND_NUMBERS[each] for each in kinds]
         if include_payloads is not KEEP:
             subscription.include_payloads = include_payloads
         if max_bytes is not KEEP:
@@ -252,22 +123,18 @@ class Changes:
             subscription.max_age.FromMilliseconds(round(max_age_s * 1000))
         request = change_pb2.UpdateSubscriptionRequest(subscription=subscription)
         response = await self._failover.call(_UPDATE, request)
-        return SubscribeResult(Header.of(response.header), Subscription.of(response.subscription))
+        return SubscribeResult.of(response)
 
     async def unsubscribe(self, name: str) -> UnsubscribeResult:
         """Deletes a subscription and its events, if it exists."""
         request = change_pb2.DeleteSubscriptionRequest(subscription=name)
         response = await self._failover.call(_DELETE, request)
-        return UnsubscribeResult(Header.of(response.header), response.deleted)
+        return UnsubscribeResult.of(response)
 
     async def subscriptions(self) -> SubscriptionList:
         """Lists the subscriptions with their backlogs."""
         response = await self._failover.call(_LIST, change_pb2.ListSubscriptionsRequest())
-        statuses = tuple(
-            convert(SubscriptionStatus, each, lag_s=each.lag.ToMilliseconds() / 1000)
-            for each in response.subscriptions
-        )
-        return SubscriptionList(Header.of(response.header), statuses, tuple(response.unavailable_cell_ids))
+        return SubscriptionList.of(response)
 
     @ignores_removed
     async def lease(
@@ -300,4 +167,4 @@ class Changes:
             subscription=name, results=[each.to_message() for each in results]
         )
         header, response = await write(self._pipeline, "acknowledge_changes", request)
-        return AcknowledgeChangesResult(header, response.acknowledged)
+        return AcknowledgeChangesResult.of(response, header)

@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
 from functools import partial
 
-from kvraft.client.arguments import checked
+from kvraft.client.arguments import check_conversation, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
 from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
-from kvraft.client.messaging.message import Message
+from kvraft.client.messaging.history_entry import HistoryEntry
+from kvraft.client.messaging.history_results import (  # noqa: F401 - for old pickles
+    ClearConversationResult,
+    Conversation,
+    ConversationChange,
+    ConversationPage,
+    ConversationResult,
+    GroupSummary,
+    HistoryPage,
+    MarkReadResult,
+    ReadMarker,
+    SynchronizeResult,
+    UnreadTotal,
+)
 from kvraft.client.messaging.reactions import NO_REACTIONS, Reaction, ReactionPage, Reactions, ReactResult
-from kvraft.client.results import Header
 from kvraft.client.users.commands import write
-from kvraft.client.users.conversation_settings import ConversationSettings, check_conversation, lifetime_of
-from kvraft.client.users.groups import GroupRole, role_of
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
-from kvraft.v1 import group_pb2, history_pb2, message_pb2
+from kvraft.v1 import history_pb2, message_pb2
 
 _SERVICE = "/kvraft.v1.HistoryService/"
 _CONVERSATIONS = Method(_SERVICE + "ListConversations", history_pb2.ListConversationsResponse.FromString)
@@ -28,200 +36,6 @@ _UNREAD_TOTAL = Method(_SERVICE + "GetUnreadTotal", history_pb2.GetUnreadTotalRe
 _SYNCHRONIZE = Method(_SERVICE + "Synchronize", history_pb2.SynchronizeResponse.FromString)
 _HISTORY = Method(_SERVICE + "ListHistory", history_pb2.ListHistoryResponse.FromString)
 _REACTIONS = Method(_SERVICE + "ListReactions", history_pb2.ListReactionsResponse.FromString)
-_ROLE_NUMBERS = dict(group_pb2.GroupRole.items())
-
-
-@dataclass(frozen=True, slots=True)
-class HistoryEntry:
-    """A message or event in a conversation."""
-
-    revision: int
-    """The revision at which the message was accepted: its position in the conversation."""
-    message: Message
-    """The message with any edits applied. A deleted message keeps only its ID, sender and destination."""
-    accept_time: datetime
-    """When the message was accepted, in cluster time."""
-    deleted: bool
-    """Whether the message was deleted for everyone."""
-    reactions: Reactions = NO_REACTIONS
-    """The reactions to the message. A former member of a group sees none."""
-
-    @property
-    def time(self) -> datetime:
-        """When the message was sent: its original time if it was imported, and otherwise `accept_time`."""
-        return self.message.original_time or self.accept_time
-
-    @classmethod
-    def of(cls, entry: history_pb2.HistoryEntry) -> HistoryEntry:
-        return cls(
-            entry.revision,
-            Message.of(entry.message),
-            entry.accept_time.ToDatetime(UTC),
-            entry.deleted,
-            Reactions.of(entry.reactions),
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class Conversation:
-    """A conversation as one user sees it."""
-
-    peer_id: str
-    """ID of the other user; empty for a group."""
-    group_id: str
-    """ID of the group; empty for a direct conversation."""
-    last_entry: HistoryEntry | None
-    """The newest entry that the user can see."""
-    unread_count: int
-    """Number of messages after both the read marker and the user's own last message."""
-    read_revision: int
-    """The user's read marker: the revision of the last message marked as read (0: none)."""
-    unavailable: bool = False
-    """In a list, whether the group's cell is unavailable. `last_entry` is then None, and `unread_count` may
-    be too high."""
-    settings: ConversationSettings = field(default_factory=ConversationSettings)
-    """The user's settings for this conversation."""
-    delivered_revision: int = 0
-    """Revision of the user's last message that another participant has received (0: none). It is recorded
-    only while one of the user's devices asks for receipt markers, as the chat SDK does."""
-
-    @classmethod
-    def of(cls, message: history_pb2.Conversation) -> Conversation:
-        return convert(cls, message)
-
-
-@dataclass(frozen=True, slots=True)
-class ReadMarker:
-    """The position up to which another participant has read, according to their read receipts."""
-
-    user_id: str
-    read_revision: int
-
-
-@dataclass(frozen=True, slots=True)
-class ConversationResult:
-    header: Header
-    conversation: Conversation
-    read_markers: tuple[ReadMarker, ...]
-    """Read markers of the other participants, ordered by user ID."""
-    read_markers_incomplete: bool = False
-    """Whether the markers of some group members are omitted because their cells are unavailable."""
-    next_page_token: str = ""
-    """Token of the next page of read markers; empty on the last one."""
-
-
-@dataclass(frozen=True, slots=True)
-class UnreadTotal:
-    header: Header
-    unread_count: int
-    """Number of unread messages in all conversations."""
-    approximate: bool
-    """Whether the count may be too high, because the cell of a group is unavailable."""
-
-
-@dataclass(frozen=True, slots=True)
-class ConversationPage:
-    header: Header
-    conversations: tuple[Conversation, ...]
-    """The conversations, most recently active first."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
-
-
-@dataclass(frozen=True, slots=True)
-class HistoryPage:
-    header: Header
-    entries: tuple[HistoryEntry, ...]
-    """The entries: oldest first if `after` was given, otherwise newest first."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
-    incomplete: bool = False
-    """Whether the peer's cell was unavailable, so that messages of the user may be missing."""
-
-
-@dataclass(frozen=True, slots=True)
-class GroupSummary:
-    """A group as one of its members sees it. The fields are those of `Group`."""
-
-    title: str
-    data: bytes
-    member_count: int
-    mod_revision: int
-    """When it changes, a stored member list is out of date."""
-    admins_only: bool
-    disappear_after_s: float | None
-    role: GroupRole
-    """The user's role."""
-
-    @classmethod
-    def of(cls, group: history_pb2.GroupSummary) -> GroupSummary:
-        return convert(
-            cls,
-            group,
-            disappear_after_s=lifetime_of(group.disappear_after),
-            role=role_of(_ROLE_NUMBERS.get(group.role, 0)) or GroupRole.MEMBER,
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class ConversationChange:
-    """The current state of a conversation that has changed. Apply the fields in their order."""
-
-    peer_id: str
-    """ID of the other user; empty for a group."""
-    group_id: str
-    """ID of the group; empty for a direct conversation."""
-    conversation: Conversation | None
-    """None if the conversation has no entries."""
-    settings: ConversationSettings
-    """The user's settings, which can exist without entries."""
-    group: GroupSummary | None
-    """None unless the user is a member."""
-    reset_timeline: bool
-    """Whether to discard the stored entries and read markers. `entries` then has the newest entries."""
-    removed_through_revision: int
-    """The entries up to this revision no longer exist for the user."""
-    entries: tuple[HistoryEntry, ...]
-    """The newest entries, oldest first and without gaps."""
-    updated_entries: tuple[HistoryEntry, ...]
-    """Earlier entries that were edited, deleted, inserted late or reacted to, oldest first."""
-    read_markers: tuple[ReadMarker, ...]
-    """Read markers of other participants. Keep the highest of each."""
-
-    @classmethod
-    def of(cls, change: history_pb2.ConversationChange) -> ConversationChange:
-        return convert(cls, change)
-
-
-@dataclass(frozen=True, slots=True)
-class SynchronizeResult:
-    header: Header
-    changes: tuple[ConversationChange, ...]
-    """The changed conversations, least recently changed first."""
-    cursor: str
-    """The cursor for the next call. Store it together with the changes, or after them."""
-    has_more: bool
-    """Whether more changes are available now."""
-    reload: bool
-    """Whether to discard all conversations and list them again, before continuing with `cursor`."""
-    incomplete: bool
-    """Whether changes of groups were omitted because a cell is unavailable. A later call returns them."""
-
-
-@dataclass(frozen=True, slots=True)
-class MarkReadResult:
-    header: Header
-    read_revision: int
-    """The resulting read marker."""
-    unread_count: int
-    """The resulting number of unread messages."""
-
-
-@dataclass(frozen=True, slots=True)
-class ClearConversationResult:
-    header: Header
-    through_revision: int
-    """The revision of the newest message that was removed (0: there was none)."""
 
 
 @checked
@@ -252,7 +66,7 @@ class History:
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_CONVERSATIONS, request)
-        return convert(ConversationPage, response)
+        return ConversationPage.of(response)
 
     def all_conversations(
         self, user_id: str, *, consistency: Consistency = LINEARIZABLE
@@ -287,13 +101,13 @@ class History:
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_CONVERSATION, request)
-        return convert(ConversationResult, response)
+        return ConversationResult.of(response)
 
     async def unread_total(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UnreadTotal:
         """Returns the number of unread messages in all of a user's conversations."""
         request = history_pb2.GetUnreadTotalRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_UNREAD_TOTAL, request)
-        return UnreadTotal(Header.of(response.header), response.unread_count, response.approximate)
+        return UnreadTotal.of(response)
 
     async def messages(
         self,
@@ -326,7 +140,7 @@ class History:
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_HISTORY, request)
-        return convert(HistoryPage, response)
+        return HistoryPage.of(response)
 
     def all_messages(
         self,
@@ -366,7 +180,7 @@ class History:
             user_id=user_id, cursor=cursor, page_size=page_size, reactions=reactions
         )
         response = await self._failover.call(_SYNCHRONIZE, request)
-        return convert(SynchronizeResult, response)
+        return SynchronizeResult.of(response)
 
     async def react(
         self,
@@ -480,7 +294,7 @@ class History:
             suppress_receipt=suppress_receipt,
         )
         header, response = await write(self._pipeline, "mark_read", request)
-        return MarkReadResult(header, response.read_revision, response.unread_count)
+        return MarkReadResult.of(response, header)
 
     async def clear(
         self, user_id: str, *, peer: str = "", group: str = "", through_revision: int = 0, device_id: str = ""
@@ -500,7 +314,7 @@ class History:
             device_id=device_id,
         )
         header, response = await write(self._pipeline, "clear_conversation", request)
-        return ClearConversationResult(header, response.through_revision)
+        return ClearConversationResult.of(response, header)
 
 
 def _check_range(before: int | None, after: int | None) -> None:

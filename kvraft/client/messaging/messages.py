@@ -4,28 +4,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 
 from kvraft.api.limits import LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN
 from kvraft.api.reasons import Reason
 from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.errors import (
     KvraftError,
 )
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.messaging.device_sessions import DeviceSession, GivenSession, OwnSession
 from kvraft.client.messaging.message import (
-    ContentType,
-    Delivery,
-    Media,
     OutgoingMessage,
+    SendResult,
     body_of,
     check_destination,
     device_payloads_of,
 )
+from kvraft.client.messaging.message_parts import ContentType, Media
 from kvraft.client.messaging.receive_stream import ReceiveStream
 from kvraft.client.messaging.receiver import (
     WINDOW_BYTES,
@@ -46,7 +44,6 @@ from kvraft.client.messaging.results import (
     QueuePage,
     QueueResult,
     RedriveResult,
-    SendResult,
 )
 from kvraft.client.releases import Releases
 from kvraft.client.results import Header
@@ -240,7 +237,7 @@ class Messages:
             directory_version=directory_version,
         )
         header, response = await write(self._pipeline, "edit_message", request)
-        return EditMessageResult(header, response.edit_time.ToDatetime(UTC))
+        return EditMessageResult.of(response, header)
 
     async def delete(
         self,
@@ -271,7 +268,7 @@ class Messages:
             actor_id=actor_id,
         )
         header, response = await write(self._pipeline, "delete_message", request)
-        return DeleteMessageResult(header, response.deleted)
+        return DeleteMessageResult.of(response, header)
 
     # --- receiving ----------------------------------------------------------------------------
 
@@ -356,8 +353,7 @@ class Messages:
             request.wait.FromMilliseconds(round(part_s * 1000))
             response = await self._failover.call(_PULL, request)
             if response.deliveries or clock() >= ends_at_s:
-                deliveries = tuple(map(Delivery.of, response.deliveries))
-                return PullResult(Header.of(response.header), deliveries, response.more)
+                return PullResult.of(response)
 
     @ignores_removed
     async def acknowledge(
@@ -382,7 +378,7 @@ class Messages:
             nacks=[message_pb2.Nack(seq=seq, reason=reason, always_count=True) for seq, reason in nacks],
         )
         header, response = await write(self._pipeline, "acknowledge_messages", request)
-        return AcknowledgeResult(header, response.acknowledged, response.ack_floor, response.dead)
+        return AcknowledgeResult.of(response, header)
 
     # --- queues -------------------------------------------------------------------------------
 
@@ -394,7 +390,7 @@ class Messages:
             user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_QUEUE, request)
-        return QueueResult(Header.of(response.header), Queue.of(response.queue))
+        return QueueResult.of(response)
 
     async def queues(
         self,
@@ -418,7 +414,7 @@ class Messages:
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_QUEUES, request)
-        return convert(QueuePage, response)
+        return QueuePage.of(response)
 
     def all_queues(
         self, user_id: str = "", *, only_nonempty: bool = False, consistency: Consistency = LINEARIZABLE
@@ -431,7 +427,7 @@ class Messages:
         """Deletes all messages in a queue, including scheduled ones."""
         request = message_pb2.PurgeQueueRequest(user_id=user_id, device_id=device_id)
         header, response = await write(self._pipeline, "purge_queue", request)
-        return PurgeQueueResult(header, response.purged, response.unscheduled)
+        return PurgeQueueResult.of(response, header)
 
     # --- dead letters -------------------------------------------------------------------------
 
@@ -455,7 +451,7 @@ class Messages:
             **consistency_fields(consistency),
         )
         response = await self._failover.call(_DEAD, request)
-        return convert(DeadLetterPage, response)
+        return DeadLetterPage.of(response)
 
     @ignores_removed
     def all_dead_letters(
@@ -470,7 +466,7 @@ class Messages:
         numbers."""
         request = message_pb2.RedriveDeadLettersRequest(user_id=user_id, device_id=device_id, seqs=seqs)
         header, response = await write(self._pipeline, "redrive_dead_letters", request)
-        return RedriveResult(header, response.redriven, response.left)
+        return RedriveResult.of(response, header)
 
     async def delete_dead_letters(
         self, user_id: str, device_id: str, seqs: Sequence[int] = ()
@@ -478,4 +474,4 @@ class Messages:
         """Deletes the given dead letters (at most 1,000; default: all)."""
         request = message_pb2.DeleteDeadLettersRequest(user_id=user_id, device_id=device_id, seqs=seqs)
         header, response = await write(self._pipeline, "delete_dead_letters", request)
-        return DeleteDeadLettersResult(header, response.deleted)
+        return DeleteDeadLettersResult.of(response, header)

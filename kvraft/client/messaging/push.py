@@ -12,9 +12,17 @@ from google.protobuf.timestamp_pb2 import Timestamp
 from kvraft.api.limits import PUSH_LEASE_S_MAX
 from kvraft.client.arguments import check_number, checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import members_by_number
 from kvraft.client.messaging import long_polls
-from kvraft.client.messaging.message import ContentType, content_type_of
+from kvraft.client.messaging.push_results import (
+    PUSH_TOKEN_KIND_NUMBERS,
+    AcknowledgePushResult,
+    DeletePushTokenResult,
+    LostPushToken,
+    PushAlert,
+    PushState,
+    PushTokenKind,
+    SetPushTokenResult,
+)
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.wire.failover import Failover
@@ -39,32 +47,6 @@ class PushOutcome(StrEnum):
     """The worker chose to send nothing. The entry is deleted, as after SENT."""
 
 
-class PushTokenKind(StrEnum):
-    """The purpose of a push token. A device has at most one of each kind."""
-
-    ALERT = "alert"
-    """For alerts, badges and silent notifications."""
-    VOIP = "voip"
-    """For incoming calls, such as a PushKit token."""
-
-
-class PushState(StrEnum):
-    """The state of a device in the feed."""
-
-    UNKNOWN = "unknown"
-    """The node is too old to say, or reports a state that this client does not know."""
-    ONLINE = "online"
-    """The device is connected and reachable, so it is not notified."""
-    IDLE = "idle"
-    """The device is offline, and has no new messages."""
-    WAITING = "waiting"
-    """Its entry waits for a worker."""
-    LEASED = "leased"
-    """A worker has leased its entry."""
-    DELAYED = "delayed"
-    """Its entry waits for a retry."""
-
-
 _OUTCOMES = {
     PushOutcome.DROPPED: push_pb2.PUSH_OUTCOME_SENT,
     PushOutcome.SENT: push_pb2.PUSH_OUTCOME_SENT,
@@ -72,11 +54,6 @@ _OUTCOMES = {
     PushOutcome.TOKEN_INVALID: push_pb2.PUSH_OUTCOME_TOKEN_INVALID,
 }
 _OUTCOME_OF = {number: outcome for outcome, number in _OUTCOMES.items() if outcome != PushOutcome.DROPPED}
-_STATES = members_by_number(PushState, push_pb2.PushState.DESCRIPTOR)
-_KINDS = {
-    PushTokenKind.ALERT: push_pb2.PUSH_TOKEN_KIND_ALERT,
-    PushTokenKind.VOIP: push_pb2.PUSH_TOKEN_KIND_VOIP,
-}
 
 
 def _time(timestamp: Timestamp) -> datetime | None:
@@ -104,27 +81,12 @@ class PushResult:
             device_id=self.device_id,
             lease_revision=self.lease_revision,
             outcome=_OUTCOMES[self.outcome],
-            token_kind=_KINDS[self.token_kind],
+            token_kind=PUSH_TOKEN_KIND_NUMBERS[self.token_kind],
             dropped=self.outcome == PushOutcome.DROPPED,
         )
         if self.retry_delay_s:
             message.retry_delay.FromMilliseconds(round(self.retry_delay_s * 1000))
         return message
-
-
-@dataclass(frozen=True, slots=True)
-class PushAlert:
-    """A conversation's newest unread message since the last notification, without its content."""
-
-    sender_id: str
-    group_id: str
-    """ID of the group; empty for a direct message."""
-    content_type: ContentType
-    message_id: str = field(default="", compare=False)
-    revision: int = field(default=0, compare=False)
-    """Revision of the message."""
-    unlisted: bool = field(default=False, compare=False)
-    """Whether the message has no history or was scheduled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,14 +134,6 @@ class PushEntry:
 
     @classmethod
     def of(cls, entry: push_pb2.PushEntry) -> PushEntry:
-        alert = PushAlert(
-            entry.alert.sender_id,
-            entry.alert.group_id,
-            content_type_of(entry.alert.content_type),
-            entry.alert.message_id,
-            entry.alert.revision,
-            entry.alert.unlisted,
-        )
         return cls(
             entry.user_id,
             entry.device_id,
@@ -189,7 +143,7 @@ class PushEntry:
             entry.waiting_messages,
             entry.attempt,
             entry.create_time.ToDatetime(UTC),
-            alert if entry.HasField("alert") else None,
+            PushAlert.of(entry.alert) if entry.HasField("alert") else None,
             entry.unread_count,
             entry.voip_token.provider,
             entry.voip_token.token,
@@ -234,7 +188,7 @@ class PushToken:
             listed.pending,
             listed.voip_token.provider,
             listed.voip_token.token,
-            _STATES.get(listed.state, PushState.UNKNOWN),
+            PushState.of(listed.state),
             listed.attempts,
             _time(listed.pending_time),
             _time(listed.return_time),
@@ -242,38 +196,6 @@ class PushToken:
             PushOutcome.DROPPED if listed.last_dropped else _OUTCOME_OF.get(listed.last_outcome),
             listed.last_alerted,
         )
-
-
-@dataclass(frozen=True, slots=True)
-class LostPushToken:
-    """A token that the cluster deleted, and that the device has not replaced."""
-
-    device_id: str
-    kind: PushTokenKind
-    taken_over: bool
-    """Whether another device registered the same token. Otherwise the provider rejected it."""
-    lose_time: datetime
-
-    @classmethod
-    def of(cls, lost: push_pb2.ListPushTokensResponse.LostToken) -> LostPushToken:
-        return cls(
-            lost.device_id,
-            PushTokenKind.VOIP if lost.kind == push_pb2.PUSH_TOKEN_KIND_VOIP else PushTokenKind.ALERT,
-            lost.reason == push_pb2.PUSH_TOKEN_LOSS_TAKEN_OVER,
-            lost.lose_time.ToDatetime(UTC),
-        )
-
-
-@dataclass(frozen=True, slots=True)
-class SetPushTokenResult:
-    header: Header
-
-
-@dataclass(frozen=True, slots=True)
-class DeletePushTokenResult:
-    header: Header
-    deleted: bool
-    """Whether the device had a token."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,13 +211,6 @@ class LeasePushResult:
     header: Header
     entries: tuple[PushEntry, ...]
     """The leased entries, oldest first."""
-
-
-@dataclass(frozen=True, slots=True)
-class AcknowledgePushResult:
-    header: Header
-    acknowledged: int
-    """Number of results that matched a current lease."""
 
 
 @checked
@@ -330,20 +245,20 @@ class Push:
             user_id=user_id,
             device_id=device_id,
             token=push_pb2.PushToken(provider=provider, token=token, alerts_only=alerts_only),
-            kind=_KINDS[kind],
+            kind=PUSH_TOKEN_KIND_NUMBERS[kind],
         )
-        header, _ = await write(self._pipeline, "set_push_token", request)
-        return SetPushTokenResult(header)
+        header, response = await write(self._pipeline, "set_push_token", request)
+        return SetPushTokenResult.of(response, header)
 
     async def delete_token(
         self, user_id: str, device_id: str, *, kind: PushTokenKind | None = None
     ) -> DeletePushTokenResult:
         """Deletes a device's tokens, or one kind. Its feed entry goes with the last."""
         request = push_pb2.DeletePushTokenRequest(
-            user_id=user_id, device_id=device_id, kind=None if kind is None else _KINDS[kind]
+            user_id=user_id, device_id=device_id, kind=None if kind is None else PUSH_TOKEN_KIND_NUMBERS[kind]
         )
         header, response = await write(self._pipeline, "delete_push_token", request)
-        return DeletePushTokenResult(header, response.deleted)
+        return DeletePushTokenResult.of(response, header)
 
     async def tokens(
         self, user_id: str, device_id: str = "", *, consistency: Consistency = LINEARIZABLE
@@ -394,4 +309,4 @@ class Push:
             return AcknowledgePushResult(Header.of(common_pb2.ResponseHeader()), 0)
         request = push_pb2.AcknowledgePushEntriesRequest(results=[each.to_message() for each in results])
         header, response = await write(self._pipeline, "acknowledge_push_entries", request)
-        return AcknowledgePushResult(header, response.acknowledged)
+        return AcknowledgePushResult.of(response, header)

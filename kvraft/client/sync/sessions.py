@@ -8,8 +8,8 @@ from kvraft.client.sync.blocking import Blocking, blocking
 from kvraft.client.sync.iterating import BlockingWatch, blocking_stream
 from kvraft.client.sync.lease import SyncHeld
 from kvraft.client.users.presence_watch import PresenceBatch
-from kvraft.client.users.session_results import Presence
-from kvraft.client.users.session_watch import SessionEvent, SessionEventBatch
+from kvraft.client.users.session_results import Presence, SessionEvent
+from kvraft.client.users.session_watch import SessionEventBatch
 from kvraft.client.users.sessions import Gateway, Sessions
 
 

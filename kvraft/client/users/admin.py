@@ -3,31 +3,43 @@
 from __future__ import annotations
 
 import asyncio
-import hashlib
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from datetime import datetime
-from enum import StrEnum
 from functools import partial
 from itertools import pairwise
 from typing import Any
 
-from kvraft.api.limits import ABSENT_AFTER_MS_MAX
+from kvraft.api.limits import ABSENT_AFTER_MS_MAX, HISTORY_AGE_MS_DEFAULT, HISTORY_MESSAGES_DEFAULT
 from kvraft.client.arguments import check_number, checked
 from kvraft.client.cluster import QUOTAS, require_level
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert, members_by_number
+from kvraft.client.conversion import convert
 from kvraft.client.errors import KvraftError
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.results import Header
+from kvraft.client.users.admin_results import (  # noqa: F401 - for old pickles
+    AuditAction,
+    AuditEntry,
+    AuditPage,
+    CheckProgress,
+    EraseUserResult,
+    Finding,
+    SuspendUserResult,
+)
 from kvraft.client.users.commands import write
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.users.lookup import MessageLookup, UndeliveredMessages
-from kvraft.client.users.policy import POLICIES, LifetimePolicy, LifetimePolicyPreview, LifetimePolicyResult
-from kvraft.client.users.quotas import QuotasResult, UpdateQuotasResult, UserStatus, policies_of
-from kvraft.client.users.settings import Retention
+from kvraft.client.users.policy import (
+    LIFETIME_POLICY_NUMBERS,
+    LifetimePolicy,
+    LifetimePolicyPreview,
+    LifetimePolicyResult,
+)
+from kvraft.client.users.quotas import QuotasResult, UpdateQuotasResult, UserStatus
+from kvraft.client.users.retention import Retention
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -50,25 +62,6 @@ _PREVIEW = Method(
 )
 _CHECK = Method("/kvraft.v1.AdminService/CheckState", admin_pb2.CheckStateResponse.FromString)
 _AUDIT = Method("/kvraft.v1.AdminService/ListAuditEntries", admin_pb2.ListAuditEntriesResponse.FromString)
-
-
-@dataclass(frozen=True, slots=True)
-class EraseUserResult:
-    header: Header
-    existed: bool
-    """Whether the user existed."""
-    erasure_id: int
-    """The ID to pass to `Admin.erasure` (0: there was nothing to erase)."""
-    removed_rows: int
-
-
-@dataclass(frozen=True, slots=True)
-class SuspendUserResult:
-    """The result of `Admin.suspend_user` and `Admin.unsuspend_user`."""
-
-    header: Header
-    closed_sessions: int
-    """Number of sessions that were ended."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,91 +103,6 @@ class Erasure:
         return convert(cls, response)
 
 
-@dataclass(frozen=True, slots=True)
-class Finding:
-    """An invariant violation found by a consistency check."""
-
-    law: str
-    """The violation: COUNTER_LAW, DANGLING_REFERENCE, ORPHANED_BODY, REFERENCE_COUNT, MISPLACED_INDEX or
-    UNREADABLE_ROW."""
-    subject: str
-    """The affected user, device or group."""
-    detail: str
-
-
-@dataclass(frozen=True, slots=True)
-class CheckProgress:
-    """A progress report from a consistency check."""
-
-    header: Header
-    """Contains the revision being checked."""
-    findings: tuple[Finding, ...]
-    """Violations found since the previous report."""
-    checked_rows: int
-    """Number of rows checked so far."""
-    total_rows: int
-    """Current estimate of the total number of rows."""
-    done: bool
-
-
-class AuditAction(StrEnum):
-    """The action recorded in an audit entry."""
-
-    EXPORT_USER = "export-user"
-    ERASE_USER = "erase-user"
-    ENABLE_AUTH = "enable-auth"
-    DISABLE_AUTH = "disable-auth"
-    UPDATE_ROLE = "update-role"
-    DELETE_ROLE = "delete-role"
-    UPDATE_PRINCIPAL = "update-principal"
-    DELETE_PRINCIPAL = "delete-principal"
-    CREATE_TOKEN = "create-token"  # noqa: S105 - a name
-    DELETE_TOKEN = "delete-token"  # noqa: S105 - a name
-    UPDATE_ISSUER = "update-issuer"
-    DELETE_ISSUER = "delete-issuer"
-    OPERATE = "operate"
-    """A cluster operation or a read of all data. `subject` identifies the request."""
-    SUSPEND_USER = "suspend-user"
-    """A user was suspended, or the suspension was ended. `subject` has its end."""
-    UPDATE_QUOTAS = "update-quotas"
-    """`subject` has the new values."""
-    UNKNOWN = "unknown"
-    """A value unknown to this client version."""
-
-    @classmethod
-    def of(cls, number: int) -> AuditAction:
-        return _ACTIONS.get(number, cls.UNKNOWN)
-
-
-_ACTIONS = members_by_number(AuditAction, admin_pb2.AuditEntry.Action.DESCRIPTOR)
-
-
-@dataclass(frozen=True, slots=True)
-class AuditEntry:
-    revision: int
-    time: datetime
-    """When the action occurred, in cluster time."""
-    action: AuditAction
-    user_id_sha256: bytes
-    """Hash of the affected user's ID, which is not itself stored; empty if no user is affected."""
-    note: str
-    """The requester and justification, as stated by the caller."""
-    principal: str = ""
-    """The authenticated caller; empty if auth was disabled."""
-    subject: str = ""
-    """What was changed, such as a role, principal, token or issuer."""
-    previous_sha256: bytes = b""
-    """Hash of the previous entry; empty for the first entry."""
-    sha256: bytes = b""
-    """Hash of this entry."""
-
-    @classmethod
-    def of(cls, message: admin_pb2.AuditEntry) -> AuditEntry:
-        return convert(
-            cls, message, sha256=hashlib.sha256(message.SerializeToString(deterministic=True)).digest()
-        )
-
-
 def first_broken(entries: Iterable[AuditEntry]) -> int | None:
     """Returns the revision of the first entry that does not follow the one before it, of entries from the
     oldest on: one of the two was changed, or one between them left out."""
@@ -202,15 +110,6 @@ def first_broken(entries: Iterable[AuditEntry]) -> int | None:
         if entry.previous_sha256 != before.sha256:
             return entry.revision
     return None
-
-
-@dataclass(frozen=True, slots=True)
-class AuditPage:
-    header: Header
-    entries: tuple[AuditEntry, ...]
-    """The audit entries, newest first."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -259,7 +158,7 @@ class StateCheck:
         """Yields one page per progress report."""
         async with aclosing(responses_of(self._failover, _CHECK, self._request)) as responses:
             async for response in responses:
-                yield (convert(CheckProgress, response),)
+                yield (CheckProgress.of(response),)
 
 
 @checked
@@ -283,7 +182,7 @@ class Admin:
         nodes' files."""
         request = admin_pb2.EraseUserRequest(user_id=user_id, note=note)
         header, response = await write(self._pipeline, "erase_user", request)
-        return EraseUserResult(header, response.existed, response.erasure_id, response.removed_rows)
+        return EraseUserResult.of(response, header)
 
     async def erasure(self, erasure_id: int) -> dict[str, Erasure | KvraftError]:
         """Returns the erasure's progress, or an error, for each endpoint. The erasure is complete when
@@ -329,13 +228,13 @@ class Admin:
         request = admin_pb2.SuspendUserRequest(user_id=user_id, note=note)
         request.end_time.FromDatetime(until)
         header, response = await write(self._pipeline, "suspend_user", request)
-        return SuspendUserResult(header, response.closed_sessions)
+        return SuspendUserResult.of(response, header)
 
     async def unsuspend_user(self, user_id: str, *, note: str = "") -> SuspendUserResult:
         """Ends a user's suspension, if they have one. Raises NotFound (USER_NOT_FOUND)."""
         request = admin_pb2.SuspendUserRequest(user_id=user_id, note=note)
         header, response = await write(self._pipeline, "suspend_user", request)
-        return SuspendUserResult(header, response.closed_sessions)
+        return SuspendUserResult.of(response, header)
 
     async def user_status(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> UserStatus:
         """Returns a user's suspension and their use of the quotas. Raises NotFound
@@ -373,7 +272,8 @@ class Admin:
     async def quotas(self) -> QuotasResult:
         """Returns the cluster's quotas and their defaults."""
         response = await self._failover.call(QUOTAS, admin_pb2.GetQuotasRequest())
-        return convert(QuotasResult, response, **policies_of(response))
+        _add_history_policy(response)
+        return QuotasResult.of(response)
 
     async def update_quotas(
         self,
@@ -422,14 +322,13 @@ class Admin:
         if evict_history is not KEEP or history_retention is not KEEP:
             await require_level(self._failover, _HISTORY_POLICY_LEVEL, "the policy for history needs")
         header, response = await write(self._pipeline, "update_quotas", request)
-        return convert(UpdateQuotasResult, response, header=header, **policies_of(response))
+        _add_history_policy(response)
+        return UpdateQuotasResult.of(response, header)
 
     async def lifetime_policy(self) -> LifetimePolicyResult:
         """Returns the cluster's lifetime policy."""
         response = await self._failover.call(_POLICY, admin_pb2.GetLifetimePolicyRequest())
-        is_legacy = response.policy == admin_pb2.LIFETIME_POLICY_LEGACY
-        policy = LifetimePolicy.LEGACY if is_legacy else LifetimePolicy.STANDARD
-        return LifetimePolicyResult(Header.of(response.header), policy)
+        return LifetimePolicyResult.of(response)
 
     async def preview_lifetime_policy(self) -> LifetimePolicyPreview:
         """Counts the data that the standard policy would delete. On a sharded cluster, this covers only the
@@ -448,7 +347,7 @@ class Admin:
 
     async def update_lifetime_policy(self, policy: LifetimePolicy) -> LifetimePolicyResult:
         """Changes the lifetime policy. The standard policy deletes data; see `preview_lifetime_policy`."""
-        request = admin_pb2.UpdateLifetimePolicyRequest(policy=POLICIES[policy])
+        request = admin_pb2.UpdateLifetimePolicyRequest(policy=LIFETIME_POLICY_NUMBERS[policy])
         header, _ = await write(self._pipeline, "update_lifetime_policy", request)
         return LifetimePolicyResult(header, policy)
 
@@ -468,9 +367,17 @@ class Admin:
             page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_AUDIT, request)
-        return convert(AuditPage, response)
+        return AuditPage.of(response)
 
     def all_audit_entries(self, *, consistency: Consistency = LINEARIZABLE) -> Listing[AuditEntry]:
         """Returns every audit entry, newest first."""
         read = partial(self.audit, consistency=consistency)
         return whole_list(read, lambda page: page.entries)
+
+
+def _add_history_policy(response: admin_pb2.GetQuotasResponse | admin_pb2.UpdateQuotasResponse) -> None:
+    """Adds the fixed policy of feature level 8, if the response has none."""
+    if not response.HasField("history_retention"):
+        response.evict_history = True
+        response.history_retention.max_age.FromMilliseconds(HISTORY_AGE_MS_DEFAULT)
+        response.history_retention.max_messages = HISTORY_MESSAGES_DEFAULT

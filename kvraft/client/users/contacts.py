@@ -3,17 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from datetime import datetime
-from enum import StrEnum
 from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.listing import PAGE_SIZE, Listing, whole_list
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
+from kvraft.client.users.contact_results import (
+    BLOCK_SCOPE_NUMBERS,
+    BlockedPage,
+    BlockedUser,
+    BlockResult,
+    BlockScope,
+    Contact,
+    ContactPage,
+    DeleteContactResult,
+    GetContactResult,
+    UnblockResult,
+    UpdateContactResult,
+    UpdateContactsResult,
+)
 from kvraft.client.users.keep import KEEP, Keep
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
@@ -25,28 +37,6 @@ _LIST = Method("/kvraft.v1.ContactService/ListContacts", contact_pb2.ListContact
 _LIST_BLOCKED = Method(
     "/kvraft.v1.ContactService/ListBlockedUsers", contact_pb2.ListBlockedUsersResponse.FromString
 )
-
-
-@dataclass(frozen=True, slots=True)
-class Contact:
-    """An entry of a user's address book."""
-
-    contact_id: str
-    display_name: str
-    """The name that the owner gave the contact."""
-    favorite: bool
-    mute_until: datetime | None
-    """When the contact's notifications are unmuted; None if not muted."""
-    data: bytes
-    """Opaque application data."""
-    etag: str
-    """Version of the contact, for conditional updates."""
-    mod_revision: int
-    """The revision that last modified the contact."""
-
-    @classmethod
-    def of(cls, message: contact_pb2.Contact) -> Contact:
-        return convert(cls, message)
 
 
 @checked
@@ -85,72 +75,6 @@ class ContactUpdate:
         return message
 
 
-class BlockScope(StrEnum):
-    """The messages to which a block applies."""
-
-    DIRECT = "direct"
-    """Direct messages only."""
-    DIRECT_AND_GROUPS = "direct-and-groups"
-    """Direct messages and messages to groups that both users belong to."""
-
-
-_SCOPES = {
-    BlockScope.DIRECT: contact_pb2.BLOCK_SCOPE_DIRECT,
-    BlockScope.DIRECT_AND_GROUPS: contact_pb2.BLOCK_SCOPE_DIRECT_AND_GROUPS,
-}
-_SCOPE_OF = {number: scope for scope, number in _SCOPES.items()}
-
-
-@dataclass(frozen=True, slots=True)
-class BlockedUser:
-    user_id: str
-    scope: BlockScope
-    block_time: datetime
-    """When the user was blocked, in cluster time."""
-    widen_time: datetime | None = field(default=None, compare=False)
-    """When the block was last widened to groups; None if that is not recorded."""
-
-    @classmethod
-    def of(cls, message: contact_pb2.BlockedUser) -> BlockedUser:
-        return convert(cls, message, scope=_SCOPE_OF[message.scope])
-
-
-@dataclass(frozen=True, slots=True)
-class UpdateContactResult:
-    header: Header
-    contact: Contact
-    """The current state of the contact."""
-
-
-@dataclass(frozen=True, slots=True)
-class UpdateContactsResult:
-    header: Header
-    etag: str
-    """The new etag of all updated contacts."""
-
-
-@dataclass(frozen=True, slots=True)
-class GetContactResult:
-    header: Header
-    contact: Contact
-
-
-@dataclass(frozen=True, slots=True)
-class DeleteContactResult:
-    header: Header
-    deleted: bool
-    """Whether the contact existed."""
-
-
-@dataclass(frozen=True, slots=True)
-class ContactPage:
-    header: Header
-    contacts: tuple[Contact, ...]
-    """The contacts, ordered by ID."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
-
-
 @dataclass(frozen=True, slots=True)
 class ContactChanges:
     """The changes to a user's contacts since an earlier revision."""
@@ -162,28 +86,6 @@ class ContactChanges:
     """IDs of deleted contacts, possibly including some that the caller never saw."""
     revision: int
     """The value of `since` for the next `sync` call."""
-
-
-@dataclass(frozen=True, slots=True)
-class BlockResult:
-    header: Header
-    """Contains the revision at which the block took effect."""
-
-
-@dataclass(frozen=True, slots=True)
-class UnblockResult:
-    header: Header
-    unblocked: bool
-    """Whether the user had been blocked."""
-
-
-@dataclass(frozen=True, slots=True)
-class BlockedPage:
-    header: Header
-    blocked: tuple[BlockedUser, ...]
-    """The blocked users, ordered by ID."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
 
 
 @checked
@@ -202,7 +104,7 @@ class Contacts:
         contacts per user, or ValueError."""
         request = contact_pb2.UpdateContactRequest(user_id=user_id, update=update.to_message())
         header, response = await write(self._pipeline, "update_contact", request)
-        return UpdateContactResult(header, Contact.of(response.contact))
+        return UpdateContactResult.of(response, header)
 
     async def update_many(self, user_id: str, updates: Sequence[ContactUpdate]) -> UpdateContactsResult:
         """Atomically updates 1 to 500 distinct contacts in one revision. See `update`."""
@@ -210,7 +112,7 @@ class Contacts:
             user_id=user_id, updates=[update.to_message() for update in updates]
         )
         header, response = await write(self._pipeline, "batch_update_contacts", request)
-        return UpdateContactsResult(header, response.etag)
+        return UpdateContactsResult.of(response, header)
 
     async def get(
         self, user_id: str, contact_id: str, *, consistency: Consistency = LINEARIZABLE
@@ -220,13 +122,13 @@ class Contacts:
             user_id=user_id, contact_id=contact_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
-        return GetContactResult(Header.of(response.header), Contact.of(response.contact))
+        return GetContactResult.of(response)
 
     async def delete(self, user_id: str, contact_id: str, *, etag: str = "") -> DeleteContactResult:
         """Deletes a contact if it exists. Raises Aborted on an etag mismatch."""
         request = contact_pb2.DeleteContactRequest(user_id=user_id, contact_id=contact_id, etag=etag)
         header, response = await write(self._pipeline, "delete_contact", request)
-        return DeleteContactResult(header, response.deleted)
+        return DeleteContactResult.of(response, header)
 
     async def list(
         self,
@@ -242,7 +144,7 @@ class Contacts:
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST, request)
-        return convert(ContactPage, response)
+        return ContactPage.of(response)
 
     def all(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[Contact]:
         """Iterates over a user's contacts in ID order: `async for contact in
@@ -283,15 +185,17 @@ class Contacts:
     ) -> BlockResult:
         """Blocks a user or changes the scope of a block. The blocked user cannot detect it. Raises
         ResourceExhausted above 10,000 blocks per user."""
-        request = contact_pb2.BlockUserRequest(user_id=user_id, blocked_id=blocked_id, scope=_SCOPES[scope])
-        header, _ = await write(self._pipeline, "block_user", request)
-        return BlockResult(header)
+        request = contact_pb2.BlockUserRequest(
+            user_id=user_id, blocked_id=blocked_id, scope=BLOCK_SCOPE_NUMBERS[scope]
+        )
+        header, response = await write(self._pipeline, "block_user", request)
+        return BlockResult.of(response, header)
 
     async def unblock(self, user_id: str, blocked_id: str) -> UnblockResult:
         """Removes a block if it exists."""
         request = contact_pb2.UnblockUserRequest(user_id=user_id, blocked_id=blocked_id)
         header, response = await write(self._pipeline, "unblock_user", request)
-        return UnblockResult(header, response.unblocked)
+        return UnblockResult.of(response, header)
 
     async def blocked(
         self,
@@ -306,7 +210,7 @@ class Contacts:
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_BLOCKED, request)
-        return convert(BlockedPage, response, blocked=tuple(map(BlockedUser.of, response.blocked_users)))
+        return BlockedPage.of(response)
 
     def all_blocked(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[BlockedUser]:
         """Iterates over all blocked users in ID order."""

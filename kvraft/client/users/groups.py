@@ -3,20 +3,28 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
-from datetime import datetime
-from enum import StrEnum
 from functools import partial
 
 from kvraft.client.arguments import checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.listing import Listing, whole_list
-from kvraft.client.results import Header
 from kvraft.client.users.commands import write
-from kvraft.client.users.conversation_settings import lifetime_of, set_lifetime
+from kvraft.client.users.group_results import (  # noqa: F401 - for old pickles
+    GROUP_ROLE_NUMBERS,
+    AddMembersResult,
+    DeleteGroupResult,
+    Group,
+    GroupMember,
+    GroupResult,
+    GroupRole,
+    MemberPage,
+    RemoveMembersResult,
+    SetRoleResult,
+    UserGroup,
+    UserGroupPage,
+)
 from kvraft.client.users.keep import KEEP, Keep
-from kvraft.client.users.settings import Retention
+from kvraft.client.users.retention import Retention, set_lifetime
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -27,141 +35,6 @@ _LIST_MEMBERS = Method(
     "/kvraft.v1.GroupService/ListGroupMembers", group_pb2.ListGroupMembersResponse.FromString
 )
 _LIST_OF_USER = Method("/kvraft.v1.GroupService/ListUserGroups", group_pb2.ListUserGroupsResponse.FromString)
-
-
-class GroupRole(StrEnum):
-    """A member's role in a group. Each role includes the permissions of the lower ones."""
-
-    MEMBER = "member"
-    """Can send and receive messages."""
-    ADMIN = "admin"
-    """Can also change the group and its membership, and delete any of its messages."""
-    OWNER = "owner"
-    """Can also delete the group and assign roles."""
-
-
-_ROLES = {
-    GroupRole.MEMBER: group_pb2.GROUP_ROLE_MEMBER,
-    GroupRole.ADMIN: group_pb2.GROUP_ROLE_ADMIN,
-    GroupRole.OWNER: group_pb2.GROUP_ROLE_OWNER,
-}
-_ROLE_OF: dict[int, GroupRole] = {number: role for role, number in _ROLES.items()}
-
-
-def role_of(number: int) -> GroupRole | None:
-    """Converts from the protobuf enum; None if it is unset or unknown."""
-    return _ROLE_OF.get(number)
-
-
-@dataclass(frozen=True, slots=True)
-class Group:
-    group_id: str
-    title: str
-    """The display name of the group."""
-    data: bytes
-    """Opaque application data."""
-    member_count: int
-    create_time: datetime
-    """When the group was created, in cluster time."""
-    etag: str
-    """Version of the group and its membership, for conditional updates."""
-    mod_revision: int
-    """The revision that last modified the group or its membership."""
-    membership_events: bool = False
-    """Whether each change to the members or the group is delivered to the members as an event."""
-    history_retention: Retention = field(default_factory=Retention)
-    """Retention of the group's history."""
-    admins_only: bool = False
-    """Whether only admins and owners can send and edit messages."""
-    disappear_after_s: float | None = None
-    """How long new messages exist, from 1 s to 366 days; None if they do not disappear."""
-
-    @classmethod
-    def of(cls, message: group_pb2.Group) -> Group:
-        return convert(cls, message, disappear_after_s=lifetime_of(message.disappear_after))
-
-
-@dataclass(frozen=True, slots=True)
-class GroupMember:
-    user_id: str
-    role: GroupRole
-    join_revision: int
-    """The revision at which the user joined. The user receives messages sent after it."""
-
-    @classmethod
-    def of(cls, message: group_pb2.GroupMember) -> GroupMember:
-        return cls(message.user_id, _ROLE_OF[message.role], message.join_revision)
-
-
-@dataclass(frozen=True, slots=True)
-class UserGroup:
-    """A user's membership in a group."""
-
-    group_id: str
-    role: GroupRole
-    join_revision: int
-    """The revision at which the user joined. The user receives messages sent after it."""
-    unavailable: bool = False
-    """Whether the group's cell is unavailable. The role is then unknown, and reported as MEMBER."""
-
-    @classmethod
-    def of(cls, message: group_pb2.ListUserGroupsResponse.UserGroup) -> UserGroup:
-        return cls(message.group_id, _ROLE_OF[message.role], message.join_revision, message.unavailable)
-
-
-@dataclass(frozen=True, slots=True)
-class GroupResult:
-    """The result of `Groups.create`, `Groups.get` and `Groups.update`."""
-
-    header: Header
-    group: Group
-    """The current state of the group."""
-
-
-@dataclass(frozen=True, slots=True)
-class DeleteGroupResult:
-    header: Header
-    deleted: bool
-    """Whether the group existed."""
-
-
-@dataclass(frozen=True, slots=True)
-class AddMembersResult:
-    header: Header
-    added: int
-    """Number of users added, excluding existing members."""
-    group: Group
-    """The current state of the group."""
-
-
-@dataclass(frozen=True, slots=True)
-class RemoveMembersResult:
-    header: Header
-    removed: int
-    """Number of members removed."""
-
-
-@dataclass(frozen=True, slots=True)
-class SetRoleResult:
-    header: Header
-
-
-@dataclass(frozen=True, slots=True)
-class MemberPage:
-    header: Header
-    members: tuple[GroupMember, ...]
-    """The members, ordered by user ID."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
-
-
-@dataclass(frozen=True, slots=True)
-class UserGroupPage:
-    header: Header
-    groups: tuple[UserGroup, ...]
-    """The groups, ordered by ID."""
-    next_page_token: str
-    """Token of the next page; empty on the last one."""
 
 
 @checked
@@ -206,13 +79,13 @@ class Groups:
         if history_retention is not None:
             request.group.history_retention.CopyFrom(history_retention.to_message())
         header, response = await write(self._pipeline, "create_group", request)
-        return GroupResult(header, Group.of(response.group))
+        return GroupResult.of(response, header)
 
     async def get(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> GroupResult:
         """Reads a group, without its members."""
         request = group_pb2.GetGroupRequest(group_id=group_id, **consistency_fields(consistency))
         response = await self._failover.call(_GET, request)
-        return GroupResult(Header.of(response.header), Group.of(response.group))
+        return GroupResult.of(response)
 
     async def update(
         self,
@@ -251,14 +124,14 @@ class Groups:
         if not request.update_mask.paths:
             raise ValueError(f"the update of group {group_id!r} sets no fields")
         header, response = await write(self._pipeline, "update_group", request)
-        return GroupResult(header, Group.of(response.group))
+        return GroupResult.of(response, header)
 
     async def delete(self, group_id: str, *, etag: str = "", actor_id: str = "") -> DeleteGroupResult:
         """Deletes a group if it exists, keeping messages that are already queued. Requires the owner role.
         Raises Aborted on an etag mismatch."""
         request = group_pb2.DeleteGroupRequest(group_id=group_id, etag=etag, actor_id=actor_id)
         header, response = await write(self._pipeline, "delete_group", request)
-        return DeleteGroupResult(header, response.deleted)
+        return DeleteGroupResult.of(response, header)
 
     async def add(self, group_id: str, user_ids: Sequence[str], *, actor_id: str = "") -> AddMembersResult:
         """Atomically adds 1 to 1,000 distinct users. Existing members keep their roles. Requires the admin
@@ -266,7 +139,7 @@ class Groups:
         1,000 members)."""
         request = group_pb2.AddGroupMembersRequest(group_id=group_id, user_ids=user_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "add_group_members", request)
-        return AddMembersResult(header, response.added, Group.of(response.group))
+        return AddMembersResult.of(response, header)
 
     async def remove(
         self, group_id: str, user_ids: Sequence[str], *, actor_id: str = ""
@@ -278,7 +151,7 @@ class Groups:
         """
         request = group_pb2.RemoveGroupMembersRequest(group_id=group_id, user_ids=user_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "remove_group_members", request)
-        return RemoveMembersResult(header, response.removed)
+        return RemoveMembersResult.of(response, header)
 
     async def set_role(
         self, group_id: str, user_id: str, role: GroupRole, *, actor_id: str = ""
@@ -286,10 +159,10 @@ class Groups:
         """Changes a member's role. Requires the owner role. Raises NotFound (MEMBER_NOT_FOUND), or
         FailedPrecondition (LAST_OWNER) if no owner would remain."""
         request = group_pb2.SetGroupMemberRoleRequest(
-            group_id=group_id, user_id=user_id, role=_ROLES[role], actor_id=actor_id
+            group_id=group_id, user_id=user_id, role=GROUP_ROLE_NUMBERS[role], actor_id=actor_id
         )
-        header, _ = await write(self._pipeline, "set_group_member_role", request)
-        return SetRoleResult(header)
+        header, response = await write(self._pipeline, "set_group_member_role", request)
+        return SetRoleResult.of(response, header)
 
     async def members(
         self,
@@ -305,7 +178,7 @@ class Groups:
             group_id=group_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_MEMBERS, request)
-        return convert(MemberPage, response)
+        return MemberPage.of(response)
 
     def all_members(self, group_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[GroupMember]:
         """Iterates over all members of a group in user ID order."""
@@ -325,7 +198,7 @@ class Groups:
             user_id=user_id, page_size=page_size, page_token=page_token, **consistency_fields(consistency)
         )
         response = await self._failover.call(_LIST_OF_USER, request)
-        return convert(UserGroupPage, response)
+        return UserGroupPage.of(response)
 
     def all_of_user(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> Listing[UserGroup]:
         """Iterates over all of a user's groups in ID order."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
-from kvraft.client.conversion import convert, members_by_number
+from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.v1 import admin_pb2
 
@@ -45,7 +45,7 @@ class MessageOutcome(StrEnum):
         return _DESCRIPTIONS[self]
 
 
-_OUTCOMES = members_by_number(MessageOutcome, admin_pb2.MessageOutcome.DESCRIPTOR)
+_OUTCOMES = {admin_pb2.MessageOutcome.Value(f"MESSAGE_OUTCOME_{each.name}"): each for each in MessageOutcome}
 _ABSENT = (
     "The device has been absent, and gets messages with history by synchronizing, which leaves no record."
 )

@@ -12,15 +12,25 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Self
 
 from kvraft.api.limits import MEMBERS_MAX
-from kvraft.client.arguments import checked
+from kvraft.client.arguments import check_conversation, checked
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.results import Header
 from kvraft.client.users.commands import write
-from kvraft.client.users.conversation_settings import check_conversation
+from kvraft.client.users.prekey_results import (  # noqa: F401 - for old pickles
+    DeviceDirectory,
+    DevicePrekeys,
+    DirectoryEntry,
+    Prekey,
+    PrekeyBundle,
+    PrekeyConflict,
+    PrekeyCount,
+    PrekeyCountsResult,
+    TakenPrekey,
+    TakePrekeysResult,
+    UploadPrekeysResult,
+)
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.method import Method
 from kvraft.client.wire.pipeline import Pipeline
@@ -33,21 +43,6 @@ _GET_DIRECTORY = Method(
 
 
 @dataclass(frozen=True, slots=True)
-class Prekey:
-    """A public prekey."""
-
-    key_id: int
-    """ID assigned by the device, starting at 1. Newer keys have higher IDs."""
-    data: bytes
-    """The key in the application's format, 1 to 4,096 bytes."""
-
-    @classmethod
-    def of(cls, message: prekey_pb2.Prekey) -> Self:
-        """Reads the protobuf message."""
-        return cls(message.key_id, message.data)
-
-
-@dataclass(frozen=True, slots=True)
 class PrekeySet:
     """Prekeys of a device for one algorithm."""
 
@@ -57,112 +52,6 @@ class PrekeySet:
     """At most 100 one-time prekeys. Each is returned to only one caller."""
     last_resort: Prekey | None = None
     """The prekey returned when no one-time prekeys remain. None keeps the current one."""
-
-
-@dataclass(frozen=True, slots=True)
-class PrekeyCount:
-    """A device's remaining prekeys for one algorithm."""
-
-    algorithm: str
-    one_time: int
-    last_key_id: int
-    """The highest key ID uploaded so far. New keys need higher IDs."""
-    has_last_resort: bool
-
-    @classmethod
-    def of(cls, message: prekey_pb2.PrekeyCount) -> Self:
-        """Reads the protobuf message."""
-        return cls(message.algorithm, message.one_time, message.last_key_id, message.has_last_resort)
-
-
-@dataclass(frozen=True, slots=True)
-class PrekeyConflict:
-    """A one-time prekey that was skipped because its ID was already used for different data."""
-
-    algorithm: str
-    key_id: int
-
-
-@dataclass(frozen=True, slots=True)
-class UploadPrekeysResult:
-    """The result of a prekey upload."""
-
-    header: Header
-    counts: tuple[PrekeyCount, ...]
-    """The prekey counts after the upload, by algorithm."""
-    conflicts: tuple[PrekeyConflict, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class TakenPrekey:
-    """A prekey for a new conversation."""
-
-    algorithm: str
-    prekey: Prekey
-    is_last_resort: bool
-    """Whether this is the last-resort prekey, which other callers may also receive."""
-
-
-@dataclass(frozen=True, slots=True)
-class PrekeyBundle:
-    """The public keys needed to start an encrypted conversation with a device."""
-
-    device_id: str
-    identity_key: bytes
-    """The device's identity key. Warn users when it changes."""
-    signed_prekey: Prekey | None
-    prekeys: tuple[TakenPrekey, ...]
-    """One prekey for each algorithm that has one available."""
-
-
-@dataclass(frozen=True, slots=True)
-class TakePrekeysResult:
-    """The prekey bundles of a user's devices."""
-
-    header: Header
-    bundles: tuple[PrekeyBundle, ...]
-    """One bundle per device that has an identity key, in registration order."""
-    device_set_revision: int
-
-
-@dataclass(frozen=True, slots=True)
-class DevicePrekeys:
-    """A device's uploaded keys and remaining prekey counts."""
-
-    device_id: str
-    identity_key: bytes
-    signed_key_id: int
-    """ID of the signed prekey (0: none)."""
-    counts: tuple[PrekeyCount, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class PrekeyCountsResult:
-    """The remaining prekeys of a user's devices."""
-
-    header: Header
-    devices: tuple[DevicePrekeys, ...]
-
-
-@dataclass(frozen=True, slots=True)
-class DirectoryEntry:
-    """A device to which messages can be encrypted."""
-
-    user_id: str
-    device_id: str
-    identity_key: bytes
-    """The device's identity key. Warn users when it changes."""
-
-
-@dataclass(frozen=True, slots=True)
-class DeviceDirectory:
-    """The devices of a conversation's participants that have an identity key."""
-
-    header: Header
-    devices: tuple[DirectoryEntry, ...]
-    """Ordered by user ID, and then by registration."""
-    version: str
-    """Pass it as `directory_version` to `send` and `edit`."""
 
 
 @checked
@@ -210,7 +99,7 @@ class Prekeys:
             if each.last_resort is not None:
                 _fill(added.last_resort, each.last_resort)
         header, response = await write(self._pipeline, "upload_prekeys", request)
-        return convert(UploadPrekeysResult, response, header=header)
+        return UploadPrekeysResult.of(response, header)
 
     async def take(
         self, user_id: str, device_ids: Sequence[str] = (), *, actor_id: str = ""
@@ -220,13 +109,13 @@ class Prekeys:
         hour."""
         request = prekey_pb2.TakePrekeysRequest(user_id=user_id, device_ids=device_ids, actor_id=actor_id)
         header, response = await write(self._pipeline, "take_prekeys", request)
-        return convert(TakePrekeysResult, response, header=header)
+        return TakePrekeysResult.of(response, header)
 
     async def count(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> PrekeyCountsResult:
         """Returns the remaining prekeys of a user's devices, so that they can upload more when low."""
         request = prekey_pb2.CountPrekeysRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_COUNT, request)
-        return convert(PrekeyCountsResult, response)
+        return PrekeyCountsResult.of(response)
 
     async def directory(self, user_id: str, *, peer: str = "", group: str = "") -> DeviceDirectory:
         """Returns the devices and identity keys of a user and a peer, or of a group of which the user is a
@@ -238,9 +127,7 @@ class Prekeys:
         devices: list[DirectoryEntry] = []
         while True:
             page = await self._failover.call(_GET_DIRECTORY, request)
-            devices += (
-                DirectoryEntry(each.user_id, each.device_id, each.identity_key) for each in page.devices
-            )
+            devices += map(DirectoryEntry.of, page.devices)
             if not page.next_page_token:
                 return DeviceDirectory(Header.of(page.header), tuple(devices), page.version)
             request.page_token = page.next_page_token

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import aclosing
 from dataclasses import KW_ONLY, dataclass, field
-from enum import StrEnum
 
 import grpc
 from google.protobuf.message import Message
 
-from kvraft.client.conversion import members_by_number
-from kvraft.client.users.session_results import Session
+from kvraft.client.users.session_results import SessionEvent, SessionEventKind  # noqa: F401 - for old pickles
 from kvraft.client.wire.endpoint import Endpoint
 from kvraft.client.wire.failover import Failover
 from kvraft.client.wire.following import Feed, follow
@@ -19,44 +17,6 @@ from kvraft.client.wire.method import Method
 from kvraft.v1 import session_pb2
 
 _WATCH = Method("/kvraft.v1.SessionService/WatchSessions", session_pb2.WatchSessionsResponse.FromString)
-
-
-class SessionEventKind(StrEnum):
-    """The type of a session event."""
-
-    UNKNOWN = "UNKNOWN"
-    """A value unknown to this client version."""
-    OPENED = "OPENED"
-    """A session was opened for a device that had none."""
-    REPLACED = "REPLACED"
-    """A new session replaced another, possibly under a different lease. With equal epochs, an SSE reader's
-    session changed its lease."""
-    CLOSED = "CLOSED"
-    """The gateway closed the session, or the device was removed."""
-    REVOKED = "REVOKED"
-    """The user was logged out."""
-    EXPIRED = "EXPIRED"
-    """The session's lease expired or was revoked."""
-
-
-_KINDS = members_by_number(SessionEventKind, session_pb2.SessionEvent.Kind.DESCRIPTOR)
-
-
-@dataclass(frozen=True, slots=True)
-class SessionEvent:
-    """A change to a session."""
-
-    kind: SessionEventKind
-    session: Session
-    """The new session for OPENED and REPLACED; otherwise the session that ended."""
-    revision: int
-    replaced_epoch: int
-    """For REPLACED, the epoch of the replaced session."""
-
-    @classmethod
-    def of(cls, message: session_pb2.SessionEvent) -> SessionEvent:
-        kind = _KINDS.get(message.kind, SessionEventKind.UNKNOWN)
-        return cls(kind, Session.of(message.session), message.revision, message.replaced_epoch)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,21 +12,19 @@ from typing import Self
 
 from kvraft.client.arguments import checked, ignores_removed
 from kvraft.client.consistency import LINEARIZABLE, Consistency, consistency_fields
-from kvraft.client.conversion import convert
 from kvraft.client.leases.leases import HeldLease, Leases
 from kvraft.client.listing import Listing, whole_list
 from kvraft.client.releases import Releases
-from kvraft.client.results import Header
 from kvraft.client.users.commands import write
 from kvraft.client.users.presence_watch import PresenceWatch
 from kvraft.client.users.session_probe import SessionProbe
 from kvraft.client.users.session_results import (
+    OPEN_MODE_NUMBERS,
     CloseSessionResult,
     DeviceList,
     GetSessionResult,
     OpenMode,
     OpenSessionResult,
-    Presence,
     PresenceResult,
     RegisterDeviceResult,
     RemoveDeviceResult,
@@ -46,12 +44,6 @@ _REVOKE = Method("/kvraft.v1.SessionService/RevokeSessions", session_pb2.RevokeS
 _GET = Method(_SERVICE + "GetSession", session_pb2.GetSessionResponse.FromString)
 _LIST = Method(_SERVICE + "ListSessions", session_pb2.ListSessionsResponse.FromString)
 _PRESENCE = Method(_SERVICE + "GetPresence", session_pb2.GetPresenceResponse.FromString)
-
-
-_MODES = {
-    OpenMode.TAKE_OVER: session_pb2.OPEN_MODE_TAKE_OVER,
-    OpenMode.FAIL_IF_OPEN: session_pb2.OPEN_MODE_FAIL_IF_OPEN,
-}
 
 
 @checked
@@ -75,22 +67,20 @@ class Sessions:
         above 6 devices per user."""
         request = session_pb2.RegisterDeviceRequest(user_id=user_id, device_id=device_id, label=label)
         header, response = await write(self._pipeline, "register_device", request)
-        return convert(RegisterDeviceResult, response, header=header)
+        return RegisterDeviceResult.of(response, header)
 
     async def list_devices(self, user_id: str, *, consistency: Consistency = LINEARIZABLE) -> DeviceList:
         """Lists a user's devices."""
         request = session_pb2.ListDevicesRequest(user_id=user_id, **consistency_fields(consistency))
         response = await self._failover.call(_LIST_DEVICES, request)
-        return convert(DeviceList, response)
+        return DeviceList.of(response)
 
     async def remove_device(self, user_id: str, device_id: str) -> RemoveDeviceResult:
         """Logs a device out, and removes it with its queue and its dead letters. Raises FailedPrecondition
         (LAST_DEVICE) if it is the user's last one."""
         request = session_pb2.RemoveDeviceRequest(user_id=user_id, device_id=device_id)
         header, response = await write(self._pipeline, "remove_device", request)
-        return RemoveDeviceResult(
-            header, response.purged_messages, response.device_set_revision, response.login_unknown
-        )
+        return RemoveDeviceResult.of(response, header)
 
     # --- sessions -----------------------------------------------------------------------------
 
@@ -112,17 +102,17 @@ class Sessions:
             device_id=device_id,
             lease_id=lease_id,
             gateway_address=gateway_address,
-            mode=_MODES[mode],
+            mode=OPEN_MODE_NUMBERS[mode],
             info=info,
         )
         header, response = await write(self._pipeline, "open_session", request)
-        return OpenSessionResult(header, Session.of(response.session), response.replaced_epoch)
+        return OpenSessionResult.of(response, header)
 
     async def close(self, user_id: str, device_id: str, epoch: int) -> CloseSessionResult:
         """Closes a session unless it has already ended or been replaced."""
         request = session_pb2.CloseSessionRequest(user_id=user_id, device_id=device_id, epoch=epoch)
         header, response = await write(self._pipeline, "close_session", request)
-        return CloseSessionResult(header, response.closed)
+        return CloseSessionResult.of(response, header)
 
     @ignores_removed
     async def revoke(self, user_id: str, device_id: str = "") -> RevokeSessionsResult:
@@ -133,7 +123,7 @@ class Sessions:
         # Not batched: the node may hold the response for a second, which would delay other writes.
         request.request_id.idempotency_key = os.urandom(16)
         response = await self._failover.attempts().call(_REVOKE, request)
-        return convert(RevokeSessionsResult, response)
+        return RevokeSessionsResult.of(response)
 
     async def get(
         self, user_id: str, device_id: str, *, consistency: Consistency = LINEARIZABLE
@@ -143,7 +133,7 @@ class Sessions:
             user_id=user_id, device_id=device_id, **consistency_fields(consistency)
         )
         response = await self._failover.call(_GET, request)
-        return GetSessionResult(Header.of(response.header), Session.of(response.session))
+        return GetSessionResult.of(response)
 
     async def list(
         self,
@@ -171,7 +161,7 @@ class Sessions:
         else:
             request.lease_id = lease_id
         response = await self._failover.call(_LIST, request)
-        return convert(SessionPage, response)
+        return SessionPage.of(response)
 
     def all(self, lease_id: int, *, consistency: Consistency = LINEARIZABLE) -> Listing[Session]:
         """Iterates over all sessions of a lease."""
@@ -200,7 +190,7 @@ class Sessions:
             viewer_id=viewer_id, user_ids=user_ids, **consistency_fields(consistency)
         )
         response = await self._failover.call(_PRESENCE, request)
-        return PresenceResult(Header.of(response.header), tuple(map(Presence.of, response.presences)))
+        return PresenceResult.of(response)
 
     def watch_presence(self, viewer_id: str, user_ids: Sequence[str]) -> PresenceWatch:
         """Watches the presence of 1 to 500 users, as visible to the viewer."""

@@ -16,7 +16,8 @@ from kvraft.api.addresses import READER_ADDRESS
 from kvraft.api.operations import operations
 from kvraft.api.reasons import Reason
 from kvraft.client.errors import KvraftError, PermissionDenied
-from kvraft.client.users.session_watch import SessionEventKind, SessionWatch
+from kvraft.client.users.session_results import SessionEventKind
+from kvraft.client.users.session_watch import SessionWatch
 from kvraft.proxy.backend import Caller
 from kvraft.v1 import lease_pb2, session_pb2
 

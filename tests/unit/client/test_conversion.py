@@ -1,22 +1,24 @@
-"""Conversion of protobuf messages to dataclasses by field name."""
+"""Conversion of protobuf messages and enums, by generated code and by field name."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from enum import Enum
+from typing import Any
 
 import pytest
 from google.protobuf.descriptor import EnumDescriptor
 
-from kvraft.client.cluster import AlarmKind, Role
-from kvraft.client.conversion import convert, members_by_number
+from kvraft.client import Header, ShardUsage, UnblockResult
+from kvraft.client.cell_results import CellMember, CellState, MovePhase
+from kvraft.client.cluster_results import AlarmKind, Role
+from kvraft.client.conversion import convert
 from kvraft.client.messaging.events import MembershipChange
-from kvraft.client.messaging.push import PushState
-from kvraft.client.shard_map import Cell, CellMember, CellState, MovePhase, RegionRange, ShardMap
-from kvraft.client.users.admin import AuditAction
-from kvraft.client.users.contacts import Contact
+from kvraft.client.messaging.push_results import PushState
+from kvraft.client.shard_map import Cell, RegionRange, ShardMap
+from kvraft.client.users.admin_results import AuditAction
+from kvraft.client.users.contact_results import Contact
 from kvraft.client.users.lookup import MessageOutcome
-from kvraft.client.users.session_watch import SessionEventKind
+from kvraft.client.users.session_results import SessionEventKind
 from kvraft.v1 import admin_pb2, cell_pb2, cluster_pb2, contact_pb2, message_pb2, push_pb2, session_pb2
 
 
@@ -44,11 +46,26 @@ def test_lists_and_nested_messages_become_plain_values() -> None:
 
 
 def test_an_enum_value_maps_to_the_member_of_the_same_name() -> None:
-    assert members_by_number(CellState, cell_pb2.CellState.DESCRIPTOR) == {
-        cell_pb2.CELL_STATE_OPEN: CellState.OPEN,
-        cell_pb2.CELL_STATE_DRAINING: CellState.DRAINING,
-        cell_pb2.CELL_STATE_REMOVED: CellState.REMOVED,
-    }
+    assert CellState.of(cell_pb2.CELL_STATE_DRAINING) is CellState.DRAINING
+
+
+def test_an_enum_value_of_a_newer_node_is_unknown() -> None:
+    assert CellState.of(99) is CellState.UNKNOWN
+
+
+def test_a_generated_class_has_none_only_for_a_field_that_is_not_set() -> None:
+    assert Contact.of(contact_pb2.Contact()).mute_until is None
+    assert Contact.of(contact_pb2.Contact(mute_until={})).mute_until == datetime(1970, 1, 1, tzinfo=UTC)
+
+
+def test_a_duration_becomes_seconds() -> None:
+    assert ShardUsage.of(cell_pb2.ShardUsage(period={"seconds": 2, "nanos": 500_000_000})).period_s == 2.5
+
+
+def test_the_header_of_a_batch_replaces_that_of_the_response() -> None:
+    response = contact_pb2.UnblockUserResponse(header={"revision": 3})
+    assert UnblockResult.of(response).header.revision == 3
+    assert UnblockResult.of(response, Header(1, 1, 1, 1, 7)).header.revision == 7
 
 
 @pytest.mark.parametrize(
@@ -65,6 +82,7 @@ def test_an_enum_value_maps_to_the_member_of_the_same_name() -> None:
         (SessionEventKind, session_pb2.SessionEvent.Kind.DESCRIPTOR),
     ],
 )
-def test_every_enum_value_has_a_member(enum_type: type[Enum], descriptor: EnumDescriptor) -> None:
-    members = members_by_number(enum_type, descriptor)
-    assert [value.name for value in descriptor.values if value.number and value.number not in members] == []
+def test_every_enum_value_has_a_member(enum_type: Any, descriptor: EnumDescriptor) -> None:
+    prefix = descriptor.values[0].name.removesuffix("UNSPECIFIED")
+    values = descriptor.values[1:]
+    assert [prefix + enum_type.of(value.number).name for value in values] == [value.name for value in values]

@@ -2381,7 +2381,7 @@ type CheckStateResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Invariant violations found.
+	// Invariant violations found since the previous response.
 	Findings []*CheckStateResponse_Finding `protobuf:"bytes,2,rep,name=findings,proto3" json:"findings,omitempty"`
 	// Number of rows checked so far.
 	CheckedRows uint64 `protobuf:"varint,3,opt,name=checked_rows,json=checkedRows,proto3" json:"checked_rows,omitempty"`
@@ -2536,7 +2536,7 @@ type ListAuditEntriesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Entries on this page.
+	// Entries on this page, newest first.
 	Entries []*AuditEntry `protobuf:"bytes,2,rep,name=entries,proto3" json:"entries,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`

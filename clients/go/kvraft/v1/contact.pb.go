@@ -1316,7 +1316,7 @@ type ListBlockedUsersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Users on this page.
+	// Users on this page, ordered by ID.
 	BlockedUsers []*BlockedUser `protobuf:"bytes,2,rep,name=blocked_users,json=blockedUsers,proto3" json:"blocked_users,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`

@@ -37,7 +37,7 @@ const (
 	GroupRole_GROUP_ROLE_UNSPECIFIED GroupRole = 0
 	// Can send and receive messages.
 	GroupRole_GROUP_ROLE_MEMBER GroupRole = 1
-	// Has MEMBER permissions, and can update the group and its membership.
+	// Has MEMBER permissions, and can update the group and its membership, and delete its messages.
 	GroupRole_GROUP_ROLE_ADMIN GroupRole = 2
 	// Has ADMIN permissions, and can delete the group and assign roles.
 	GroupRole_GROUP_ROLE_OWNER GroupRole = 3
@@ -1286,7 +1286,7 @@ type ListGroupMembersResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Members on this page.
+	// Members on this page, ordered by user ID.
 	Members []*GroupMember `protobuf:"bytes,2,rep,name=members,proto3" json:"members,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -1432,7 +1432,7 @@ type ListUserGroupsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Group memberships on this page.
+	// Group memberships on this page, ordered by group ID.
 	Groups []*ListUserGroupsResponse_UserGroup `protobuf:"bytes,2,rep,name=groups,proto3" json:"groups,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`

@@ -455,7 +455,7 @@ type ListConversationsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// Conversations on this page.
+	// Conversations on this page, most recently active first.
 	Conversations []*Conversation `protobuf:"bytes,2,rep,name=conversations,proto3" json:"conversations,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
@@ -1439,7 +1439,7 @@ type ListConversationSettingsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Response header with the revision of the state read.
 	Header *ResponseHeader `protobuf:"bytes,1,opt,name=header,proto3" json:"header,omitempty"`
-	// The conversations on this page.
+	// The conversations on this page: groups, then direct conversations, each ordered by ID.
 	Conversations []*ListConversationSettingsResponse_Item `protobuf:"bytes,2,rep,name=conversations,proto3" json:"conversations,omitempty"`
 	// Token for the next page, or empty on the last page.
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`

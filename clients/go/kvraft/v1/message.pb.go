@@ -759,7 +759,7 @@ func (UpdateUploadCommand_Step) EnumDescriptor() ([]byte, []int) {
 	return file_kvraft_v1_message_proto_rawDescGZIP(), []int{68, 0}
 }
 
-// A reference to an externally stored file.
+// A reference to a file: one that was uploaded to the cluster, or one that is stored elsewhere.
 type MediaRef struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// URI of the file, 1 to 2,048 bytes.

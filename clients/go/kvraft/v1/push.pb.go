@@ -429,7 +429,7 @@ func (x *ListPushTokensResponse_DeviceToken) GetLastDropped() bool {
 	return false
 }
 
-// A token that the server deleted.
+// A token that the server deleted, and that the device has not replaced.
 type ListPushTokensResponse_LostToken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ID of the device.
