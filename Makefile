@@ -152,7 +152,7 @@ protos-breaking: install ## Check protos/ for breaking changes against every rel
 docs: install ## Regenerate the reference pages and build the site in dist/docs/site
 	@set -e; for generator in errors_page client_tables metrics_page openapi_document api_pages limits_page \
 		configuration_page kvctl_page kvctl_json_page monitoring_page \
-		python_api; do $(BIN)/python -m tools.codegen.$$generator; done
+		sync_services python_api; do $(BIN)/python -m tools.codegen.$$generator; done
 	@$(IF_NPM) npm --silent --prefix clients/chat ci && $(BIN)/python -m tools.codegen.chat_api
 	@$(MAKE) --no-print-directory site
 

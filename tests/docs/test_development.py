@@ -111,7 +111,8 @@ def test_the_new_write_works_through_the_library_and_rest(copy: Path) -> None:
     protos = sorted(str(path.relative_to(copy)) for path in copy.glob("protos/**/*.proto"))
     made = ("--python_out=.", "--pyi_out=.", "--grpc_python_out=.")
     run(copy, sys.executable, "-m", "grpc_tools.protoc", "-I", "protos", *made, *protos)
-    run(copy, sys.executable, "-m", "tools.codegen.openapi_document")
+    for generator in ("openapi_document", "sync_services"):
+        run(copy, sys.executable, "-m", f"tools.codegen.{generator}")
     (copy / "tests" / "test_story.py").write_text(STORY)
     run(
         copy, sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "tests/test_story.py", *COVERING

@@ -8,4 +8,6 @@ iterating            blocking adapters for async iterators
 kv, watch, lease, recipes, auth, cluster, cells   wrappers for the key-value and cluster APIs
 sessions, prekeys, contacts, groups, settings, admin   wrappers for the user data APIs
 messages, history, push, changes, media   wrappers for the messaging APIs
+
+`make docs` generates the wrappers that only forward each method.
 """
